@@ -8,11 +8,96 @@ from chaos.history.events import Claimed, Completed, Detached, FinalState, Finis
 from chaos.history.queries import is_recorded, latest_state, redriven_runs
 from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
+LEASE_EXPIRY_S = 15.0
+"""Time to end a silent attempt after its lease expires or faults heal. Covers cluster clock lag and the timer."""
+COMPLETED_STATES = (RunState.SUCCEEDED, RunState.CANCELLED)
+"""States allowed after a successful completion. A cancellation may have been requested first."""
+RUN_TIMEOUT = "run_timeout"
+"""Reason of a run that had already timed out when its attempt was completed."""
+CLOCK_SKEW_S = 15.0
+"""Maximum error of the clock that decided the run timeout."""
+
+
+def calls_have_claims(history: History) -> Iterator[Violation]:
+    """Check that every target call has a claim, and that every claim has at most one call."""
+    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+    called: set[tuple[str, int]] = set()
+    for call in history.calls:
+        key = (call.run_id, call.token)
+        claim = claims.get(key)
+        if claim is None or (claim.node, claim.attempt) != (call.node, call.attempt):
+            message = f"run {call.run_id}: attempt {call.attempt} on {call.node} has no claim with token {call.token}"
+            yield Violation("one-run-per-tick", message)
+        elif key in called:
+            yield Violation("one-run-per-tick", f"run {call.run_id} was started twice with token {call.token}")
+        called.add(key)
+
+
+def tokens_increase(history: History) -> Iterator[Violation]:
+    """Check that each claim of a run has a higher token, and that only the current token gives a result, once."""
+    last: dict[str, int] = {}
+    ended: set[tuple[str, int]] = set()
+    for entry in history.truth:
+        if isinstance(entry, Claimed):
+            if entry.token <= last.get(entry.run_id, 0):
+                yield Violation("fencing", f"run {entry.run_id}: token {entry.token} issued after {last[entry.run_id]}")
+            last[entry.run_id] = entry.token
+        elif isinstance(entry, Finished) and entry.code == "ok":
+            key = (entry.run_id, entry.token)
+            if entry.token != last.get(entry.run_id):
+                message = (
+                    f"result accepted with stale token {entry.token}; the current token is {last.get(entry.run_id)}"
+                )
+                yield Violation("fencing", f"run {entry.run_id}: {message}")
+            elif key in ended:
+                yield Violation("fencing", f"run {entry.run_id}: two results accepted with token {entry.token}")
+            ended.add(key)
+
+
+def call_tokens_never_decrease(history: History) -> Iterator[Violation]:
+    """Check that a target is never called with a lower fencing token than it has already seen for that run.
+
+    A node that was suspended between its lease check and its call is exempt. A target that tracks tokens rejects that
+    call.
+    """
+    releases = {(entry.run_id, entry.token): entry.release_ms for entry in history.truth if isinstance(entry, Claimed)}
+    highest: dict[str, int] = {}
+    for call in sorted(history.calls, key=lambda item: item.at_s):
+        known = highest.get(call.run_id, 0)
+        release_ms = releases.get((call.run_id, call.token), 0)
+        if call.token < known and not history.is_preempted_start(call.node, call.at_s, release_ms):
+            message = f"run {call.run_id}: {call.node} called with stale token {call.token} after token {known}"
+            yield Violation("fencing", message)
+        highest[call.run_id] = max(known, call.token)
+
+
+def stale_completions_are_fenced(history: History) -> Iterator[Violation]:
+    """Check that a completion is accepted only with the current token and never contradicts an earlier result.
+
+    An identical repeat is accepted.
+    """
+    current: dict[str, int] = {}
+    outcomes: dict[tuple[str, int], str] = {}
+    for entry in history.truth:
+        match entry:
+            case Claimed(run_id=run_id, token=token):
+                current[run_id] = token
+            case Finished(code="ok"):
+                outcomes[entry.run_id, entry.token] = "reported by its node"
+            case Completed(code="ok", outcome=outcome):
+                key = (entry.run_id, entry.token)
+                if current.get(entry.run_id) != entry.token and outcomes.get(key) != outcome:
+                    message = f"completed with stale token {entry.token}; current is {current.get(entry.run_id)}"
+                    yield Violation("fencing", f"run {entry.run_id}: {message}")
+                elif outcomes.setdefault(key, outcome) != outcome:
+                    message = f"token {entry.token} was completed as {outcome}, but was already {outcomes[key]}"
+                    yield Violation("fencing", f"run {entry.run_id}: {message}")
+
 
 def successes_match_target(history: History) -> Iterator[Violation]:
     """Check that every successful run has a successful response or completion from its target, under the same token."""
     reported = {(end.run_id, end.token) for end in history.call_ends if end.outcome == "succeeded"}
-    reported |= {(one.subject or "", one.token or 0) for one in history.operations if one.outcome == "succeeded"}
+    reported |= {(op.subject or "", op.token or 0) for op in history.operations if op.outcome == "succeeded"}
     for state in history.states:
         for run in state.runs.values():
             if run.state is not RunState.SUCCEEDED or not is_recorded(history, state.jobs.get(run.job_id)):
@@ -46,69 +131,6 @@ def _attempts_problem(run: Run, *, is_redriven: bool) -> str | None:
     if run.state is RunState.SUCCEEDED and run.attempts[-1:] and run.attempts[-1].outcome != AttemptOutcome.SUCCEEDED:
         return "succeeded, but its last attempt did not"
     return None
-
-
-def call_tokens_never_decrease(history: History) -> Iterator[Violation]:
-    """Check that a target is never called with a lower fencing token than it has already seen for that run.
-
-    A node that was suspended between its lease check and its call is exempt. A target that tracks tokens rejects that
-    call.
-    """
-    releases = {(one.run_id, one.token): one.release_ms for one in history.truth if isinstance(one, Claimed)}
-    highest: dict[str, int] = {}
-    for call in sorted(history.calls, key=lambda one: one.at_s):
-        known = highest.get(call.run_id, 0)
-        release_ms = releases.get((call.run_id, call.token), 0)
-        if call.token < known and not history.is_preempted_start(call.node, call.at_s, release_ms):
-            message = f"run {call.run_id}: {call.node} called with stale token {call.token} after token {known}"
-            yield Violation("fencing", message)
-        highest[call.run_id] = max(known, call.token)
-
-
-def tokens_increase(history: History) -> Iterator[Violation]:
-    """Check that each claim of a run has a higher token, and that only one result is accepted, with the current token."""
-    last: dict[str, int] = {}
-    ended: set[tuple[str, int]] = set()
-    for entry in history.truth:
-        if isinstance(entry, Claimed):
-            if entry.token <= last.get(entry.run_id, 0):
-                yield Violation("fencing", f"run {entry.run_id}: token {entry.token} issued after {last[entry.run_id]}")
-            last[entry.run_id] = entry.token
-        elif isinstance(entry, Finished) and entry.code == "ok":
-            key = (entry.run_id, entry.token)
-            if entry.token != last.get(entry.run_id):
-                message = (
-                    f"result accepted with stale token {entry.token}; the current token is {last.get(entry.run_id)}"
-                )
-                yield Violation("fencing", f"run {entry.run_id}: {message}")
-            elif key in ended:
-                yield Violation("fencing", f"run {entry.run_id}: two results accepted with token {entry.token}")
-            ended.add(key)
-
-
-def calls_have_claims(history: History) -> Iterator[Violation]:
-    """Check that every target call has a claim, and that every claim has at most one call."""
-    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
-    called: set[tuple[str, int]] = set()
-    for call in history.calls:
-        key = (call.run_id, call.token)
-        claim = claims.get(key)
-        if claim is None or (claim.node, claim.attempt) != (call.node, call.attempt):
-            message = f"run {call.run_id}: attempt {call.attempt} on {call.node} has no claim with token {call.token}"
-            yield Violation("one-run-per-tick", message)
-        elif key in called:
-            yield Violation("one-run-per-tick", f"run {call.run_id} was started twice with token {call.token}")
-        called.add(key)
-
-
-LEASE_EXPIRY_S = 15.0
-"""Time to end a silent attempt after its lease expires or faults heal. Covers cluster clock lag and the timer."""
-COMPLETED_STATES = (RunState.SUCCEEDED, RunState.CANCELLED)
-"""States allowed after a successful completion. A cancellation may have been requested first."""
-RUN_TIMEOUT = "run_timeout"
-"""Reason of a run that had already timed out when its attempt was completed."""
-CLOCK_SKEW_S = 15.0
-"""Maximum error of the clock that decided the run timeout."""
 
 
 def completions_are_durable(history: History) -> Iterator[Violation]:
@@ -146,33 +168,12 @@ def _matches(attempt: Attempt, completion: Operation) -> bool:
     return (attempt.token, attempt.outcome.value) == (completion.token, completion.outcome)
 
 
-def stale_completions_are_fenced(history: History) -> Iterator[Violation]:
-    """Check that a completion is accepted only with the current token and never contradicts an earlier result.
-
-    An identical repeat is accepted.
-    """
-    current: dict[str, int] = {}
-    outcomes: dict[tuple[str, int], str] = {}
-    for entry in history.truth:
-        match entry:
-            case Claimed(run_id=run_id, token=token):
-                current[run_id] = token
-            case Finished(code="ok"):
-                outcomes[entry.run_id, entry.token] = "reported by its node"
-            case Completed(code="ok", outcome=outcome):
-                key = (entry.run_id, entry.token)
-                if current.get(entry.run_id) != entry.token and outcomes.get(key) != outcome:
-                    message = f"completion accepted with stale token {entry.token}; the current token is {current.get(entry.run_id)}"
-                    yield Violation("fencing", f"run {entry.run_id}: {message}")
-                elif outcomes.setdefault(key, outcome) != outcome:
-                    message = f"token {entry.token} was completed as {outcome}, but was already {outcomes[key]}"
-                    yield Violation("fencing", f"run {entry.run_id}: {message}")
-
-
 def silent_targets_time_out(history: History) -> Iterator[Violation]:
-    """Check that an asynchronous attempt that is never completed times out by its own lease, not with a node's session."""
-    completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed) and one.code == "ok"}
-    numbers = {(one.run_id, one.token): one.attempt for one in history.truth if isinstance(one, Claimed)}
+    """Check that a silent asynchronous attempt times out by its own lease, not with a node's session."""
+    completed = {
+        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed) and entry.code == "ok"
+    }
+    numbers = {(entry.run_id, entry.token): entry.attempt for entry in history.truth if isinstance(entry, Claimed)}
     for entry in history.truth:
         if not isinstance(entry, Detached) or entry.code != "ok" or (entry.run_id, entry.token) in completed:
             continue
@@ -189,7 +190,7 @@ def _silent_attempt_problem(history: History, run: Run, token: int, number: int 
         since_ms = max(run.lease.until_ms, history.wall_ms(history.healed_s))
         stuck_s = (history.wall_ms(history.end_s) - since_ms) / 1000
         return f"still open {stuck_s:.0f} s after its lease expired" if stuck_s > LEASE_EXPIRY_S else None
-    attempt = next((one for one in run.attempts if one.attempt == number), None)
+    attempt = next((attempt for attempt in run.attempts if attempt.attempt == number), None)
     if attempt is None or attempt.outcome in (AttemptOutcome.TIMED_OUT, AttemptOutcome.CANCELLED):
         return None
     return f"attempt {number} is {attempt.outcome.value}, but its target never completed it"
@@ -211,4 +212,4 @@ def heartbeats_extend_leases(history: History) -> Iterator[Violation]:
 
 
 def _acknowledged(history: History, kind: str) -> Iterator[Operation]:
-    return (one for one in history.operations if one.kind == kind and one.result == "ok")
+    return (op for op in history.operations if op.kind == kind and op.result == "ok")

@@ -19,7 +19,7 @@ from chaos.history.events import (
     Redriven,
     Violation,
 )
-from chaos.history.queries import latest_state, redriven_runs
+from chaos.history.queries import backfill_id_of, latest_state, redriven_runs
 from chaos.history.tick_oracle import ticks_of
 from node.interface import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
 
@@ -60,7 +60,7 @@ def _run_violations(
 
 def backfills_finish(history: History) -> Iterator[Violation]:
     """Check that a backfill completes when all its runs finish, and that only a client or a job deletion cancels it."""
-    requested = {one.subject for one in history.operations if one.kind in ("cancel_backfill", "delete")}
+    requested = {op.subject for op in history.operations if op.kind in ("cancel_backfill", "delete")}
     redriven = redriven_runs(history)
     for state in history.states:
         runs = _runs_by_backfill(state)
@@ -90,15 +90,15 @@ def _is_stuck(history: History, runs: list[Run]) -> bool:
 
 def backfills_match_requests(history: History) -> Iterator[Violation]:
     """Check that every acknowledged backfill is stored as requested, and that no other exists, even from a dry run."""
-    requested = [one for one in history.operations if one.kind == "backfill" and one.result != "fail"]
-    ranges = {one.backfill_range for one in requested}
+    requested = [op for op in history.operations if op.kind == "backfill" and op.result != "fail"]
+    ranges = {op.backfill_range for op in requested}
     for state in history.states:
-        for one in requested:
-            found = state.backfills.get(one.subject or "")
-            if found is None and _may_be_pruned(history, state, one):
+        for op in requested:
+            found = state.backfills.get(op.subject or "")
+            if found is None and _may_be_pruned(history, state, op):
                 continue
-            if one.result == "ok" and (found is None or _range_of(found) != one.backfill_range):
-                message = f"{state.node}: backfill {one.subject} was acknowledged but is stored as {found}"
+            if op.result == "ok" and (found is None or _range_of(found) != op.backfill_range):
+                message = f"{state.node}: backfill {op.subject} was acknowledged but is stored as {found}"
                 yield Violation("durability", message)
         for backfill in state.backfills.values():
             if _range_of(backfill) not in ranges:
@@ -158,21 +158,15 @@ def cancelled_backfills_stop(history: History) -> Iterator[Violation]:
 
 
 def _lost_cancels(history: History, operation: Operation) -> Iterator[Violation]:
-    requests = [one for one in history.operations if one.kind == "backfill" and one.subject == operation.subject]
+    requests = [op for op in history.operations if op.kind == "backfill" and op.subject == operation.subject]
     for state in history.states:
         found = state.backfills.get(operation.subject or "")
-        if found is None and any(_may_be_pruned(history, state, one) for one in requests):
+        if found is None and any(_may_be_pruned(history, state, op) for op in requests):
             continue
         if found is None or found.state != "cancelled":
             label = "unknown" if found is None else found.state
             message = f"backfill {operation.subject} is {label}, but was cancelled at {operation.ended_s:.3f}"
             yield Violation("effective-changes", f"{state.node}: {message}")
-
-
-def backfill_id_of(run_id: str) -> str | None:
-    """Return the ID of the run's backfill, or None. It is the third part of the run ID, after a "b"."""
-    parts = run_id.split("-", 2)
-    return parts[2][1:] if len(parts) == 3 and parts[2].startswith("b") else None
 
 
 def _runs_by_backfill(state: FinalState) -> Mapping[str, list[Run]]:
@@ -232,7 +226,7 @@ def overrides_match_requests(history: History) -> Iterator[Violation]:
     latest = latest_state(history)
     runs = latest.runs
     redriven = redriven_runs(history)
-    requested = {one.subject: one for one in history.operations if one.result == "ok"}
+    requested = {op.subject: op for op in history.operations if op.result == "ok"}
     for run in runs.values():
         operation = requested.get(backfill_id_of(run.run_id) or run.run_id)
         if operation is None or operation.kind not in ("run_now", "backfill"):
@@ -247,10 +241,10 @@ def overrides_match_requests(history: History) -> Iterator[Violation]:
 
 
 def waiting_runs_are_not_skipped(history: History) -> Iterator[Violation]:
-    """Check that a run with its own `allow` or `queue_all` policy is not skipped for an overlap, except by `replace`."""
+    """Check that a run with its own `allow` or `queue_all` policy is skipped for an overlap only by `replace`."""
     latest = latest_state(history)
     jobs, runs = latest.jobs, latest.runs
-    requested = {one.subject: one.overlap_policy for one in history.operations if one.kind in ("run_now", "backfill")}
+    requested = {op.subject: op.overlap_policy for op in history.operations if op.kind in ("run_now", "backfill")}
     before = {run_id: requested.get(backfill_id_of(run_id) or run_id) for run_id in redriven_runs(history)}
     replacing = {run.run_id for run in runs.values() if _policy_of(run, jobs, before) == "replace"}
     for run in runs.values():

@@ -27,6 +27,7 @@ from chaos.history.queries import jobs_with_constant, latest_state, redriven_run
 from node.interface import Job, Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
+HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
 def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
@@ -42,7 +43,7 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
         active: list[Span] = []
         for span in sorted(spans):
             active = [other for other in active if other.last > span.first]
-            before = [one for one in active if one.run_id not in allowed or one.release_ms < span.release_ms]
+            before = [item for item in active if item.run_id not in allowed or item.release_ms < span.release_ms]
             if before and span.run_id not in allowed:
                 message = f"job {job_id}: run {span.run_id} was dispatched while {before[0].run_id} was active"
                 yield Violation("concurrency-limits", message)
@@ -61,7 +62,7 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
     }
     allowed = _allowed(history)
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
-    completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed)}
+    completed = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed)}
     previous: dict[str, TargetCall] = {}
     for call in sorted(history.calls, key=lambda call: call.at_s):
         if call.job_id not in exclusive or call.run_id in allowed:
@@ -177,9 +178,6 @@ def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
                 entry.run_id in holder
             ):
                 held[holder[entry.run_id]].discard(entry.run_id)
-
-
-HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
 def teams_stay_within_quota(history: History) -> Iterator[Violation]:

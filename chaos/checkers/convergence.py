@@ -20,6 +20,22 @@ Covers three 4 s attempts, two backoffs of up to 2.2 s, a session TTL, an electi
 WRITES = ("create", "delete", "run_now")
 LAG_MAX = 50
 """Log entries by which final states may differ. Jobs keep firing while the states are read."""
+LEADER_S = 5.0
+"""Time after healing for all nodes to agree on a leader."""
+CAUGHT_UP_S = 30.0
+"""Time after healing for every node to catch up."""
+DRAINED_S = 30.0
+"""Time after healing to start all runs that were released before it."""
+DRAIN_EXIT_S = 15.0
+"""Upper bound on the time that a draining node takes to exit."""
+LEADER_CHANGES_MAX = 1
+"""Leader changes tolerated after recovery, to allow for a slow machine."""
+REQUEST_S_MAX = RETRIES_MAX * (REQUEST_TIMEOUT_S + RETRY_DELAY_S) + 1.0
+TARGET_OPERATIONS = ("complete", "heartbeat")
+CALL_S_MAX = 10.0
+"""Upper bound on the attempt timeouts of the default workload."""
+SESSION_EXPIRED_S = 30.0
+"""Downtime after which a node's session must have ended, even across leader changes."""
 
 
 def no_errors(history: History) -> Iterator[Violation]:
@@ -76,18 +92,6 @@ def replicas_agree(history: History) -> Iterator[Violation]:
         yield Violation("replica-agreement", f"a replica lags behind: applied indexes are {sorted(digests)}")
 
 
-LEADER_S = 5.0
-"""Time after healing for all nodes to agree on a leader."""
-CAUGHT_UP_S = 30.0
-"""Time after healing for every node to catch up."""
-DRAINED_S = 30.0
-"""Time after healing to start all runs that were released before it."""
-DRAIN_EXIT_S = 15.0
-"""Upper bound on the time that a draining node takes to exit."""
-LEADER_CHANGES_MAX = 1
-"""Leader changes tolerated after recovery, to allow for a slow machine."""
-
-
 def leader_is_elected(history: History) -> Iterator[Violation]:
     """Check that all nodes agree on a leader within 5 s of healing."""
     agreed_s = history.leader_agreed_s
@@ -141,17 +145,9 @@ def leader_changes(history: History) -> int:
     before = [seen.node for seen in led if seen.at_s <= since_s]
     after = [seen.node for seen in led if seen.at_s > since_s]
     return sum(
-        one != other and not (one is not None and history.went_down(one, since_s, since_s + DRAIN_EXIT_S))
-        for one, other in pairwise([*before[-1:], *after])
+        old != new and not (old is not None and history.went_down(old, since_s, since_s + DRAIN_EXIT_S))
+        for old, new in pairwise([*before[-1:], *after])
     )
-
-
-REQUEST_S_MAX = RETRIES_MAX * (REQUEST_TIMEOUT_S + RETRY_DELAY_S) + 1.0
-TARGET_OPERATIONS = ("complete", "heartbeat")
-CALL_S_MAX = 10.0
-"""Upper bound on the attempt timeouts of the default workload."""
-SESSION_EXPIRED_S = 30.0
-"""Downtime after which a node's session must have ended, even across leader changes."""
 
 
 def every_request_ends(history: History) -> Iterator[Violation]:
@@ -163,8 +159,8 @@ def every_request_ends(history: History) -> Iterator[Violation]:
         is_open = operation.kind in TARGET_OPERATIONS and operation.ended_s > history.end_s
         ended_s = history.end_s if is_open else operation.ended_s
         if ended_s - operation.invoked_s > REQUEST_S_MAX:
-            message = f"{operation.client}: {operation.kind} sent at {operation.invoked_s:.3f} ended at {operation.ended_s:.3f}"
-            yield Violation("termination", message)
+            message = f"{operation.kind} sent at {operation.invoked_s:.3f} ended at {operation.ended_s:.3f}"
+            yield Violation("termination", f"{operation.client}: {message}")
 
 
 def every_session_ends(history: History) -> Iterator[Violation]:

@@ -123,7 +123,7 @@ def _may_end_lost(cycle: _Cycle) -> bool:
 
 
 def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
-    """Return whether the attempt may count as the job's own failure. The `attempts` module checks what follows a 202."""
+    """Return whether the attempt may count as the job's own failure. `attempts.py` checks what follows a 202."""
     if _timed_out_while_paused(history, claim):
         return True
     if claim.call is None:

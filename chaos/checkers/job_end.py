@@ -49,10 +49,12 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
     """
     state = latest_state(history)
     called = {call.run_id for call in first_deliveries(history)}
-    started = {(one.run_id, one.token) for one in history.truth if isinstance(one, Started)}
-    started -= {(one.run_id, one.token) for one in history.truth if isinstance(one, Withdrawn) and one.code == "ok"}
+    started = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Started)}
+    started -= {
+        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Withdrawn) and entry.code == "ok"
+    }
     maybe_called = called | {run_id for run_id, _ in started}
-    deleted = {one.subject for one in history.operations if one.kind == "delete"}
+    deleted = {op.subject for op in history.operations if op.kind == "delete"}
     for job_id, (definition, *_) in requested_definitions(history).items():
         job = state.jobs.get(job_id)
         if job is None or definition.max_runs is None or not is_recorded(history, definition):
@@ -70,7 +72,7 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
 
 def completed_jobs_auto_delete(history: History) -> Iterator[Violation]:
     """Check that a job with auto-delete is deleted soon after it completes, never earlier, and that no other job is."""
-    deleted = {one.subject for one in history.operations if one.kind == "delete"}
+    deleted = {op.subject for op in history.operations if op.kind == "delete"}
     too_early = _deleted_before_last_run(history)
     for state in history.states:
         for job in state.jobs.values():
@@ -105,7 +107,9 @@ def _deleted_before_last_run(history: History) -> set[str]:
     Uses log order, because the clocks that timestamp a deletion and a result may be an hour apart.
     """
     deleted = {
-        one.job_id: one.index for one in history.truth if isinstance(one, JobAutoChanged) and one.version is None
+        entry.job_id: entry.index
+        for entry in history.truth
+        if isinstance(entry, JobAutoChanged) and entry.version is None
     }
     last: dict[str, int] = {}
     job_of: dict[str, str] = {}
@@ -161,9 +165,9 @@ def _pause_violations(history: History, entry: JobAutoChanged) -> Iterator[Viola
     if job is None:
         return
     claims = Counter(
-        one.run_id
-        for one in history.truth
-        if isinstance(one, Claimed) and one.job_id == entry.job_id and one.index <= entry.index
+        event.run_id
+        for event in history.truth
+        if isinstance(event, Claimed) and event.job_id == entry.job_id and event.index <= entry.index
     )
     if job.pause_on_failure is None or claims.total() < job.pause_on_failure:
         message = f"job {entry.job_id} paused itself at index {entry.index}, after only {claims.total()} attempts"

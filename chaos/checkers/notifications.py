@@ -23,7 +23,7 @@ EventKey = tuple[str, str, int | None]
 
 def every_notification_arrives(history: History) -> Iterator[Violation]:
     """Check that every subscribed dead run, failed attempt, late start and skip reaches the receiver."""
-    sent = {_key(one) for one in history.notifications if one.accepted}
+    sent = {_key(notification) for notification in history.notifications if notification.accepted}
     redriven = _redriven(history)
     for state in history.states:
         for job, notify in _subscribed(history, state):
@@ -37,8 +37,8 @@ def every_notification_arrives(history: History) -> Iterator[Violation]:
                         yield Violation("notifications", message)
 
 
-def _key(one: Notification) -> EventKey:
-    return (one.event, one.run_id, one.attempt if one.event == "failed" else None)
+def _key(notification: Notification) -> EventKey:
+    return (notification.event, notification.run_id, notification.attempt if notification.event == "failed" else None)
 
 
 def _subscribed(history: History, state: FinalState) -> Iterator[tuple[Job, Notify]]:
@@ -54,7 +54,7 @@ def _subscribed(history: History, state: FinalState) -> Iterator[tuple[Job, Noti
 
 def _redriven(history: History) -> set[str | None]:
     """Return the run and job IDs for which a redrive was requested."""
-    return {one.subject for one in history.operations if one.kind.startswith("redrive")}
+    return {op.subject for op in history.operations if op.kind.startswith("redrive")}
 
 
 def _expected(history: History, notify: Notify, run: Run) -> Iterator[EventKey]:
@@ -81,8 +81,8 @@ def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]
 
 def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
     """Return whether the attempt was the first to start, and started late. A lost attempt's start may be unknown."""
-    earlier = [one for one in run.attempts if one.attempt < attempt.attempt]
-    is_first = all(one.outcome is AttemptOutcome.LOST and one.started_ms is None for one in earlier)
+    earlier = [other for other in run.attempts if other.attempt < attempt.attempt]
+    is_first = all(attempt.outcome is AttemptOutcome.LOST and attempt.started_ms is None for attempt in earlier)
     if not is_first or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
         return False
     return attempt.started_ms - run.release_ms >= notify.late_s * 1000
@@ -99,7 +99,11 @@ def recoveries_are_notified(history: History) -> Iterator[Violation]:
             if "recovered" not in notify.on:
                 continue
             sent = sorted(
-                {(one.number, one.event, one.run_id) for one in history.notifications if one.job_id == job.job_id}
+                {
+                    (notification.number, notification.event, notification.run_id)
+                    for notification in history.notifications
+                    if notification.job_id == job.job_id
+                }
             )
             yield from _spurious_recoveries(sent)
             for run in runs_of(state, job.job_id):
@@ -140,32 +144,37 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
     latest = latest_state(history)
     first: dict[str, Notification] = {}
     redriven = _redriven(history)
-    for one in history.notifications:
-        before = first.setdefault(one.message_id, one)
-        if (before.number, _key(before)) != (one.number, _key(one)):
-            yield Violation("notifications", f"message {one.message_id} changed from {_key(before)} to {_key(one)}")
-        job, run = latest.jobs.get(one.job_id), latest.runs.get(one.run_id)
-        if job is None or run is None or {one.run_id, one.job_id} & redriven:
+    for notification in history.notifications:
+        before = first.setdefault(notification.message_id, notification)
+        if (before.number, _key(before)) != (notification.number, _key(notification)):
+            yield Violation(
+                "notifications",
+                f"message {notification.message_id} changed from {_key(before)} to {_key(notification)}",
+            )
+        job, run = latest.jobs.get(notification.job_id), latest.runs.get(notification.run_id)
+        if job is None or run is None or {notification.run_id, notification.job_id} & redriven:
             continue
-        problem = _problem(one, job.notify, run)
+        problem = _problem(notification, job.notify, run)
         if problem is not None:
-            yield Violation("notifications", f"spurious {one.event} notification for run {one.run_id}: {problem}")
+            yield Violation(
+                "notifications", f"spurious {notification.event} notification for run {notification.run_id}: {problem}"
+            )
 
 
-def _problem(one: Notification, notify: Notify | None, run: Run) -> str | None:
-    if notify is None or one.event not in notify.on or one.url != notify.url:
+def _problem(notification: Notification, notify: Notify | None, run: Run) -> str | None:
+    if notify is None or notification.event not in notify.on or notification.url != notify.url:
         return "the job did not subscribe to it"
-    if one.event == "dead" and (run.state is not RunState.DEAD or one.failures < notify.threshold):
-        return f"the run is {run.state.value}, after {one.failures} consecutive dead runs"
-    if one.event == "recovered" and run.state is not RunState.SUCCEEDED:
+    if notification.event == "dead" and (run.state is not RunState.DEAD or notification.failures < notify.threshold):
+        return f"the run is {run.state.value}, after {notification.failures} consecutive dead runs"
+    if notification.event == "recovered" and run.state is not RunState.SUCCEEDED:
         return f"the run is {run.state.value}"
-    if one.event == "skipped" and (run.reason or "").partition(":")[0] not in NOTIFIED_SKIPS:
+    if notification.event == "skipped" and (run.reason or "").partition(":")[0] not in NOTIFIED_SKIPS:
         return f"the run is {run.state.value} ({run.reason})"
-    if one.event == "late" and (one.late_s or 0.0) < notify.late_s:
-        return f"the run was only {one.late_s} s late"
-    is_dead = run.state is RunState.DEAD and one.attempt == run.attempt
-    if one.event == "failed" and not is_dead and not any(_failed(run, one.attempt)):
-        return f"attempt {one.attempt} did not fail"
+    if notification.event == "late" and (notification.late_s or 0.0) < notify.late_s:
+        return f"the run was only {notification.late_s} s late"
+    is_dead = run.state is RunState.DEAD and notification.attempt == run.attempt
+    if notification.event == "failed" and not is_dead and not any(_failed(run, notification.attempt)):
+        return f"attempt {notification.attempt} did not fail"
     return None
 
 

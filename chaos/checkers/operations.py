@@ -20,9 +20,11 @@ from chaos.history.events import (
 from chaos.history.queries import first_deliveries, latest_state
 from node.interface import FINAL_STATES, Job, Run, RunKind, RunState
 
+CHANGES = ("pause", "resume", "update")
+
 
 def cancels_are_durable(history: History) -> Iterator[Violation]:
-    """Check that a run whose cancellation was acknowledged ends cancelled on every node, whatever its attempt returns."""
+    """Check that a run whose cancellation was acknowledged ends cancelled on every node, whatever its result."""
     for cancel in _acknowledged(history):
         for state in history.states:
             run = state.runs.get(cancel.subject or "")
@@ -42,7 +44,9 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
     for call in history.calls:
         effects[call.run_id].append(call)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
-    completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed) and one.code == "ok"}
+    completed = {
+        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed) and entry.code == "ok"
+    }
     for cancel in _acknowledged(history):
         if not cancel.effective:
             continue
@@ -61,15 +65,12 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
 
 
 def _acknowledged(history: History) -> Iterator[Operation]:
-    return (one for one in history.operations if one.kind == "cancel" and one.result == "ok")
+    return (op for op in history.operations if op.kind == "cancel" and op.result == "ok")
 
 
 def _kill_deadline_s(history: History, cancel: Operation, call: TargetCall) -> float:
     resumed_s = history.outage_end_s(call.node, cancel.ended_s)
     return cancel.ended_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
-
-
-CHANGES = ("pause", "resume", "update")
 
 
 def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
@@ -97,6 +98,20 @@ def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
             yield Violation("effective-changes", message)
 
 
+def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
+    """Check that no run of a job has its first delivery after the job's deletion is acknowledged."""
+    deleted = {
+        operation.subject: operation.ended_s
+        for operation in history.operations
+        if operation.kind == "delete" and operation.result == "ok" and operation.effective is not False
+    }
+    for call in first_deliveries(history):
+        deleted_s = deleted.get(call.job_id)
+        if deleted_s is not None and call.at_s > deleted_s:
+            message = f"run {call.run_id} started at {call.at_s:.3f}, after its job was deleted at {deleted_s:.3f}"
+            yield Violation("effective-changes", message)
+
+
 def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, TargetCall]]:
     """Yield each effective change with each of its job's first deliveries that started after the acknowledgement."""
     effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
@@ -111,8 +126,8 @@ def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, Targe
 
 def _next_change_s(history: History, change: Operation) -> float:
     """Return the time at which the next change to the job was requested, whatever its result."""
-    requested = (one for one in history.operations if one.subject == change.subject and one.kind in CHANGES)
-    return min((one.invoked_s for one in requested if one.invoked_s > change.invoked_s), default=float("inf"))
+    requested = (op for op in history.operations if op.subject == change.subject and op.kind in CHANGES)
+    return min((op.invoked_s for op in requested if op.invoked_s > change.invoked_s), default=float("inf"))
 
 
 def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
@@ -167,7 +182,7 @@ def no_unrequested_redrives(history: History) -> Iterator[Violation]:
     for operation in history.operations:
         if operation.kind in ("redrive", "redrive_dead"):
             requested[operation.subject or ""] += operation.tries
-    for run_id, count in Counter(one.run_id for one in history.truth if isinstance(one, Redriven)).items():
+    for run_id, count in Counter(entry.run_id for entry in history.truth if isinstance(entry, Redriven)).items():
         job_id = runs[run_id].job_id if run_id in runs else ""
         if count > requested[run_id] + requested[job_id]:
             message = (
@@ -184,7 +199,7 @@ def _backoff_ms_max(job: Job, run: Run) -> int:
 
 def _progress_s(history: History, job: Job, run: Run) -> float:
     """Return the time of the run's last progress or scheduled retry, on the test clock."""
-    ended_ms = max((one.finished_ms or 0 for one in run.attempts), default=0)
+    ended_ms = max((attempt.finished_ms or 0 for attempt in run.attempts), default=0)
     progress_ms = max(run.release_ms, run.claimed_ms or 0, run.finished_ms or 0, ended_ms)
     if run.retry_at_ms is not None:
         progress_ms = max(progress_ms, min(run.retry_at_ms, progress_ms + _backoff_ms_max(job, run)))

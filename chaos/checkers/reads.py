@@ -23,6 +23,7 @@ FREE = ""
 IMMUTABLE_STATES = FINAL_STATES - {RunState.DEAD}
 NAME_TAKEN = 409
 NOT_FOUND = 404
+CLIENT_ERRORS = range(400, 500)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -229,7 +230,7 @@ def listed_names_are_unique(history: History) -> Iterator[Violation]:
 
 
 def read_indexes_are_monotonic(history: History) -> Iterator[Violation]:
-    """Check that a read never returns a lower index than an earlier read. A local read is backdated by its staleness."""
+    """Check that a read never returns a lower index than an earlier read, allowing for reported staleness."""
     returned = sorted(
         (operation.ended_s, operation.observed.applied_index)
         for operation in history.operations
@@ -284,7 +285,7 @@ def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
     }
     pruned_s = {entry.run_id: entry.at_s - OBSERVATION_LAG_S for entry in history.truth if isinstance(entry, Pruned)}
     last: dict[str, tuple[float, str, int]] = {}
-    for operation in sorted(history.operations, key=lambda one: one.ended_s):
+    for operation in sorted(history.operations, key=lambda item: item.ended_s):
         if operation.kind != "read_run" or operation.result != "ok" or operation.subject is None:
             continue
         seen, run_id = operation.observed, operation.subject
@@ -302,9 +303,6 @@ def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
             message = f"run {run_id} regressed from {state_before} (token {token_before}) to {state} (token {token})"
             yield Violation("linearizable-reads", message)
         last[run_id] = (operation.ended_s, state, token)
-
-
-CLIENT_ERRORS = range(400, 500)
 
 
 def idempotency_keys_hold(history: History) -> Iterator[Violation]:
@@ -329,8 +327,8 @@ def repeats_are_accepted(history: History) -> Iterator[Violation]:
     """
     for operation in history.operations:
         if operation.kind == "repeat" and operation.error_status not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
-            message = f"repeated create of {operation.original_job_id} was rejected: {operation.error_status} {operation.detail}"
-            yield Violation("durability", message)
+            error = f"{operation.error_status} {operation.detail}"
+            yield Violation("durability", f"repeated create of {operation.original_job_id} was rejected: {error}")
 
 
 def invalid_requests_are_rejected(history: History) -> Iterator[Violation]:

@@ -50,7 +50,7 @@ def _early_pruning_problem(run: Run, job: Job | None, runs: Sequence[Run], now_m
 
 def _newer(run: Run, runs: Sequence[Run], now_ms: int) -> int:
     """Count the newer runs in the job's history. A backfill run sorts after the scheduled run of the same tick."""
-    return sum((one.due_ms, one.run_id) > (run.due_ms, run.run_id) and one.created_ms <= now_ms for one in runs)
+    return sum((other.due_ms, other.run_id) > (run.due_ms, run.run_id) and other.created_ms <= now_ms for other in runs)
 
 
 def _keep_ms(job: Job | None) -> float:

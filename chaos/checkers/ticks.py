@@ -14,10 +14,9 @@ from typing import Any
 
 import msgspec
 
-from chaos.checkers.backfills import backfill_id_of
 from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import CalendarSet, Defined, FinalState, Fired, History, Operation, Violation
-from chaos.history.queries import latest_state, requested_definitions, requested_retries
+from chaos.history.queries import backfill_id_of, latest_state, requested_definitions, requested_retries
 from chaos.history.tick_oracle import ticks_of
 from node.interface import Job, JobRequest, Run, RunKind, RunState, SkipReason
 
@@ -28,6 +27,10 @@ AHEAD_MS = 60_000
 CLOCK_SKEW_MS = 4_000
 """Maximum error of the node clocks that determine a job's first tick."""
 WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
+CALENDAR_LAG_S = 20.0
+"""Time for which a replaced calendar may still apply: the longest that an earlier proposal can be pending."""
+_DEFAULTED = ("tz", "misfire_policy")
+"""Fields that the server chooses when the request omits them."""
 
 
 def one_run_per_tick(history: History) -> Iterator[Violation]:
@@ -181,10 +184,6 @@ def _ticks_of(run: Run, ticks: set[int], single: set[int]) -> Iterator[int]:
         yield -run.due_ms
 
 
-CALENDAR_LAG_S = 20.0
-"""Time for which a replaced calendar may still apply: the longest that an earlier proposal can be pending."""
-
-
 def calendars_are_obeyed(history: History) -> Iterator[Violation]:
     """Check that no tick fires on an excluded day, and that none is skipped for a calendar on an allowed day.
 
@@ -221,10 +220,6 @@ def calendars_are_durable(history: History) -> Iterator[Violation]:
             yield Violation("durability", message)
 
 
-_DEFAULTED = ("tz", "misfire_policy")
-"""Fields that the server chooses when the request omits them."""
-
-
 def stored_jobs_match_requests(history: History) -> Iterator[Violation]:
     """Check that every stored job equals the last acknowledged definition, or one whose outcome is unknown."""
     jobs = latest_state(history).jobs
@@ -256,20 +251,20 @@ def _differences(job: Job, definition: JobRequest) -> list[str]:
 def dropped_runs_have_a_cause(history: History) -> Iterator[Violation]:
     """Check that a run is skipped or cancelled only for a reason that a definition or request allows."""
     requested = requested_definitions(history)
-    operations = [one for one in history.operations if one.result != "fail" and one.observed is None]
+    operations = [op for op in history.operations if op.result != "fail" and op.observed is None]
     for run in latest_state(history).runs.values():
         if run.state not in (RunState.SKIPPED, RunState.CANCELLED) or run.job_id not in requested:
             continue
         subjects = (run.job_id, run.run_id, backfill_id_of(run.run_id) or run.run_id)
-        relevant = [one for one in operations if one.subject in subjects or one.job_id == run.job_id]
+        relevant = [op for op in operations if op.subject in subjects or op.job_id == run.job_id]
         if not _has_cause(run, requested[run.job_id], relevant):
             message = f"run {run.run_id} is {run.state.value} ({run.reason}), which no definition or request allows"
             yield Violation("no-silent-skips", message)
 
 
 def _has_cause(run: Run, definitions: Sequence[JobRequest], operations: Sequence[Operation]) -> bool:
-    kinds = {one.kind for one in operations}
-    policies = {one.overlap_policy for one in operations} | {definition.overlap_policy for definition in definitions}
+    kinds = {op.kind for op in operations}
+    policies = {op.overlap_policy for op in operations} | {definition.overlap_policy for definition in definitions}
     if run.state is RunState.CANCELLED:
         return bool(kinds & {"cancel", "cancel_backfill", "delete"}) or "replace" in policies
     paused = "pause" in kinds or any(definition.pause_on_failure for definition in definitions)

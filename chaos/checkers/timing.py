@@ -21,6 +21,13 @@ LEFT_ALONE_S = 25.0
 """Minimum time for which a node must be the only one left before the cluster trusts its clock."""
 AGREED_S = 3.0
 """Time for all nodes to learn the cluster time: two session renewals."""
+RECOVERED_S = 10.0
+"""Time after healing for the backlog to clear."""
+DELAY_P99_MAX_S = 2.0
+ENFORCED_S = 15.0
+"""Time to enforce a deadline after it passes or after healing. Covers cluster clock lag and killing the attempt."""
+CLOCK_SKEW_S = 12.0
+"""Maximum lag of the deciding clock. A restarted node may be 10 s off until it hears from the others."""
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
@@ -106,20 +113,6 @@ def _within(at_s: float, times: list[tuple[float, float]]) -> bool:
     return any(from_s <= at_s <= until_s for from_s, until_s in times)
 
 
-RECOVERED_S = 10.0
-"""Time after healing for the backlog to clear."""
-DELAY_P99_MAX_S = 2.0
-
-
-def start_delay_is_bounded(history: History) -> Iterator[Violation]:
-    """Check that 99% of the runs released after recovery start within 2 s."""
-    delay = start_delay(history, history.healed_s + RECOVERED_S)
-    if delay.p99_s > DELAY_P99_MAX_S:
-        yield Violation(
-            "start-delay", f"p99 delay of {delay.count} starts is {delay.p99_s:.3f} s (max {delay.max_s:.3f} s)"
-        )
-
-
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StartDelay:
     """Distribution of the time from release to first delivery. All zeros if no run started."""
@@ -139,6 +132,15 @@ class StartDelayByPhase:
     """From the first fault until healing."""
     recovered: StartDelay
     """From RECOVERED_S after healing."""
+
+
+def start_delay_is_bounded(history: History) -> Iterator[Violation]:
+    """Check that 99% of the runs released after recovery start within 2 s."""
+    delay = start_delay(history, history.healed_s + RECOVERED_S)
+    if delay.p99_s > DELAY_P99_MAX_S:
+        yield Violation(
+            "start-delay", f"p99 delay of {delay.count} starts is {delay.p99_s:.3f} s (max {delay.max_s:.3f} s)"
+        )
 
 
 def start_delay_by_phase(history: History) -> StartDelayByPhase:
@@ -173,12 +175,6 @@ def _quantile(delays: Sequence[float], fraction: float) -> float:
     return delays[min(int(len(delays) * fraction), len(delays) - 1)] if delays else 0.0
 
 
-ENFORCED_S = 15.0
-"""Time to enforce a deadline after it passes or after healing. Covers cluster clock lag and killing the attempt."""
-CLOCK_SKEW_S = 12.0
-"""Maximum lag of the deciding clock. A restarted node may be 10 s off until it hears from the others."""
-
-
 def deadlines_are_enforced(history: History) -> Iterator[Violation]:
     """Check that a run is ended within 15 s of its start deadline or run timeout."""
     called = {call.run_id for call in history.calls}
@@ -201,7 +197,9 @@ def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     If no call was recorded, a first claim that led to a result counts as the delivery.
     """
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
-    finished = {(one.run_id, one.token) for one in history.truth if isinstance(one, Finished) and one.code == "ok"}
+    finished = {
+        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Finished) and entry.code == "ok"
+    }
     delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
     for entry in history.truth:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:

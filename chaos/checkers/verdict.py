@@ -6,121 +6,21 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from chaos.checkers.attempts import (
-    attempts_are_sequential,
-    call_tokens_never_decrease,
-    calls_have_claims,
-    completions_are_durable,
-    heartbeats_extend_leases,
-    silent_targets_time_out,
-    stale_completions_are_fenced,
-    successes_match_target,
-    tokens_increase,
-)
-from chaos.checkers.backfills import (
-    backfills_cover_their_range,
-    backfills_finish,
-    backfills_match_requests,
-    cancelled_backfills_stop,
-    dry_runs_are_accurate,
-    overrides_match_requests,
-    targets_receive_args,
-    targets_receive_due_time,
-    waiting_runs_are_not_skipped,
-)
-from chaos.checkers.cluster import (
-    attacks_harm_no_node,
-    bystander_requests,
-    bystander_requests_succeed,
-    bystander_ticks,
-    bystander_ticks_are_on_time,
-    comparable_samples,
-    dead_nodes_hold_no_claims,
-    deleted_jobs_start_nothing,
-    ended_sessions_kill_attempts,
-    ended_sessions_start_nothing,
-    no_resource_leaks,
-    runs_match_node_tags,
-    valid_floods_are_accepted,
-    workers_only_execute,
-)
-from chaos.checkers.concurrency import (
-    calls_do_not_overlap,
-    catch_up_drops_no_ticks,
-    catch_up_runs_in_order,
-    exclusive_jobs,
-    exclusive_runs_do_not_overlap,
-    jobs_stay_within_max_concurrent,
-    quota_usage_matches_claims,
-    sessions_stay_within_capacity,
-    skips_have_reasons,
-    teams_stay_within_quota,
-)
-from chaos.checkers.convergence import (
-    WRITES,
-    acknowledged_writes_are_durable,
-    backlog_drains,
-    every_call_ends,
-    every_request_ends,
-    every_session_ends,
-    leader_is_elected,
-    leader_is_stable,
-    no_errors,
-    no_stuck_runs,
-    replicas_agree,
-    replicas_catch_up,
-)
-from chaos.checkers.delivery import (
-    at_most_once_calls,
-    at_most_once_is_not_repeated,
-    dead_runs_used_their_retries,
-    retries_stay_within_budget,
-)
-from chaos.checkers.job_end import (
-    completed_jobs_auto_delete,
-    failing_jobs_auto_pause,
-    max_runs_counts_executions,
-    schedule_limits_hold,
-)
-from chaos.checkers.notifications import every_notification_arrives, no_spurious_notifications, recoveries_are_notified
-from chaos.checkers.operations import (
-    CHANGES,
-    cancelled_runs_stop,
-    cancels_are_durable,
-    no_unrequested_redrives,
-    old_definitions_start_nothing,
-    paused_jobs_start_no_ticks,
-    redriven_runs_are_dispatched,
-    redriven_runs_finish,
-    redrives_are_durable,
-)
-from chaos.checkers.reads import (
-    idempotency_keys_hold,
-    invalid_requests_are_rejected,
-    job_names_are_linearizable,
-    listed_names_are_unique,
-    read_indexes_are_monotonic,
-    repeats_are_accepted,
-    run_reads_are_monotonic,
-    same_index_reads_agree,
-)
-from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, pruned_runs_stay_deleted
-from chaos.checkers.ticks import (
-    calendars_are_durable,
-    calendars_are_obeyed,
-    dropped_runs_have_a_cause,
-    every_tick_is_recorded,
-    one_run_per_tick,
-    stored_jobs_match_requests,
-)
-from chaos.checkers.timing import (
-    RECOVERED_S,
-    deadlines_are_enforced,
-    no_early_misfires,
-    no_early_starts,
-    no_starts_after_deadline,
-    start_delay,
-    start_delay_is_bounded,
+from chaos.checkers import (
+    attempts,
+    backfills,
+    cluster,
+    concurrency,
+    convergence,
+    delivery,
+    isolation,
+    job_end,
+    notifications,
+    operations,
+    reads,
+    retention,
+    ticks,
+    timing,
 )
 from chaos.history.events import (
     BackfillCancelled,
@@ -193,12 +93,12 @@ def _runs(*states: RunState) -> Count:
 
 
 def _operations(*kinds: str) -> Count:
-    return lambda history: sum(one.kind in kinds and one.result == "ok" for one in history.operations)
+    return lambda history: sum(op.kind in kinds and op.result == "ok" for op in history.operations)
 
 
 def _requests(*kinds: str) -> Count:
     """Count the operations of these kinds, whatever their result."""
-    return lambda history: sum(one.kind in kinds for one in history.operations)
+    return lambda history: sum(op.kind in kinds for op in history.operations)
 
 
 def _tagged(history: History) -> int:
@@ -206,20 +106,20 @@ def _tagged(history: History) -> int:
 
 
 def _claims_of_workers(history: History) -> int:
-    return sum(isinstance(one, Claimed) and one.node in history.workers for one in history.truth)
+    return sum(isinstance(entry, Claimed) and entry.node in history.workers for entry in history.truth)
 
 
 def _down_at_the_end(history: History) -> int:
-    return sum(one.kind == "down" and one.until_s > history.end_s for one in history.outages)
+    return sum(outage.kind == "down" and outage.until_s > history.end_s for outage in history.outages)
 
 
 def _notifications(*events: str) -> Count:
-    return lambda history: sum(not events or one.event in events for one in history.notifications)
+    return lambda history: sum(not events or notification.event in events for notification in history.notifications)
 
 
 def _exclusive_runs(history: History) -> int:
-    exclusive = exclusive_jobs(history)
-    return len({one.run_id for one in history.truth if isinstance(one, Claimed) and one.job_id in exclusive})
+    exclusive = concurrency.exclusive_jobs(history)
+    return len({entry.run_id for entry in history.truth if isinstance(entry, Claimed) and entry.job_id in exclusive})
 
 
 def _backfills(history: History) -> int:
@@ -234,110 +134,131 @@ def _calls(history: History) -> int:
     return len(history.calls)
 
 
-POLICY_CHECKS: tuple[Check, ...] = (
-    Check("no-silent-skips", backfills_cover_their_range, _backfills, "stored backfills"),
-    Check("at-least-once", backfills_finish, _backfills, "stored backfills"),
-    Check("durability", backfills_match_requests, _operations("backfill"), "backfills"),
-    Check("linearizable-reads", dry_runs_are_accurate, _operations("plan"), "dry runs"),
-    Check("effective-changes", cancelled_backfills_stop, _entries(BackfillCancelled), "cancelled backfills"),
-    Check("at-least-once", redriven_runs_are_dispatched, _entries(Redriven), "redrives"),
-    Check("at-least-once", redriven_runs_finish, _entries(Redriven), "redrives"),
-    Check("at-least-once", no_unrequested_redrives, _entries(Redriven), "redrives"),
-    Check("durability", redrives_are_durable, _operations("redrive", "redrive_dead"), "redrives"),
-    Check("durability", targets_receive_args, _calls, "target calls"),
-    Check("no-silent-skips", targets_receive_due_time, _calls, "target calls"),
-    Check("durability", overrides_match_requests, _operations("run_now", "backfill"), "manual runs and backfills"),
-    Check("concurrency-limits", waiting_runs_are_not_skipped, _runs(RunState.SKIPPED), "skips"),
-    Check("no-silent-skips", catch_up_drops_no_ticks, _catch_up_runs, "catch-up runs"),
-    Check("concurrency-limits", catch_up_runs_in_order, _catch_up_runs, "catch-up runs"),
-    Check("no-silent-skips", calendars_are_obeyed, _entries(CalendarSet), "calendar updates"),
-    Check("durability", calendars_are_durable, _operations("calendar"), "calendar updates"),
-    Check("no-silent-skips", schedule_limits_hold, _runs(), "stored runs"),
-    Check("durability", completed_jobs_auto_delete, _entries(JobAutoChanged), "automatic job changes"),
-    Check("effective-changes", failing_jobs_auto_pause, _entries(JobAutoChanged), "automatic job changes"),
-)
-
 CHECKS: tuple[Check, ...] = (
-    *POLICY_CHECKS,
-    Check("no-errors", no_errors, lambda history: len(history.truth), "log events"),
-    Check("no-errors", invalid_requests_are_rejected, _requests("excess"), "invalid requests"),
-    Check("one-run-per-tick", one_run_per_tick, _entries(Fired), "fire commands"),
-    Check("one-run-per-tick", calls_have_claims, _calls, "target calls"),
-    Check("no-silent-skips", every_tick_is_recorded, _runs(), "stored runs"),
-    Check("no-silent-skips", no_early_misfires, _entries(Fired), "fire commands"),
-    Check("no-silent-skips", max_runs_counts_executions, _calls, "target calls"),
+    Check("one-run-per-tick", ticks.one_run_per_tick, _entries(Fired), "fire commands"),
+    Check("one-run-per-tick", attempts.calls_have_claims, _calls, "target calls"),
+    Check("no-silent-skips", ticks.every_tick_is_recorded, _runs(), "stored runs"),
+    Check("no-silent-skips", timing.no_early_misfires, _entries(Fired), "fire commands"),
+    Check("no-silent-skips", job_end.max_runs_counts_executions, _calls, "target calls"),
     Check(
         "no-silent-skips",
-        dropped_runs_have_a_cause,
+        ticks.dropped_runs_have_a_cause,
         _runs(RunState.SKIPPED, RunState.CANCELLED),
         "skipped and cancelled runs",
     ),
-    Check("fencing", tokens_increase, _entries(Claimed, Finished), "claims and results"),
-    Check("fencing", call_tokens_never_decrease, _calls, "target calls"),
-    Check("fencing", stale_completions_are_fenced, _entries(Completed), "completions"),
-    Check("at-least-once", no_stuck_runs, _runs(), "stored runs"),
-    Check("at-least-once", deadlines_are_enforced, _runs(), "stored runs"),
-    Check("at-least-once", no_starts_after_deadline, _entries(Claimed), "claims"),
-    Check("at-least-once", dead_runs_used_their_retries, _runs(RunState.DEAD), "dead runs"),
-    Check("at-least-once", retries_stay_within_budget, _calls, "target calls"),
-    Check("at-least-once", at_most_once_is_not_repeated, at_most_once_calls, "at_most_once calls"),
-    Check("at-least-once", successes_match_target, _runs(RunState.SUCCEEDED), "successful runs"),
-    Check("at-least-once", attempts_are_sequential, _runs(), "stored runs"),
-    Check("at-least-once", completions_are_durable, _operations("complete"), "acknowledged completions"),
-    Check("at-least-once", silent_targets_time_out, _entries(Detached), "asynchronous attempts"),
-    Check("at-least-once", heartbeats_extend_leases, _operations("heartbeat"), "heartbeats"),
-    Check("durability", acknowledged_writes_are_durable, _operations(*WRITES), "acknowledged writes"),
-    Check("durability", stored_jobs_match_requests, _operations("create"), "jobs"),
-    Check("durability", idempotency_keys_hold, _requests("repeat", "misuse"), "reused keys"),
-    Check("durability", repeats_are_accepted, _requests("repeat"), "repeated creates"),
-    Check("replica-agreement", replicas_agree, lambda history: len(history.states), "final states"),
-    Check("concurrency-limits", exclusive_runs_do_not_overlap, _exclusive_runs, "exclusive runs"),
-    Check("concurrency-limits", calls_do_not_overlap, _exclusive_runs, "exclusive runs"),
-    Check("concurrency-limits", skips_have_reasons, _runs(RunState.SKIPPED), "skips"),
-    Check("concurrency-limits", sessions_stay_within_capacity, _entries(Claimed), "claims"),
-    Check("concurrency-limits", teams_stay_within_quota, _entries(QuotaSet), "quotas"),
-    Check("concurrency-limits", jobs_stay_within_max_concurrent, _entries(Claimed), "claims"),
-    Check("concurrency-limits", quota_usage_matches_claims, lambda history: len(history.states), "final states"),
-    Check("effective-changes", cancels_are_durable, _operations("cancel"), "cancels"),
-    Check("effective-changes", cancelled_runs_stop, _operations("cancel"), "cancels"),
-    Check("effective-changes", deleted_jobs_start_nothing, _operations("delete"), "deletes"),
-    Check("effective-changes", old_definitions_start_nothing, _operations(*CHANGES), "changes"),
-    Check("effective-changes", paused_jobs_start_no_ticks, _operations("pause"), "pauses"),
-    Check("lease-safety", ended_sessions_start_nothing, _entries(SessionEnded), "ended sessions"),
-    Check("lease-safety", ended_sessions_kill_attempts, _entries(SessionEnded), "ended sessions"),
-    Check("linearizable-reads", job_names_are_linearizable, _operations("read", "list"), "reads"),
-    Check("linearizable-reads", listed_names_are_unique, _operations("list"), "lists"),
-    Check("linearizable-reads", read_indexes_are_monotonic, _operations("read", "list", "read_run"), "reads"),
-    Check("linearizable-reads", same_index_reads_agree, _operations("read", "list"), "reads"),
-    Check("linearizable-reads", run_reads_are_monotonic, _operations("read_run"), "run reads"),
+    Check("no-silent-skips", backfills.backfills_cover_their_range, _backfills, "stored backfills"),
+    Check("no-silent-skips", backfills.targets_receive_due_time, _calls, "target calls"),
+    Check("no-silent-skips", concurrency.catch_up_drops_no_ticks, _catch_up_runs, "catch-up runs"),
+    Check("no-silent-skips", ticks.calendars_are_obeyed, _entries(CalendarSet), "calendar updates"),
+    Check("no-silent-skips", job_end.schedule_limits_hold, _runs(), "stored runs"),
+    Check("fencing", attempts.tokens_increase, _entries(Claimed, Finished), "claims and results"),
+    Check("fencing", attempts.call_tokens_never_decrease, _calls, "target calls"),
+    Check("fencing", attempts.stale_completions_are_fenced, _entries(Completed), "completions"),
+    Check("at-least-once", convergence.no_stuck_runs, _runs(), "stored runs"),
+    Check("at-least-once", timing.deadlines_are_enforced, _runs(), "stored runs"),
+    Check("at-least-once", timing.no_starts_after_deadline, _entries(Claimed), "claims"),
+    Check("at-least-once", delivery.dead_runs_used_their_retries, _runs(RunState.DEAD), "dead runs"),
+    Check("at-least-once", delivery.retries_stay_within_budget, _calls, "target calls"),
+    Check("at-least-once", delivery.at_most_once_is_not_repeated, delivery.at_most_once_calls, "at_most_once calls"),
+    Check("at-least-once", attempts.successes_match_target, _runs(RunState.SUCCEEDED), "successful runs"),
+    Check("at-least-once", attempts.attempts_are_sequential, _runs(), "stored runs"),
+    Check("at-least-once", attempts.completions_are_durable, _operations("complete"), "acknowledged completions"),
+    Check("at-least-once", attempts.silent_targets_time_out, _entries(Detached), "asynchronous attempts"),
+    Check("at-least-once", attempts.heartbeats_extend_leases, _operations("heartbeat"), "heartbeats"),
+    Check("at-least-once", backfills.backfills_finish, _backfills, "stored backfills"),
+    Check("at-least-once", operations.redriven_runs_are_dispatched, _entries(Redriven), "redrives"),
+    Check("at-least-once", operations.redriven_runs_finish, _entries(Redriven), "redrives"),
+    Check("at-least-once", operations.no_unrequested_redrives, _entries(Redriven), "redrives"),
+    Check(
+        "durability",
+        convergence.acknowledged_writes_are_durable,
+        _operations(*convergence.WRITES),
+        "acknowledged writes",
+    ),
+    Check("durability", ticks.stored_jobs_match_requests, _operations("create"), "jobs"),
+    Check("durability", reads.idempotency_keys_hold, _requests("repeat", "misuse"), "reused keys"),
+    Check("durability", reads.repeats_are_accepted, _requests("repeat"), "repeated creates"),
+    Check("durability", backfills.backfills_match_requests, _operations("backfill"), "backfills"),
+    Check("durability", operations.redrives_are_durable, _operations("redrive", "redrive_dead"), "redrives"),
+    Check("durability", backfills.targets_receive_args, _calls, "target calls"),
+    Check(
+        "durability",
+        backfills.overrides_match_requests,
+        _operations("run_now", "backfill"),
+        "manual runs and backfills",
+    ),
+    Check("durability", ticks.calendars_are_durable, _operations("calendar"), "calendar updates"),
+    Check("durability", job_end.completed_jobs_auto_delete, _entries(JobAutoChanged), "automatic job changes"),
+    Check("replica-agreement", convergence.replicas_agree, lambda history: len(history.states), "final states"),
+    Check("concurrency-limits", concurrency.exclusive_runs_do_not_overlap, _exclusive_runs, "exclusive runs"),
+    Check("concurrency-limits", concurrency.calls_do_not_overlap, _exclusive_runs, "exclusive runs"),
+    Check("concurrency-limits", concurrency.skips_have_reasons, _runs(RunState.SKIPPED), "skips"),
+    Check("concurrency-limits", concurrency.sessions_stay_within_capacity, _entries(Claimed), "claims"),
+    Check("concurrency-limits", concurrency.teams_stay_within_quota, _entries(QuotaSet), "quotas"),
+    Check("concurrency-limits", concurrency.jobs_stay_within_max_concurrent, _entries(Claimed), "claims"),
+    Check(
+        "concurrency-limits",
+        concurrency.quota_usage_matches_claims,
+        lambda history: len(history.states),
+        "final states",
+    ),
+    Check("concurrency-limits", backfills.waiting_runs_are_not_skipped, _runs(RunState.SKIPPED), "skips"),
+    Check("concurrency-limits", concurrency.catch_up_runs_in_order, _catch_up_runs, "catch-up runs"),
+    Check("effective-changes", operations.cancels_are_durable, _operations("cancel"), "cancels"),
+    Check("effective-changes", operations.cancelled_runs_stop, _operations("cancel"), "cancels"),
+    Check("effective-changes", operations.deleted_jobs_start_nothing, _operations("delete"), "deletes"),
+    Check("effective-changes", operations.old_definitions_start_nothing, _operations(*operations.CHANGES), "changes"),
+    Check("effective-changes", operations.paused_jobs_start_no_ticks, _operations("pause"), "pauses"),
+    Check("effective-changes", backfills.cancelled_backfills_stop, _entries(BackfillCancelled), "cancelled backfills"),
+    Check("effective-changes", job_end.failing_jobs_auto_pause, _entries(JobAutoChanged), "automatic job changes"),
+    Check("lease-safety", cluster.ended_sessions_start_nothing, _entries(SessionEnded), "ended sessions"),
+    Check("lease-safety", cluster.ended_sessions_kill_attempts, _entries(SessionEnded), "ended sessions"),
+    Check("linearizable-reads", reads.job_names_are_linearizable, _operations("read", "list"), "reads"),
+    Check("linearizable-reads", reads.listed_names_are_unique, _operations("list"), "lists"),
+    Check("linearizable-reads", reads.read_indexes_are_monotonic, _operations("read", "list", "read_run"), "reads"),
+    Check("linearizable-reads", reads.same_index_reads_agree, _operations("read", "list"), "reads"),
+    Check("linearizable-reads", reads.run_reads_are_monotonic, _operations("read_run"), "run reads"),
+    Check("linearizable-reads", backfills.dry_runs_are_accurate, _operations("plan"), "dry runs"),
     Check(
         "start-delay",
-        start_delay_is_bounded,
-        lambda history: start_delay(history, history.healed_s + RECOVERED_S).count,
+        timing.start_delay_is_bounded,
+        lambda history: timing.start_delay(history, history.healed_s + timing.RECOVERED_S).count,
         "starts after recovery",
     ),
-    Check("start-delay", no_early_starts, _calls, "target calls"),
-    Check("tenant-isolation", bystander_ticks_are_on_time, lambda history: len(bystander_ticks(history)), "ticks"),
-    Check("tenant-isolation", bystander_requests_succeed, lambda history: len(bystander_requests(history)), "requests"),
-    Check("tenant-isolation", attacks_harm_no_node, _requests("attack", "flood"), "attacks"),
-    Check("tenant-isolation", valid_floods_are_accepted, _requests("flood"), "hostile jobs"),
-    Check("placement", runs_match_node_tags, _tagged, "runs with run_on"),
-    Check("placement", workers_only_execute, _claims_of_workers, "worker claims"),
-    Check("placement", dead_nodes_hold_no_claims, _down_at_the_end, "dead nodes"),
-    Check("notifications", every_notification_arrives, _notifications(), "notifications"),
-    Check("notifications", recoveries_are_notified, _notifications("recovered"), "recoveries"),
-    Check("notifications", no_spurious_notifications, _notifications(), "notifications"),
-    Check("retention", no_early_pruning, _entries(Pruned), "pruned runs"),
-    Check("retention", pruned_runs_stay_deleted, _entries(Pruned), "pruned runs"),
-    Check("retention", expired_runs_are_pruned, _entries(Pruned), "pruned runs"),
-    Check("recovery", leader_is_elected, lambda history: len(history.faults), "faults"),
-    Check("recovery", replicas_catch_up, lambda history: len(history.faults), "faults"),
-    Check("recovery", backlog_drains, _calls, "target calls"),
-    Check("recovery", leader_is_stable, lambda history: len(history.leaders), "leader observations"),
-    Check("termination", every_request_ends, lambda history: len(history.operations), "requests"),
-    Check("termination", every_session_ends, _entries(SessionOpened), "sessions"),
-    Check("termination", every_call_ends, _calls, "target calls"),
-    Check("no-leaks", no_resource_leaks, comparable_samples, "samples after healing"),
+    Check("start-delay", timing.no_early_starts, _calls, "target calls"),
+    Check(
+        "tenant-isolation",
+        isolation.bystander_ticks_are_on_time,
+        lambda history: len(isolation.bystander_ticks(history)),
+        "ticks",
+    ),
+    Check(
+        "tenant-isolation",
+        isolation.bystander_requests_succeed,
+        lambda history: len(isolation.bystander_requests(history)),
+        "requests",
+    ),
+    Check("tenant-isolation", isolation.attacks_harm_no_node, _requests("attack", "flood"), "attacks"),
+    Check("tenant-isolation", isolation.valid_floods_are_accepted, _requests("flood"), "hostile jobs"),
+    Check("placement", cluster.runs_match_node_tags, _tagged, "runs with run_on"),
+    Check("placement", cluster.workers_only_execute, _claims_of_workers, "worker claims"),
+    Check("placement", cluster.dead_nodes_hold_no_claims, _down_at_the_end, "dead nodes"),
+    Check("notifications", notifications.every_notification_arrives, _notifications(), "notifications"),
+    Check("notifications", notifications.recoveries_are_notified, _notifications("recovered"), "recoveries"),
+    Check("notifications", notifications.no_spurious_notifications, _notifications(), "notifications"),
+    Check("retention", retention.no_early_pruning, _entries(Pruned), "pruned runs"),
+    Check("retention", retention.pruned_runs_stay_deleted, _entries(Pruned), "pruned runs"),
+    Check("retention", retention.expired_runs_are_pruned, _entries(Pruned), "pruned runs"),
+    Check("recovery", convergence.leader_is_elected, lambda history: len(history.faults), "faults"),
+    Check("recovery", convergence.replicas_catch_up, lambda history: len(history.faults), "faults"),
+    Check("recovery", convergence.backlog_drains, _calls, "target calls"),
+    Check("recovery", convergence.leader_is_stable, lambda history: len(history.leaders), "leader observations"),
+    Check("termination", convergence.every_request_ends, lambda history: len(history.operations), "requests"),
+    Check("termination", convergence.every_session_ends, _entries(SessionOpened), "sessions"),
+    Check("termination", convergence.every_call_ends, _calls, "target calls"),
+    Check("no-leaks", cluster.no_resource_leaks, cluster.comparable_samples, "samples after healing"),
+    Check("no-errors", convergence.no_errors, lambda history: len(history.truth), "log events"),
+    Check("no-errors", reads.invalid_requests_are_rejected, _requests("excess"), "invalid requests"),
 )
 
 

@@ -13,198 +13,21 @@ from typing import Literal
 
 from node.interface import Backfill, Job, JobRequest, Run
 
+HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
+"""The teams of the hostile-tenant workload, and the names of their clients."""
 PROCESS_NAMES = {"node": "node", "log": "Raft"}
 """Display names of a node's two processes."""
 OBSERVATION_LAG_S = 1.0
 """Maximum delay with which a live test observes that an entry was applied."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BucketsAssigned:
-    """Assignment of `count` buckets to a node."""
-
-    index: int
-    node: str
-    count: int
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class VoteSent:
-    """A vote request or response, observed on the network."""
-
-    at_s: float
-    node: str
-    message_type: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Outage:
-    """A period in which a node was down or suspended (SIGSTOP). `until_s` is infinite if it never came back."""
-
-    node: str
-    from_s: float
-    until_s: float
-    kind: Literal["down", "paused"]
-    process: Literal["both", "node", "log"] = "both"
-    """The process that was suspended."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class LeaderObserved:
-    """The leader that a majority knew from `at_s` on, or None if there was none."""
-
-    at_s: float
-    node: str | None
-    term: int
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Sample:
-    """Resource usage of one process of a node, measured from outside."""
-
-    at_s: float
-    node: str
-    process: Literal["node", "log"]
-    descriptors: int
-    threads: int
-    rss_bytes: int
-    disk_bytes: int
-    """Size of the node's data directory, which both processes share."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BackfillRange:
-    """The range of a backfill request: a job's ticks in [`from_ms`, `to_ms`)."""
-
-    job_id: str
-    from_ms: int
-    to_ms: int
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BackfillPlanned:
-    """The response to a backfill dry run."""
-
-    count: int
-    first_ms: int | None
-    last_ms: int | None
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BackfillStepped:
-    """Creation of runs for some of a backfill's ticks."""
-
-    index: int
-    backfill_id: str
-    ticks_ms: Sequence[int]
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BackfillCancelled:
-    """Cancellation of a backfill."""
-
-    index: int
-    backfill_id: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Redriven:
-    """Redrive of a dead run."""
-
-    index: int
-    at_s: float
-    run_id: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class CalendarSet:
-    """A new calendar version.
-
-    `spans` holds the first and last day of each excluded range, as date ordinals. If `tz` is None, each job's own time
-    zone applies.
-    """
-
-    index: int
-    at_s: float
-    name: str
-    version: int
-    tz: str | None
-    spans: Sequence[tuple[int, int]]
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class JobAutoChanged:
-    """An auto-pause or auto-delete. `version` is the job's version after the pause, or None if it was deleted."""
-
-    index: int
-    at_s: float
-    job_id: str
-    version: int | None
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Detached:
-    """Release of a claim after the target responded with 202. `code` is the state machine's result."""
-
-    index: int
-    run_id: str
-    token: int
-    code: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Completed:
-    """A target's asynchronous completion. `code` is the state machine's result, which is also "ok" for a repeat."""
-
-    index: int
-    run_id: str
-    token: int
-    outcome: str
-    code: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Notification:
-    """One try to deliver a notification, recorded by the receiver."""
-
-    at_s: float
-    node: str
-    """The sending node."""
-    message_id: str
-    number: int
-    """Cluster-wide sequence number, in order of creation."""
-    event: str
-    url: str
-    job_id: str
-    run_id: str
-    attempt: int
-    failures: int
-    """Number of consecutive dead runs."""
-    late_s: float | None
-    accepted: bool
-    """True if the receiver accepted it, even if the response was lost."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Pruned:
-    """Deletion of a run by retention. The final states keep its last record."""
-
-    index: int
-    at_s: float
-    run_id: str
-    job_id: str
-
-
-HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
-"""The teams of the hostile-tenant workload, and the names of their clients."""
 RESUME_GRACE_S = 0.5
 """Time after a node resumes in which it may finish a step that it was suspended in."""
 EARLY_S = 0.1
 """Clock error tolerated when deciding whether a run was due before its node was suspended."""
+
+# Client operations.
+
 OperationResult = Literal["ok", "fail", "info"]
 """As in Jepsen: "ok" took effect, "fail" did not and never will, and "info" is indeterminate."""
-
-
 OperationKind = Literal[
     "create", "update", "pause", "resume", "delete", "run_now", "cancel", "quota", "calendar",
     "read", "read_run", "list", "list_runs",
@@ -235,6 +58,24 @@ class Observation:
     """list: there were no further pages, so a job that is absent did not exist."""
     run: tuple[str, int] | None = None
     """read_run: the run's state and token, or None if it was not found."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillRange:
+    """The range of a backfill request: a job's ticks in [`from_ms`, `to_ms`)."""
+
+    job_id: str
+    from_ms: int
+    to_ms: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillPlanned:
+    """The response to a backfill dry run."""
+
+    count: int
+    first_ms: int | None
+    last_ms: int | None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -297,6 +138,9 @@ class Operation:
         return self.observed.stale_s if self.local and self.observed is not None else 0.0
 
 
+# Events in the applied log.
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Defined:
     """Creation (version 1) or update of a job. `first_ms` is the first tick of the new definition."""
@@ -306,6 +150,41 @@ class Defined:
     version: int
     first_ms: int | None
     misfire_grace_s: float
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class JobAutoChanged:
+    """An auto-pause or auto-delete. `version` is the job's version after the pause, or None if it was deleted."""
+
+    index: int
+    at_s: float
+    job_id: str
+    version: int | None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class CalendarSet:
+    """A new calendar version.
+
+    `spans` holds the first and last day of each excluded range, as date ordinals. If `tz` is None, each job's own time
+    zone applies.
+    """
+
+    index: int
+    at_s: float
+    name: str
+    version: int
+    tz: str | None
+    spans: Sequence[tuple[int, int]]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class QuotaSet:
+    """A team's new quota. None means unlimited."""
+
+    index: int
+    team: str
+    max_concurrent: int | None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -370,6 +249,63 @@ class Withdrawn:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Detached:
+    """Release of a claim after the target responded with 202. `code` is the state machine's result."""
+
+    index: int
+    run_id: str
+    token: int
+    code: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Completed:
+    """A target's asynchronous completion. `code` is the state machine's result, which is also "ok" for a repeat."""
+
+    index: int
+    run_id: str
+    token: int
+    outcome: str
+    code: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Redriven:
+    """Redrive of a dead run."""
+
+    index: int
+    at_s: float
+    run_id: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Pruned:
+    """Deletion of a run by retention. The final states keep its last record."""
+
+    index: int
+    at_s: float
+    run_id: str
+    job_id: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillStepped:
+    """Creation of runs for some of a backfill's ticks."""
+
+    index: int
+    backfill_id: str
+    ticks_ms: Sequence[int]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillCancelled:
+    """Cancellation of a backfill."""
+
+    index: int
+    backfill_id: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class SessionOpened:
     """Start of a node's session."""
 
@@ -392,19 +328,22 @@ class SessionEnded:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class QuotaSet:
-    """A team's new quota. None means unlimited."""
+class BucketsAssigned:
+    """Assignment of `count` buckets to a node."""
 
     index: int
-    team: str
-    max_concurrent: int | None
+    node: str
+    count: int
 
 
 Truth = (
-    Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn | Detached
-    | Completed | Redriven | Pruned | BackfillStepped | BackfillCancelled | SessionOpened | SessionEnded | BucketsAssigned
+    Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
+    | Detached | Completed | Redriven | Pruned | BackfillStepped | BackfillCancelled
+    | SessionOpened | SessionEnded | BucketsAssigned
 )  # fmt: skip
 """An event in the applied Raft log."""
+
+# Observations from outside the nodes.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -438,6 +377,28 @@ class TargetCallEnd:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Notification:
+    """One try to deliver a notification, recorded by the receiver."""
+
+    at_s: float
+    node: str
+    """The sending node."""
+    message_id: str
+    number: int
+    """Cluster-wide sequence number, in order of creation."""
+    event: str
+    url: str
+    job_id: str
+    run_id: str
+    attempt: int
+    failures: int
+    """Number of consecutive dead runs."""
+    late_s: float | None
+    accepted: bool
+    """True if the receiver accepted it, even if the response was lost."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Fault:
     """A fault that the nemesis injected. `description` starts with its kind; `until_s` is None if it is instant."""
 
@@ -449,6 +410,53 @@ class Fault:
     @property
     def kind(self) -> str:
         return self.description.partition(" ")[0]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Outage:
+    """A period in which a node was down or suspended (SIGSTOP). `until_s` is infinite if it never came back."""
+
+    node: str
+    from_s: float
+    until_s: float
+    kind: Literal["down", "paused"]
+    process: Literal["both", "node", "log"] = "both"
+    """The process that was suspended."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LeaderObserved:
+    """The leader that a majority knew from `at_s` on, or None if there was none."""
+
+    at_s: float
+    node: str | None
+    term: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class VoteSent:
+    """A vote request or response, observed on the network."""
+
+    at_s: float
+    node: str
+    message_type: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Sample:
+    """Resource usage of one process of a node, measured from outside."""
+
+    at_s: float
+    node: str
+    process: Literal["node", "log"]
+    descriptors: int
+    threads: int
+    rss_bytes: int
+    disk_bytes: int
+    """Size of the node's data directory, which both processes share."""
+
+
+# The history and its violations.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -28,15 +28,15 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
 
     With `current`, leave out those that an acknowledged update replaced. A job whose create got no response is absent.
     """
-    sent = [one for one in history.operations if one.definition is not None and one.result != "fail"]
-    sent.sort(key=lambda one: one.invoked_s)
-    last = {one.subject: one for one in sent if one.result == "ok"}
+    sent = [op for op in history.operations if op.definition is not None and op.result != "fail"]
+    sent.sort(key=lambda item: item.invoked_s)
+    last = {op.subject: op for op in sent if op.result == "ok"}
     definitions: dict[str, list[JobRequest]] = {}
-    for one in sent:
+    for op in sent:
         # An earlier try of a retried request may still take effect late.
-        is_replaced = one.result == "ok" and one.tries == 1 and last[one.subject] is not one
-        if one.subject and one.definition is not None and not (current and is_replaced):
-            definitions.setdefault(one.subject, []).append(one.definition)
+        is_replaced = op.result == "ok" and op.tries == 1 and last[op.subject] is not op
+        if op.subject and op.definition is not None and not (current and is_replaced):
+            definitions.setdefault(op.subject, []).append(op.definition)
     return definitions
 
 
@@ -80,3 +80,9 @@ def first_deliveries(history: History) -> list[TargetCall]:
 def is_recorded(history: History, job: Job | JobRequest | None) -> bool:
     """Return whether calls of the job's target are recorded in `history.calls`."""
     return job is not None and type(job.target).__struct_config__.tag in history.recorded_targets
+
+
+def backfill_id_of(run_id: str) -> str | None:
+    """Return the ID of the run's backfill, or None. It is the third part of the run ID, after a "b"."""
+    parts = run_id.split("-", 2)
+    return parts[2][1:] if len(parts) == 3 and parts[2].startswith("b") else None

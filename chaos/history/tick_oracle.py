@@ -38,11 +38,9 @@ def _ticks(expression: str, zone: ZoneInfo, from_ms: int, until_ms: int) -> Iter
     for at_ms in range(-(-from_ms // MINUTE_MS) * MINUTE_MS, until_ms + 1, MINUTE_MS):
         wall = _wall(at_ms, zone)
         matches = _matches(fields, wall)
-        if wildcard:
-            due = matches
-        else:
-            due = (matches and not _is_repeated(at_ms, zone)) or _follows_a_gap(fields, at_ms, zone)
-        if due:
+        if not wildcard:
+            matches = (matches and not _is_repeated(at_ms, zone)) or _follows_a_gap(fields, at_ms, zone)
+        if matches:
             yield at_ms
 
 

@@ -160,7 +160,7 @@ def _delay_row(label: str, delay: StartDelay) -> list[Child]:
 
 
 def _requests(history: History) -> Element:
-    counts = Counter((one.kind, one.result) for one in history.operations)
+    counts = Counter((op.kind, op.result) for op in history.operations)
     kinds = sorted({kind for kind, _ in counts})
     rows: list[list[Child]] = [
         [kind, *(f"{counts[kind, result]:,}" for result in ("ok", "fail", "info"))] for kind in kinds

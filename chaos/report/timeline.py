@@ -53,7 +53,7 @@ class Timeline:
     def _leaders(self) -> None:
         self._label("leader")
         seen = self._history.leaders
-        ends_s = [*(one.at_s for one in seen[1:]), self._history.end_s]
+        ends_s = [*(item.at_s for item in seen[1:]), self._history.end_s]
         for leader, until_s in zip(seen, ends_s, strict=False):
             if leader.node is not None:
                 title = f"{leader.node} is leader from {clock(leader.at_s)}, term {leader.term}"
@@ -80,9 +80,7 @@ class Timeline:
         for result, label in RESULT_LABELS.items():
             self._label(label)
             coordinates = [
-                (self._x.at(one.invoked_s), self._y + LANE / 2)
-                for one in self._history.operations
-                if one.result == result
+                (self._x.at(op.invoked_s), self._y + LANE / 2) for op in self._history.operations if op.result == result
             ]
             self._drawn.append(points(coordinates, f"points {result}"))
             self._y += LANE + GAP

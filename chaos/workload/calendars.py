@@ -12,7 +12,7 @@ CALENDARS = ("closed-0", "closed-1")
 """Calendar names, shared by all clients."""
 ZONES = ("UTC", "Atlantic/Cape_Verde")
 """Time zones. In one of them, midnight falls 30 s after the start of each simulation."""
-CLOSED = 0.5
+EXCLUDED = 0.5
 """Probability that a day is excluded."""
 DAYS = range(-1, 3)
 
@@ -29,13 +29,15 @@ class Calendars:
         await self.set(self._dice.choice(CALENDARS))
 
     async def set(self, name: str) -> None:
-        draft = self._draft()
-        await self._requests.repeat("calendar", lambda scheduler: scheduler.calendars.put(name, draft), subject=name)
+        definition = self._definition()
+        await self._requests.repeat(
+            "calendar", lambda scheduler: scheduler.calendars.put(name, definition), subject=name
+        )
 
-    def _draft(self) -> CalendarRequest:
+    def _definition(self) -> CalendarRequest:
         tz = self._dice.choice([None, *ZONES])
         now_s = self._epoch_ms / 1000 + self._requests.now()
         now = datetime.fromtimestamp(now_s, UTC).astimezone(ZoneInfo(tz or "UTC"))
-        closed = [number for number in DAYS if self._dice.random() < CLOSED]
-        days = [(now + timedelta(days=number)).date().isoformat() for number in closed]
+        excluded = [number for number in DAYS if self._dice.random() < EXCLUDED]
+        days = [(now + timedelta(days=number)).date().isoformat() for number in excluded]
         return CalendarRequest(days=[*days, "2030-05-01/2030-05-03"], tz=tz)

@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from node.interface import JobRequest
 
-MADE_KEPT = 20
+CREATED_KEPT = 20
 """Number of recent creates whose idempotency keys are kept."""
 
 
-class Made(NamedTuple):
+class CreatedJob(NamedTuple):
     """An acknowledged create."""
 
     definition: JobRequest
@@ -21,7 +21,7 @@ class Made(NamedTuple):
 
 
 @dataclass(kw_only=True, slots=True)
-class Known:
+class ClientState:
     """The IDs that a client knows, oldest first."""
 
     jobs: list[str] = field(default_factory=list)
@@ -30,4 +30,4 @@ class Known:
     """Manual runs that it started."""
     backfills: list[str] = field(default_factory=list)
     """Backfills that it started and has not cancelled."""
-    made: deque[Made] = field(default_factory=lambda: deque(maxlen=MADE_KEPT))
+    created: deque[CreatedJob] = field(default_factory=lambda: deque(maxlen=CREATED_KEPT))

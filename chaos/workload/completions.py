@@ -14,11 +14,11 @@ from chaos.workload.requests import Requests
 from node.interface import Completion, CompletionOutcome
 
 DONE, FAILED, SILENT, LATE, DOUBLED, EARLY = "done", "failed", "silent", "late", "doubled", "early"
-MANNERS = (DONE, DONE, DONE, FAILED, SILENT, LATE, DOUBLED, EARLY)
-WORKS_S = (0.05, 2.5)
+BEHAVIOURS = (DONE, DONE, DONE, FAILED, SILENT, LATE, DOUBLED, EARLY)
+WORK_S = (0.05, 2.5)
 LATE_S = (0.5, 6.0)
 """Bounds on the time by which a late completion misses the timeout."""
-BEATS_EVERY_S = 1.5
+HEARTBEAT_EVERY_S = 1.5
 OTHER: dict[CompletionOutcome, CompletionOutcome] = {"succeeded": "failed", "failed": "succeeded"}
 
 
@@ -36,16 +36,16 @@ class CompletingTarget:
 
     async def finish_attempt(self, run_id: str, token: int, timeout_s: float, *, beats: bool) -> None:
         """Work on the attempt and complete it, with a randomly chosen behaviour."""
-        manner = self._dice.choice(MANNERS)
-        works_s = 0.0 if manner == EARLY else self._dice.uniform(*WORKS_S)
-        if manner == SILENT:
+        behaviour = self._dice.choice(BEHAVIOURS)
+        work_s = 0.0 if behaviour == EARLY else self._dice.uniform(*WORK_S)
+        if behaviour == SILENT:
             return
-        if manner == LATE:
-            works_s = timeout_s + self._dice.uniform(*LATE_S)
-        await self._work(run_id, token, works_s, beats=beats and manner != LATE)
-        outcome: CompletionOutcome = "failed" if manner == FAILED else "succeeded"
+        if behaviour == LATE:
+            work_s = timeout_s + self._dice.uniform(*LATE_S)
+        await self._work(run_id, token, work_s, beats=beats and behaviour != LATE)
+        outcome: CompletionOutcome = "failed" if behaviour == FAILED else "succeeded"
         await self.complete(run_id, token, outcome)
-        if manner == DOUBLED:
+        if behaviour == DOUBLED:
             await self.complete(run_id, token, self._dice.choice([outcome, OTHER[outcome]]))
 
     async def complete(self, run_id: str, token: int, outcome: CompletionOutcome) -> Any:
@@ -59,6 +59,6 @@ class CompletingTarget:
             await asyncio.sleep(seconds)
             return
         for _ in range(self._dice.randint(1, 3)):
-            await asyncio.sleep(min(seconds, BEATS_EVERY_S))
-            call = lambda scheduler: scheduler.runs.heartbeat(run_id, token=token, progress="at it")  # noqa: E731
+            await asyncio.sleep(min(seconds, HEARTBEAT_EVERY_S))
+            call = lambda scheduler: scheduler.runs.heartbeat(run_id, token=token, progress="working")  # noqa: E731
             await self._requests.repeat("heartbeat", call, subject=run_id, token=token)

@@ -69,7 +69,7 @@ class HostileWorkload:
         self._more_attacks = more_attacks
         self._connections: list[Requests] = []
         self._flooded = asyncio.Event()
-        self._leaving = False
+        self._stopping = False
 
     @property
     def operations(self) -> list[Operation]:
@@ -77,7 +77,7 @@ class HostileWorkload:
 
     def stop(self) -> None:
         """Send no more requests. The hostile jobs stay, so their load lasts through the recovery."""
-        self._leaving = True
+        self._stopping = True
 
     async def work(self) -> None:
         await asyncio.sleep(WARM_UP_S)
@@ -108,8 +108,10 @@ class HostileWorkload:
 
     async def _create_bystander(self, requests: Requests, name: str, **fields: Any) -> Any:
         target = HttpTarget(url=f"{self._sink_url}/quick")
-        draft = JobRequest(name=name, team=BYSTANDER_TEAM, target=target, schedule="@every 1s", max_retries=0, **fields)
-        return await requests.repeat("create", _create(draft), name=name, definition=draft)
+        definition = JobRequest(
+            name=name, team=BYSTANDER_TEAM, target=target, schedule="@every 1s", max_retries=0, **fields
+        )
+        return await requests.repeat("create", _create(definition), name=name, definition=definition)
 
     async def _probe(self, bystander: Requests) -> None:
         """Add a lowest-priority job once the slots are taken, then keep writing as its team and as the admin."""
@@ -117,13 +119,13 @@ class HostileWorkload:
         await asyncio.sleep(ATTACK_EVERY_S)
         # A concurrency limit keeps its runs from being dispatched ahead of time: each needs a free slot when due.
         job = await self._create_bystander(bystander, "late", priority=0, max_concurrent=100)
-        while job is not None and not self._leaving:
+        while job is not None and not self._stopping:
             run = methodcaller("run_now", job.job_id, args=None, overlap_policy=None, idempotency_key=bystander.key())
             await bystander.repeat("run_now", run, job_id=job.job_id)
             await admin.repeat("quota", methodcaller("put_team", "unused", TeamRequest()), subject="unused")
             await asyncio.sleep(PROBE_EVERY_S)
 
-    def _draft(self, attack: str, number: int, script: str, **fields: Any) -> JobRequest:
+    def _definition(self, attack: str, number: int, script: str, **fields: Any) -> JobRequest:
         fields.setdefault("target", HttpTarget(url=f"{self._sink_url}/{script}"))
         name = f"{attack}-{number}"
         return JobRequest(name=name, team=HOSTILE_TEAM, priority=9, timeout_s=STALL_TIMEOUT_S, **fields)
@@ -131,43 +133,43 @@ class HostileWorkload:
     def _flood(self, now: Callable[[], float]) -> Iterator[JobRequest]:
         """Yield valid jobs: more hanging ones than there are slots, then many that no node can run."""
 
-        def at_once() -> str:
+        def now_text() -> str:
             return datetime.fromtimestamp(self._epoch_ms / 1000 + now(), UTC).isoformat(timespec="milliseconds")
 
         for number in range(INTERIM_JOBS):
-            yield self._draft("interim-responses", number, INTERIM, run_at=at_once())
+            yield self._definition("interim-responses", number, INTERIM, run_at=now_text())
         for number in range(4):
-            yield self._draft("growing-backlog", number, STALL, schedule="@every 1s")
+            yield self._definition("growing-backlog", number, STALL, schedule="@every 1s")
         for number in range(self._slots * 6 // 5):
-            yield self._draft("hanging-target", number, STALL, run_at=at_once(), backoff_base_s=1.0)
+            yield self._definition("hanging-target", number, STALL, run_at=now_text(), backoff_base_s=1.0)
         for number in range(self._selectors):
-            yield self._draft("distinct-run-on", number, "quick", run_at=at_once(), run_on={"host": f"h{number}"})
+            yield self._definition("distinct-run-on", number, "quick", run_at=now_text(), run_on={"host": f"h{number}"})
 
     def _malformed(self) -> Iterator[JobRequest]:
         """Yield jobs that the server may reject or accept, as long as they do no harm."""
         for number, url in enumerate(MALFORMED_URLS):
             notify = Notify(url=url, on=("late",), late_s=0.0)
-            yield self._draft("malformed-notify", number, "quick", schedule="@every 5s", notify=notify)
-            yield self._draft("malformed-target", number, "", schedule="@every 5s", target=HttpTarget(url=url))
+            yield self._definition("malformed-notify", number, "quick", schedule="@every 5s", notify=notify)
+            yield self._definition("malformed-target", number, "", schedule="@every 5s", target=HttpTarget(url=url))
 
-    async def _send(self, kind: OperationKind, drafts: Iterator[JobRequest]) -> None:
+    async def _send(self, kind: OperationKind, definitions: Iterator[JobRequest]) -> None:
         requests = self._open(HOSTILE_TEAM)
-        while not self._leaving and (draft := next(drafts, None)) is not None:
-            await requests.repeat(kind, _create(draft), name=draft.name.rpartition("-")[0])
+        while not self._stopping and (definition := next(definitions, None)) is not None:
+            await requests.repeat(kind, _create(definition), name=definition.name.rpartition("-")[0])
 
     async def _plan_expensive_backfills(self) -> None:
         name = "expensive-backfill"
-        draft = self._draft(name, 0, "quick", schedule=EXPENSIVE_SCHEDULE, tz="UTC")
-        job = await self._open(HOSTILE_TEAM).repeat("attack", _create(draft), name=name)
+        definition = self._definition(name, 0, "quick", schedule=EXPENSIVE_SCHEDULE, tz="UTC")
+        job = await self._open(HOSTILE_TEAM).repeat("attack", _create(definition), name=name)
         if job is not None:
             await self._repeat(name, methodcaller("plan_backfill", job.job_id, from_ms=0, to_ms=self._epoch_ms))
 
     async def _repeat(self, name: str, call: Call) -> None:
         requests = self._open(HOSTILE_TEAM)
-        while not self._leaving:
+        while not self._stopping:
             await requests.repeat("attack", call, name=name)
             await asyncio.sleep(ATTACK_EVERY_S)
 
 
-def _create(draft: JobRequest) -> Call:
-    return methodcaller("create_job", draft, idempotency_key=draft.name)
+def _create(definition: JobRequest) -> Call:
+    return methodcaller("create_job", definition, idempotency_key=definition.name)

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.workload.policies import Policies
+from chaos.workload.policies import PolicyJobGenerator
 from node.interface import HttpTarget, JobRequest, NoopTarget, Notify, TeamRequest
 
 PERIODS_S = (1, 2, 3, 5)
@@ -18,32 +18,32 @@ LATER = "later"
 SCRIPTS = ("quick", "quick", "slow", "hang", "failing", "deadly", LATER, LATER)
 ATTEMPT_S = 4.0
 """Attempt timeout."""
-BEATING = 0.4
+WITH_HEARTBEATS = 0.4
 """Fraction of asynchronous jobs that require heartbeats."""
 HEARTBEAT_S = 5.0
-BEATING_ATTEMPT_S = 8.0
+HEARTBEAT_ATTEMPT_S = 8.0
 """Attempt timeout of jobs with heartbeats. It is longer, so they get only two attempts."""
 CONTESTED_NAMES = 0.2
 """Fraction of jobs that use a name that other clients also use."""
 CONTESTED_NAMES_MAX = 3
-BELL, FLAKY = "http://sink.example/bell", "http://sink.example/flaky"
+RELIABLE, FLAKY = "http://sink.example/bell", "http://sink.example/flaky"
 """Notification receivers: one accepts everything, and the other fails some first tries."""
 NOTIFIES: tuple[Notify | None, ...] = (
     None,
     None,
     None,
-    Notify(url=BELL, on=("dead", "recovered")),
-    Notify(url=BELL, on=("failed", "recovered")),
+    Notify(url=RELIABLE, on=("dead", "recovered")),
+    Notify(url=RELIABLE, on=("failed", "recovered")),
     Notify(url=FLAKY, on=("dead", "failed", "recovered", "skipped")),
     Notify(url=FLAKY, on=("skipped", "late"), late_s=1.0),
-    Notify(url=BELL, on=("dead", "failed"), threshold=2, silence_s=3.0),
+    Notify(url=RELIABLE, on=("dead", "failed"), threshold=2, silence_s=3.0),
 )
 RUN_ON: tuple[dict[str, str], ...] = (*({},) * 9, {"zone": "a"}, {"zone": "b"}, {"gpu": "yes"}, {"gpu": "yes"})
 """Node selectors. Only some nodes have these tags."""
 KEEP_RUNS = (None, None, None, 1, 4)
 KEEP_DAYS = (None, None, None, 0.0005, 0.001)
 """Retention settings. The day fractions are 43 s and 86 s."""
-CALENDAR = 0.15
+CRON = 0.15
 ONCE = 0.1
 """Fractions of jobs with a cron schedule and with a one-off time."""
 ONCE_IN_S = (-1.0, 15.0)
@@ -58,7 +58,7 @@ AT_MOST_ONCE = 0.3
 """Fraction of the ordinary jobs that must not be repeated after a node loss."""
 STEADY_S = 2
 QUOTAS = (1, 2, 3, None)
-BY_THE_WALL: tuple[tuple[str, str], ...] = (
+CRON_SCHEDULES: tuple[tuple[str, str], ...] = (
     ("* * * * *", "UTC"),
     ("*/2 * * * *", "Asia/Kathmandu"),  # a 45-minute offset
     ("30 2 * * *", "Europe/Berlin"),  # in the gap, and twice in the fold
@@ -75,7 +75,7 @@ BY_THE_WALL: tuple[tuple[str, str], ...] = (
 
 Each has an edge case in the first minute of some simulation: a European clock change, a new year or a leap day.
 """
-TOO_MUCH: tuple[Mapping[str, Any], ...] = (
+INVALID_CHANGES: tuple[Mapping[str, Any], ...] = (
     {"name": "n" * 10_000},
     {"labels": {f"label-{number}": "x" for number in range(1000)}},
     {"args": "x" * 200_000},
@@ -90,14 +90,14 @@ TOO_MUCH: tuple[Mapping[str, Any], ...] = (
 """Changes that each make a job definition invalid."""
 
 
-class Drafts:
+class JobGenerator:
     """Generator of one client's job definitions. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
     def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
         self._client = client
         self._dice = rng
         self._epoch_ms = epoch_ms
-        self._policies = Policies(client, rng, epoch_ms)
+        self._policies = PolicyJobGenerator(client, rng, epoch_ms)
 
     def steady(self, serial: int) -> JobRequest:
         """Return a fast, frequent job. It ensures constant activity, because an idle test proves nothing."""
@@ -111,14 +111,14 @@ class Drafts:
             args={"of": serial},
         )
 
-    def good(self, serial: int, now_s: float) -> JobRequest:
+    def valid(self, serial: int, now_s: float) -> JobRequest:
         script = self._dice.choice(SCRIPTS)
         noop = self._dice.random() < 0.4
         if self._dice.random() < LIMITED:
             return self._limited(serial)
         if self._dice.random() < SPECIAL:
-            return self._policies.draft(serial, now_s)
-        draft = JobRequest(
+            return self._policies.generate(serial, now_s)
+        definition = JobRequest(
             name=self._name(serial),
             target=NoopTarget() if noop else HttpTarget(url=f"http://sink.example/{script}"),
             timeout_s=ATTEMPT_S,
@@ -139,18 +139,18 @@ class Drafts:
             keep_days=self._dice.choice(KEEP_DAYS),
             **self._times(now_s),
         )
-        return self._maybe_beating(draft)
+        return self._maybe_with_heartbeats(definition)
 
-    def _maybe_beating(self, draft: JobRequest) -> JobRequest:
-        target = draft.target
-        beats = self._dice.random() < BEATING
+    def _maybe_with_heartbeats(self, definition: JobRequest) -> JobRequest:
+        target = definition.target
+        beats = self._dice.random() < WITH_HEARTBEATS
         if not beats or not isinstance(target, HttpTarget) or not target.url.endswith(LATER):
-            return draft
-        beating = msgspec.structs.replace(target, heartbeat_s=HEARTBEAT_S)
-        return msgspec.structs.replace(draft, target=beating, timeout_s=BEATING_ATTEMPT_S, max_retries=1)
+            return definition
+        with_heartbeats = msgspec.structs.replace(target, heartbeat_s=HEARTBEAT_S)
+        return msgspec.structs.replace(definition, target=with_heartbeats, timeout_s=HEARTBEAT_ATTEMPT_S, max_retries=1)
 
     def _limited(self, serial: int) -> JobRequest:
-        """Return a slow job for the team with a quota. It reaches the quota at times, but its backlog clears quickly."""
+        """Return a slow job for the team with a quota. It reaches the quota at times, but soon catches up."""
         return JobRequest(
             name=f"{self._client}-{serial}",
             team=LIMITED_TEAM,
@@ -161,24 +161,24 @@ class Drafts:
             schedule=f"@every {self._dice.choice(LIMITED_PERIODS_S)}s",
         )
 
-    def bad(self, serial: int, now_s: float) -> JobRequest:
+    def invalid(self, serial: int, now_s: float) -> JobRequest:
         """Return a job that exceeds exactly one limit."""
-        draft = self.good(serial, now_s)
-        whenever = msgspec.structs.replace(draft, name=f"{self._client}-too-much-{serial}", schedule="@every 5s")
-        once_less = msgspec.structs.replace(whenever, run_at=None, tz=None)
-        return msgspec.structs.replace(once_less, **self._dice.choice(TOO_MUCH))
+        definition = self.valid(serial, now_s)
+        renamed = msgspec.structs.replace(definition, name=f"{self._client}-too-much-{serial}", schedule="@every 5s")
+        recurring = msgspec.structs.replace(renamed, run_at=None, tz=None)
+        return msgspec.structs.replace(recurring, **self._dice.choice(INVALID_CHANGES))
 
-    def other(self, draft: JobRequest) -> JobRequest:
+    def other(self, definition: JobRequest) -> JobRequest:
         """Return a copy that differs in one field."""
-        return msgspec.structs.replace(draft, timeout_s=draft.timeout_s + 1.0)
+        return msgspec.structs.replace(definition, timeout_s=definition.timeout_s + 1.0)
 
     def quota(self) -> TeamRequest:
         return TeamRequest(max_concurrent=self._dice.choice(QUOTAS), weight=self._dice.choice([1, 5]))
 
-    def changed(self, draft: JobRequest) -> JobRequest:
+    def changed(self, definition: JobRequest) -> JobRequest:
         """Return an updated definition with the same ticks."""
         return msgspec.structs.replace(
-            draft,
+            definition,
             priority=self._dice.choice([2, 5, 9]),
             max_retries=self._dice.choice([0, 1, 2]),
             misfire_grace_s=self._dice.choice([2.0, 60.0]),
@@ -196,7 +196,7 @@ class Drafts:
         if which < ONCE:
             at_ms = self._epoch_ms + round((now_s + self._dice.uniform(*ONCE_IN_S)) * 1000)
             return {"run_at": datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")}
-        if which < ONCE + CALENDAR:
-            expression, tz = self._dice.choice(BY_THE_WALL)
+        if which < ONCE + CRON:
+            expression, tz = self._dice.choice(CRON_SCHEDULES)
             return {"schedule": expression, "tz": tz}
         return {"schedule": f"@every {self._dice.choice(PERIODS_S)}s"}

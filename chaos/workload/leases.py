@@ -22,22 +22,22 @@ EDITOR_CLIENTS = 4
 
 async def run_long_job(client: Client) -> None:
     """Create a job whose attempts hang until their timeout. Pause it when the faults end, so that the run settles."""
-    await client.create(_draft("long", STALL))
-    while not client.leaving:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
+    await client.create(_definition("long", STALL))
+    while not client.stopping:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
         await asyncio.sleep(CHANGE_EVERY_S)
     await client.pause()
 
 
 async def keep_changing(client: Client, name: str) -> None:
     """Create a job, then update, pause and resume it until the faults end."""
-    await client.create(_draft(name, "quick"))
-    while not client.leaving:
+    await client.create(_definition(name, "quick"))
+    while not client.stopping:
         for change in (client.update, client.update, client.pause, client.resume):
             await asyncio.sleep(CHANGE_EVERY_S)
             await change()
 
 
-def _draft(name: str, script: str) -> JobRequest:
+def _definition(name: str, script: str) -> JobRequest:
     target = HttpTarget(url=f"http://sink.example/{script}")
     return JobRequest(
         name=name, schedule="@every 1s", target=target, timeout_s=LONG_ATTEMPT_S, max_retries=0, backoff_base_s=1.0

@@ -11,7 +11,7 @@ from chaos.workload.calendars import CALENDARS, ZONES
 from node.interface import HttpTarget, JobRequest, NoopTarget, Target
 
 ATTEMPT_S = 4.0
-HOPELESS = "broken"
+ALWAYS_FAILS = "broken"
 """Script of a target that always fails."""
 LASTING, LASTING_S = "lasting", 7.0
 """Script and duration of a target that outlasts a lease."""
@@ -22,7 +22,7 @@ MISSED_AFTER_S = 2.0
 """Misfire grace period of catch-up jobs. It is short enough for an election to cause a misfire."""
 
 
-class Policies:
+class PolicyJobGenerator:
     """Generator of one client's jobs with rarer policies. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
     def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
@@ -30,15 +30,15 @@ class Policies:
         self._dice = rng
         self._epoch_ms = epoch_ms
 
-    def draft(self, serial: int, now_s: float) -> JobRequest:
+    def generate(self, serial: int, now_s: float) -> JobRequest:
         kinds: tuple[Callable[[float], dict[str, Any]], ...] = (
             self._catches_up,
             self._catches_up,
             self._ends,
             self._ends,
-            self._keeps_days_off,
-            self._keeps_days_off,
-            self._is_hopeless,
+            self._uses_calendars,
+            self._uses_calendars,
+            self._always_fails,
             self._outlasts_lease,
         )
         usual: dict[str, Any] = {"target": self._target(), "max_retries": 1, "timeout_s": ATTEMPT_S}
@@ -79,7 +79,7 @@ class Policies:
             times["ends_at"] = self._text(now_s + STARTS_IN_S[1] + self._dice.uniform(*ENDS_IN_S))
         return {**after, **times, **self._misfire()}
 
-    def _keeps_days_off(self, now_s: float) -> dict[str, Any]:
+    def _uses_calendars(self, now_s: float) -> dict[str, Any]:
         return {
             "schedule": f"@every {self._dice.choice([1, 2])}s",
             "tz": self._dice.choice(ZONES),
@@ -93,11 +93,11 @@ class Policies:
             "misfire_grace_s": self._dice.choice([MISSED_AFTER_S, 60.0]),
         }
 
-    def _is_hopeless(self, now_s: float) -> dict[str, Any]:
+    def _always_fails(self, now_s: float) -> dict[str, Any]:
         """Return a job whose runs all die, so that it pauses itself, again after each resume."""
         return {
             "schedule": f"@every {self._dice.choice([1, 2])}s",
-            "target": HttpTarget(url=f"http://sink.example/{HOPELESS}"),
+            "target": HttpTarget(url=f"http://sink.example/{ALWAYS_FAILS}"),
             "max_retries": 0,
             "pause_on_failure": self._dice.choice(FAILURES_MAX),
         }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.workload.client_state import Known
+from chaos.workload.client_state import ClientState
 from chaos.workload.requests import Requests
 from node.interface import RunState
 
@@ -10,15 +10,15 @@ from node.interface import RunState
 class Redrives:
     """One client's redrive operations."""
 
-    def __init__(self, requests: Requests, known: Known) -> None:
+    def __init__(self, requests: Requests, known: ClientState) -> None:
         self._requests = requests
         self._dice = requests.rng
-        self._known = known
+        self._state = known
 
-    async def one(self) -> None:
-        if not self._known.jobs:
+    async def redrive_run(self) -> None:
+        if not self._state.jobs:
             return
-        job_id = self._dice.choice(self._known.jobs)
+        job_id = self._dice.choice(self._state.jobs)
         page = await self._requests.repeat(
             "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=(RunState.DEAD,))
         )
@@ -26,8 +26,8 @@ class Redrives:
             run_id = self._dice.choice(page.items).run_id
             await self._requests.repeat("redrive", lambda scheduler: scheduler.runs.redrive(run_id), subject=run_id)
 
-    async def many(self) -> None:
-        if self._known.jobs:
-            job_id = self._dice.choice(self._known.jobs)
+    async def redrive_job(self) -> None:
+        if self._state.jobs:
+            job_id = self._dice.choice(self._state.jobs)
             call = lambda scheduler: scheduler.runs.redrive_dead(job_id=job_id)  # noqa: E731
             await self._requests.repeat("redrive_dead", call, subject=job_id)

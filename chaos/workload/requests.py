@@ -29,12 +29,12 @@ from node.interface import (
 )
 
 RETRIES_MAX = 4
-ANSWER_S = 8.0
+REQUEST_TIMEOUT_S = 8.0
 """Timeout of one try."""
-AGAIN_S = 0.5
-TRY_AGAIN = (429, 503)
+RETRY_DELAY_S = 0.5
+RETRY_STATUSES = (429, 503)
 NOT_FOUND = 404
-OTHER_ARGS = 0.5
+OVERRIDE_ARGS = 0.5
 """Fraction of manual runs and backfills that override the job's args."""
 READS = ("read", "read_run", "list")
 FOUND_NOTHING = Observation(applied_index=None, stale_s=0.0, jobs={})
@@ -49,7 +49,7 @@ class NodeUnreachable(Exception):
 
 
 Call = Callable[[Scheduler], Awaitable[Any]]
-Reach = Callable[[str, Call], Awaitable[Any]]
+Send = Callable[[str, Call], Awaitable[Any]]
 """Function that sends a call to the named node. Raises NodeUnreachable or HoraeError."""
 
 
@@ -57,7 +57,7 @@ class Requests:
     """One client's connection. It sends one request at a time and records the results."""
 
     def __init__(
-        self, client: str, nodes: tuple[str, ...], reach: Reach, now: Callable[[], float], rng: random.Random
+        self, client: str, nodes: tuple[str, ...], send: Send, now: Callable[[], float], rng: random.Random
     ) -> None:
         self.now = now
         self.rng = rng
@@ -65,13 +65,13 @@ class Requests:
         self.finished: list[Operation] = []
         self._client = client
         self._nodes = nodes
-        self._reach = reach
-        self._under_way: Operation | None = None
+        self._send = send
+        self._pending: Operation | None = None
 
     @property
     def operations(self) -> list[Operation]:
         """The finished operations, followed by the pending one, if any."""
-        return [*self.finished, *([] if self._under_way is None else [self._under_way])]
+        return [*self.finished, *([] if self._pending is None else [self._pending])]
 
     def number(self) -> int:
         """Return the next serial number."""
@@ -84,9 +84,9 @@ class Requests:
 
     def maybe_args(self) -> Any:
         """Return an args override, or None to use the job's args."""
-        return {"asked": self.number()} if self.rng.random() < OTHER_ARGS else None
+        return {"asked": self.number()} if self.rng.random() < OVERRIDE_ARGS else None
 
-    async def repeat(self, kind: OperationKind, call: Call, **noted: Any) -> Any:
+    async def repeat(self, kind: OperationKind, call: Call, **fields: Any) -> Any:
         """Send a request, retrying on random nodes, and record it. Return the response, or None if it did not succeed.
 
         `fields` are copied to the operation. Once a try is indeterminate, a later rejection does not make the operation
@@ -99,39 +99,39 @@ class Requests:
             ended_s=float("inf"),
             result="info",
             client=self._client,
-            **noted,
+            **fields,
         )
-        self._under_way = operation
+        self._pending = operation
         unknown = False
-        told: list[str] = []
+        errors: list[str] = []
         for tries in range(1, RETRIES_MAX + 1):
             node = self.rng.choice(self._nodes)
             # Only the last try of a read matters, because earlier tries have no effect.
             invoked_s = self.now() if kind in READS else operation.invoked_s
-            operation = self._under_way = replace(operation, node=node, invoked_s=invoked_s, tries=tries)
+            operation = self._pending = replace(operation, node=node, invoked_s=invoked_s, tries=tries)
             try:
-                async with asyncio.timeout(ANSWER_S):
-                    value = await self._reach(node, call)
+                async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                    value = await self._send(node, call)
             except (TimeoutError, OutcomeUnknown) as error:
                 unknown = True
-                told.append(f"{node}: {error!r}")
+                errors.append(f"{node}: {error!r}")
             except NodeUnreachable as gone:
                 unknown = unknown or not gone.definite
-                told.append(f"{node}: {gone}")
+                errors.append(f"{node}: {gone}")
             except HoraeError as error:
                 unknown = unknown or not error.definite
-                told.append(f"{node}: {error}")
-                if error.status not in TRY_AGAIN:
-                    self._refused(operation, error, unknown)
+                errors.append(f"{node}: {error}")
+                if error.status not in RETRY_STATUSES:
+                    self._record_rejection(operation, error, unknown)
                     return None
             else:
-                self._record(operation, result="ok", **_learned(value))
+                self._record(operation, result="ok", **_response_fields(value))
                 return value
-            await asyncio.sleep(AGAIN_S)
-        self._record(operation, result="info" if unknown else "fail", detail="; ".join(told))
+            await asyncio.sleep(RETRY_DELAY_S)
+        self._record(operation, result="info" if unknown else "fail", detail="; ".join(errors))
         return None
 
-    def _refused(self, operation: Operation, error: HoraeError, unknown: bool) -> None:
+    def _record_rejection(self, operation: Operation, error: HoraeError, unknown: bool) -> None:
         """Record a rejection. A 404 is a valid read result, except that a local read then reports no staleness."""
         if operation.kind in READS and error.status == NOT_FOUND:
             self._record(operation, result="ok", observed=None if operation.local else FOUND_NOTHING)
@@ -140,7 +140,7 @@ class Requests:
 
     def _record(self, operation: Operation, **outcome: Any) -> None:
         self.finished.append(replace(operation, ended_s=self.now(), **outcome))
-        self._under_way = None
+        self._pending = None
 
 
 def as_json(args: Any) -> str | None:
@@ -148,7 +148,7 @@ def as_json(args: Any) -> str | None:
     return None if args is None else json.dumps(args, separators=(",", ":"))
 
 
-def _learned(value: object) -> Mapping[str, Any]:
+def _response_fields(value: object) -> Mapping[str, Any]:
     match value:
         case JobCreated():
             return {"subject": value.job_id, "next_ms": value.next_run_ms}
@@ -172,14 +172,14 @@ def _learned(value: object) -> Mapping[str, Any]:
         case JobChanged():
             return {"version": value.view.job.version, "effective": value.effective}
         case JobPage():
-            return {"observed": _seen(value.read, *value.items, complete=value.next_cursor is None)}
+            return {"observed": _observation(value.read, *value.items, complete=value.next_cursor is None)}
         case (JobView() as view, Read() as read):
-            return {"observed": _seen(read, view)}
+            return {"observed": _observation(read, view)}
         case (Run() as run, Read() as read):
-            return {"observed": replace(_seen(read), run=(run.state.value, run.token))}
+            return {"observed": replace(_observation(read), run=(run.state.value, run.token))}
     return {}
 
 
-def _seen(read: Read, *views: JobView, complete: bool = True) -> Observation:
+def _observation(read: Read, *views: JobView, complete: bool = True) -> Observation:
     jobs = {view.job.job_id: (view.job.name, view.job.version) for view in views}
     return Observation(applied_index=read.applied_index, stale_s=read.stale_s, jobs=jobs, complete=complete)

@@ -14,8 +14,8 @@ import pytest
 from chaos.history.tick_oracle import ticks_of
 from chaos.sim.plan import EPOCHS_MS
 from chaos.workload.calendars import ZONES, Calendars
-from chaos.workload.jobs import BY_THE_WALL, TOO_MUCH, Drafts
-from chaos.workload.policies import Policies
+from chaos.workload.jobs import CRON_SCHEDULES, INVALID_CHANGES, JobGenerator
+from chaos.workload.policies import PolicyJobGenerator
 from chaos.workload.requests import Requests
 from node.interface import Calendar, CalendarRequest, Invalid, JobRequest
 from node.policy.validation import admit
@@ -32,29 +32,29 @@ def taken(draft: JobRequest) -> bool:
     return True
 
 
-def drafts_of(seed: int) -> Drafts:
-    return Drafts("c0", random.Random(seed), EPOCHS_MS[0])
+def drafts_of(seed: int) -> JobGenerator:
+    return JobGenerator("c0", random.Random(seed), EPOCHS_MS[0])
 
 
 def test_good_drafts_are_taken() -> None:
     drafts = drafts_of(1)
-    good = [drafts.good(number, 5.0) for number in range(1000)]
-    assert all(map(taken, good[:200]))
-    assert {draft.run_at is None for draft in good} == {True, False}
-    usual = [draft for draft in good if not draft.exclude_calendars]
-    assert {(draft.schedule, draft.tz) for draft in usual if draft.tz is not None} == set(BY_THE_WALL)
-    assert all(map(taken, map(drafts.other, good[:200])))
+    valid = [drafts.valid(number, 5.0) for number in range(1000)]
+    assert all(map(taken, valid[:200]))
+    assert {draft.run_at is None for draft in valid} == {True, False}
+    usual = [draft for draft in valid if not draft.exclude_calendars]
+    assert {(draft.schedule, draft.tz) for draft in usual if draft.tz is not None} == set(CRON_SCHEDULES)
+    assert all(map(taken, map(drafts.other, valid[:200])))
     assert taken(drafts.steady(1))
 
 
 def test_the_rarer_policies_are_taken_too() -> None:
-    drafts = Policies("c0", random.Random(3), EPOCHS_MS[0])
-    good = [drafts.definition(number, 5.0) for number in range(200)]
-    assert all(map(taken, good))
-    assert {"catch_up", "skip", "run_once"} <= {draft.misfire_policy for draft in good}
+    drafts = PolicyJobGenerator("c0", random.Random(3), EPOCHS_MS[0])
+    valid = [drafts.definition(number, 5.0) for number in range(200)]
+    assert all(map(taken, valid))
+    assert {"catch_up", "skip", "run_once"} <= {draft.misfire_policy for draft in valid}
     for field in ("max_runs", "starts_at", "ends_at", "run_at", "pause_on_failure", "exclude_calendars"):
-        assert any(getattr(draft, field) for draft in good), field
-    assert {draft.after_completion for draft in good if draft.max_runs} == {"keep", "delete"}
+        assert any(getattr(draft, field) for draft in valid), field
+    assert {draft.after_completion for draft in valid if draft.max_runs} == {"keep", "delete"}
 
 
 def test_the_days_of_a_calendar_are_days() -> None:
@@ -94,11 +94,11 @@ class Keeps:
 
 def test_whatever_is_too_much_is_refused_for_that() -> None:
     drafts = drafts_of(2)
-    assert not any(taken(drafts.bad(number, 5.0)) for number in range(200))
-    good = msgspec.structs.replace(drafts.good(1, 5.0), schedule="@every 5s", run_at=None, tz=None)
-    assert not any(taken(msgspec.structs.replace(good, **change)) for change in TOO_MUCH)
+    assert not any(taken(drafts.invalid(number, 5.0)) for number in range(200))
+    valid = msgspec.structs.replace(drafts.valid(1, 5.0), schedule="@every 5s", run_at=None, tz=None)
+    assert not any(taken(msgspec.structs.replace(valid, **change)) for change in INVALID_CHANGES)
 
 
-@pytest.mark.parametrize(("expression", "tz"), BY_THE_WALL)
+@pytest.mark.parametrize(("expression", "tz"), CRON_SCHEDULES)
 def test_each_expression_ticks_soon_after_one_of_the_epochs(expression: str, tz: str) -> None:
     assert any(ticks_of([expression], tz, epoch_ms, epoch_ms + SOON_MS) for epoch_ms in EPOCHS_MS)
