@@ -47,8 +47,8 @@ class LiveClient(Client):
 
     sink_url = ""
 
-    def draft(self) -> JobRequest:
-        return self._for_live_run(super().draft())
+    def random_job(self) -> JobRequest:
+        return self._for_live_run(super().random_job())
 
     def steady_job(self) -> JobRequest:
         return self._for_live_run(super().steady_job())

@@ -179,7 +179,7 @@ class SimulatedCluster:
         self.clients += clients
         jobs = self.plan.jobs // CLIENTS + 1
         works = [client.work(self.plan.call_every_s, jobs) for client in clients[:CLIENTS]]
-        return works + [client.look(READ_EVERY_S) for client in clients[CLIENTS:]]
+        return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
         owner, *editors = (self._client(number) for number in range(1 + EDITOR_CLIENTS))

@@ -25,7 +25,7 @@ def test_reads_without_a_read_index_are_caught() -> None:
     """An isolated node serves stale reads. Both the read index checker and the job name checker must notice."""
 
     def both(found: list[str]) -> bool:
-        return any("held by" in what for what in found) and any("stood at" in what for what in found)
+        return any("held by" in what for what in found) and any("returned index" in what for what in found)
 
     with MUTANTS["read-without-barrier"].planted():
         assert finds_violation("linearizable-reads", 6, both, steps=4, faults=("isolate", "partition"))
