@@ -1,4 +1,4 @@
-"""A backfill runs each tick of its range once and no other, comes to an end, and is over once it is cancelled."""
+"""Tests of the checkers for backfills and overrides."""
 
 from __future__ import annotations
 
@@ -15,6 +15,10 @@ from chaos.checkers.backfills import (
     backfills_match_requests,
     cancelled_backfills_stop,
     dry_runs_are_accurate,
+    overrides_match_requests,
+    targets_receive_args,
+    targets_receive_due_time,
+    waiting_runs_are_not_skipped,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import (
@@ -28,24 +32,35 @@ from chaos.history.events import (
     Redriven,
 )
 from node.interface import Backfill, RunKind, RunState
-from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state
+from tests.support.chaos.cases import (
+    MANUAL_RUN_ID,
+    InvalidCase,
+    ValidCase,
+    assert_violation,
+    checkers_in,
+    manual_history,
+    manual_run,
+    params,
+    run_now_op,
+)
+from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state, target_call
 
-ID = "F1"
+BACKFILL_ID = "F1"
 DUE_S = (10, 12, 14, 16)
 RANGE = BackfillRange(job_id=JOB, from_ms=EPOCH_MS + 9_000, to_ms=EPOCH_MS + 18_000)
 EPOCH_DAY = date(2001, 9, 9).toordinal()
-"""Of EPOCH_MS."""
+"""The day of EPOCH_MS."""
 
 
-def of_backfill(due_s: int, found: RunState = RunState.SUCCEEDED, **changes: Any) -> Any:
-    run_id = f"{due_s}-{JOB}-b{ID}"
+def backfill_run(due_s: int, final: RunState = RunState.SUCCEEDED, **changes: Any) -> Any:
+    run_id = f"{due_s}-{JOB}-b{BACKFILL_ID}"
     ended_ms = EPOCH_MS + 60_000
-    return run(due_s, found, run_id=run_id, kind=RunKind.BACKFILL, **{"finished_ms": ended_ms, **changes})
+    return run(due_s, final, run_id=run_id, kind=RunKind.BACKFILL, **{"finished_ms": ended_ms, **changes})
 
 
-def record(**changes: Any) -> Backfill:
+def backfill_record(**changes: Any) -> Backfill:
     values: dict[str, Any] = {
-        "backfill_id": ID,
+        "backfill_id": BACKFILL_ID,
         "job_id": JOB,
         "team": "t",
         "from_ms": RANGE.from_ms,
@@ -58,225 +73,385 @@ def record(**changes: Any) -> Backfill:
     return Backfill(**{**values, **changes})
 
 
-def asked(kind: Any, **changes: Any) -> Operation:
+def backfill_op(kind: Any, **changes: Any) -> Operation:
     values: dict[str, Any] = {
         "kind": kind,
         "node": "n1",
         "invoked_s": 30.0,
         "ended_s": 31.0,
         "result": "ok",
-        "subject": ID,
+        "subject": BACKFILL_ID,
         "backfill_range": RANGE,
     }
     return Operation(**{**values, **changes})
 
 
-def filled(
+def backfilled(
     due_s: Sequence[int] = DUE_S,
     *,
     backfill: Backfill | None = None,
     runs: Sequence[Any] | None = None,
-    operations: Sequence[Operation] = (asked("backfill"),),
+    operations: Sequence[Operation] = (backfill_op("backfill"),),
     truth: Sequence[Any] = (),
     calendars: tuple[str, ...] = (),
 ) -> History:
-    found = state(
-        [of_backfill(at_s) for at_s in due_s] if runs is None else runs,
+    final = state(
+        [backfill_run(at_s) for at_s in due_s] if runs is None else runs,
         jobs={JOB: job(exclude_calendars=calendars)},
-        backfills={} if backfill is None else {ID: backfill},
+        backfills={} if backfill is None else {BACKFILL_ID: backfill},
     )
-    return replace(GOOD, operations=list(operations), states=[found], truth=list(truth))
+    return replace(GOOD, operations=list(operations), states=[final], truth=list(truth))
 
 
-def of_a_deleted_job() -> History:
-    """Whose backfill was asked for at 30 s, and is not there any more."""
-    history = filled()
+def pruned_backfill() -> History:
+    """Return a history in which a deleted job's backfill, requested at 30 s, is missing."""
+    history = backfilled()
     return replace(history, states=[replace(history.states[0], jobs={JOB: job(deleted_ms=EPOCH_MS + 40_000)})])
 
 
-def days_off(day: int, *, version: int = 1) -> CalendarSet:
+def excluding(day: int, *, version: int = 1) -> CalendarSet:
     return CalendarSet(index=version, at_s=float(version), name="c", version=version, tz="UTC", spans=[(day, day)])
 
 
-CANCELLED = record(state="cancelled", reason="chaos", made=2)
+CANCELLED = backfill_record(state="cancelled", reason="chaos", made=2)
 PLANNED = BackfillPlanned(count=4, first_ms=EPOCH_MS + 10_000, last_ms=EPOCH_MS + 16_000)
-DRY = asked("plan", subject=None, planned=PLANNED)
-MADE = BackfillStepped(index=40, backfill_id=ID, ticks_ms=[EPOCH_MS + 10_000])
-STOP = asked("cancel_backfill")
-STOPPED = BackfillCancelled(index=50, backfill_id=ID)
-ITS_CLAIM = claimed(10, index=60, run_id=of_backfill(10).run_id)
+DRY_RUN = backfill_op("plan", subject=None, planned=PLANNED)
+STEPPED = BackfillStepped(index=40, backfill_id=BACKFILL_ID, ticks_ms=[EPOCH_MS + 10_000])
+CANCEL = backfill_op("cancel_backfill")
+CANCEL_APPLIED = BackfillCancelled(index=50, backfill_id=BACKFILL_ID)
+BACKFILL_CLAIM = claimed(10, index=60, run_id=backfill_run(10).run_id)
 
-BAD: list[tuple[str, Checker, History, str]] = [
-    ("a tick without a run", backfills_cover_their_range, filled((10, 14, 16), backfill=record(made=3)), "no run of"),
-    ("none at all", backfills_cover_their_range, filled((), backfill=record(made=0)), "no run of"),
-    ("a run beyond it", backfills_cover_their_range, filled((*DUE_S, 18), backfill=record(made=5)), "no tick of its"),
-    ("one before it", backfills_cover_their_range, filled((8, *DUE_S), backfill=record(made=5)), "no tick of its"),
-    ("one of no tick", backfills_cover_their_range, filled((*DUE_S, 11), backfill=record(made=5)), "no tick of its"),
-    ("a gap before a cancel", backfills_cover_their_range, filled((10, 14), backfill=CANCELLED), "no run of"),
-    ("a count that is not true", backfills_cover_their_range, filled(backfill=record(made=3)), "says 3"),
+
+def with_due_time(due_at: str | None) -> History:
+    return replace(GOOD, calls=[target_call(4, due_at=due_at)])
+
+
+BACKFILL_RUN = manual_run(run_id=f"4-{JOB}-bF1", kind=RunKind.BACKFILL, overlap_policy="queue_all")
+
+INVALID: list[InvalidCase] = [
     (
-        "a day off",
+        "missing tick",
         backfills_cover_their_range,
-        filled(backfill=record(), truth=[days_off(EPOCH_DAY)], calendars=("c",)),
+        backfilled((10, 14, 16), backfill=backfill_record(made=3)),
+        "no run for tick",
+    ),
+    (
+        "no runs at all",
+        backfills_cover_their_range,
+        backfilled((), backfill=backfill_record(made=0)),
+        "no run for tick",
+    ),
+    (
+        "run after the range",
+        backfills_cover_their_range,
+        backfilled((*DUE_S, 18), backfill=backfill_record(made=5)),
+        "not a tick in its range",
+    ),
+    (
+        "run before the range",
+        backfills_cover_their_range,
+        backfilled((8, *DUE_S), backfill=backfill_record(made=5)),
+        "not a tick in its range",
+    ),
+    (
+        "run between ticks",
+        backfills_cover_their_range,
+        backfilled((*DUE_S, 11), backfill=backfill_record(made=5)),
+        "not a tick in its range",
+    ),
+    (
+        "gap before a cancellation",
+        backfills_cover_their_range,
+        backfilled((10, 14), backfill=CANCELLED),
+        "no run for tick",
+    ),
+    ("wrong run count", backfills_cover_their_range, backfilled(backfill=backfill_record(made=3)), "reports 3"),
+    (
+        "run on an excluded day",
+        backfills_cover_their_range,
+        backfilled(backfill=backfill_record(), truth=[excluding(EPOCH_DAY)], calendars=("c",)),
         "excluded",
     ),
-    ("nobody's cancel", backfills_finish, filled((10, 12), backfill=CANCELLED), "nobody asked"),
+    ("unrequested cancellation", backfills_finish, backfilled((10, 12), backfill=CANCELLED), "without a request"),
     (
-        "one that rests",
+        "stuck backfill",
         backfills_finish,
-        filled((10, 12), backfill=record(state="running", made=2)),
-        "all its runs are over",
+        backfilled((10, 12), backfill=backfill_record(state="running", made=2)),
+        "still running",
     ),
     (
-        "one that is over before its runs",
+        "completed before its runs",
         backfills_finish,
-        filled(backfill=record(), runs=[of_backfill(10, RunState.QUEUED)]),
+        backfilled(backfill=backfill_record(), runs=[backfill_run(10, RunState.QUEUED)]),
         "is queued",
     ),
-    ("one that is lost", backfills_match_requests, filled(), "was acknowledged and is None"),
-    ("lost, of a deleted job", backfills_match_requests, replace(of_a_deleted_job(), end_s=89.0), "is None"),
-    ("another range", backfills_match_requests, filled(backfill=record(to_ms=EPOCH_MS + 19_000)), "was acknowledged"),
-    ("a dry run that runs", backfills_match_requests, filled(backfill=record(), operations=[DRY]), "nobody asked"),
+    ("lost backfill", backfills_match_requests, backfilled(), "stored as None"),
     (
-        "a refusal that runs",
+        "lost backfill of a deleted job",
         backfills_match_requests,
-        filled(backfill=record(), operations=[asked("backfill", result="fail", subject=None)]),
-        "nobody asked",
+        replace(pruned_backfill(), end_s=89.0),
+        "stored as None",
     ),
     (
-        "a wrong count",
-        dry_runs_are_accurate,
-        filled(operations=[replace(DRY, planned=BackfillPlanned(count=3, first_ms=None, last_ms=None))]),
-        "says (3",
+        "wrong range",
+        backfills_match_requests,
+        backfilled(backfill=backfill_record(to_ms=EPOCH_MS + 19_000)),
+        "was acknowledged",
     ),
     (
-        "a wrong end",
-        dry_runs_are_accurate,
-        filled(operations=[replace(DRY, planned=replace(PLANNED, last_ms=EPOCH_MS + 18_000))]),
-        "says (4",
+        "dry run creates a backfill",
+        backfills_match_requests,
+        backfilled(backfill=backfill_record(), operations=[DRY_RUN]),
+        "never requested",
     ),
     (
-        "more than there are",
+        "rejected request creates a backfill",
+        backfills_match_requests,
+        backfilled(backfill=backfill_record(), operations=[backfill_op("backfill", result="fail", subject=None)]),
+        "never requested",
+    ),
+    (
+        "dry run with a wrong count",
         dry_runs_are_accurate,
-        filled(
-            operations=[replace(DRY, planned=BackfillPlanned(count=5, first_ms=None, last_ms=None))],
-            truth=[days_off(EPOCH_DAY)],
+        backfilled(operations=[replace(DRY_RUN, planned=BackfillPlanned(count=3, first_ms=None, last_ms=None))]),
+        "reported (3",
+    ),
+    (
+        "dry run with a wrong last tick",
+        dry_runs_are_accurate,
+        backfilled(operations=[replace(DRY_RUN, planned=replace(PLANNED, last_ms=EPOCH_MS + 18_000))]),
+        "reported (4",
+    ),
+    (
+        "dry run above the upper bound",
+        dry_runs_are_accurate,
+        backfilled(
+            operations=[replace(DRY_RUN, planned=BackfillPlanned(count=5, first_ms=None, last_ms=None))],
+            truth=[excluding(EPOCH_DAY)],
             calendars=("c",),
         ),
-        "says (5",
+        "reported (5",
     ),
     (
-        "a run after the cancel",
+        "run created after cancellation",
         cancelled_backfills_stop,
-        filled(truth=[STOPPED, replace(MADE, index=51)]),
-        "after its cancel",
+        backfilled(truth=[CANCEL_APPLIED, replace(STEPPED, index=51)]),
+        "at index 51",
     ),
     (
-        "a run that is handed out all the same",
+        "run dispatched after cancellation",
         cancelled_backfills_stop,
-        filled(truth=[STOPPED, ITS_CLAIM]),
-        "had been cancelled",
+        backfilled(truth=[CANCEL_APPLIED, BACKFILL_CLAIM]),
+        "at index 60",
     ),
     (
-        "a cancel that is lost",
+        "lost cancellation",
         cancelled_backfills_stop,
-        filled(backfill=record(), operations=[STOP]),
+        backfilled(backfill=backfill_record(), operations=[CANCEL]),
         "is completed",
     ),
+    ("override ignored", targets_receive_args, manual_history('{"job":1}', manual_run()), "was called with"),
+    ("wrong override", targets_receive_args, manual_history('{"a":2}', manual_run()), "was called with"),
+    (
+        "override applied to another run",
+        targets_receive_args,
+        manual_history('{"a":1}', manual_run(args=None)),
+        "was called with",
+    ),
+    (
+        "wrong due time",
+        targets_receive_due_time,
+        with_due_time("2001-09-09T01:46:46.000Z"),
+        "expected 2001-09-09T01:46:44",
+    ),
+    ("args override lost", overrides_match_requests, manual_history(None, manual_run(args=None)), "has args None"),
+    (
+        "policy override lost",
+        overrides_match_requests,
+        manual_history(None, manual_run(overlap_policy=None)),
+        "has overlap policy None",
+    ),
+    (
+        "backfill args lost",
+        overrides_match_requests,
+        manual_history(
+            None, BACKFILL_RUN, operation=run_now_op(kind="backfill", subject="F1", args='{"a":2}', overlap_policy=None)
+        ),
+        "has args",
+    ),
+    (
+        "run with allow skipped",
+        waiting_runs_are_not_skipped,
+        manual_history(None, manual_run(RunState.SKIPPED, reason=f"overlap: 6-{JOB}"), run(6)),
+        "with allow was skipped",
+    ),
+    (
+        "run with queue_all skipped",
+        waiting_runs_are_not_skipped,
+        manual_history(
+            None, manual_run(RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: 6-{JOB}"), run(6)
+        ),
+        "with queue_all was skipped",
+    ),
 ]
-GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "all of its ticks": (backfills_cover_their_range, filled(backfill=record())),
-    "the first of them": (backfills_cover_their_range, filled((10, 12), backfill=CANCELLED)),
-    "a day that was off for a while": (
+VALID: list[ValidCase] = [
+    ("all ticks", backfills_cover_their_range, backfilled(backfill=backfill_record())),
+    ("prefix of a cancelled backfill", backfills_cover_their_range, backfilled((10, 12), backfill=CANCELLED)),
+    (
+        "temporarily excluded day",
         backfills_cover_their_range,
-        filled(
+        backfilled(
             (10, 16),
-            backfill=record(made=2),
-            truth=[days_off(EPOCH_DAY), days_off(EPOCH_DAY + 1, version=2)],
+            backfill=backfill_record(made=2),
+            truth=[excluding(EPOCH_DAY), excluding(EPOCH_DAY + 1, version=2)],
             calendars=("c",),
         ),
     ),
-    "a cancel that was asked for": (
+    (
+        "requested cancellation",
         backfills_finish,
-        filled((10, 12), backfill=CANCELLED, operations=[asked("backfill"), replace(STOP, result="info")]),
+        backfilled((10, 12), backfill=CANCELLED, operations=[backfill_op("backfill"), replace(CANCEL, result="info")]),
     ),
-    "a job that was deleted": (
+    (
+        "cancelled by job deletion",
         backfills_finish,
-        filled((10, 12), backfill=CANCELLED, operations=[asked("delete", subject=JOB)]),
+        backfilled((10, 12), backfill=CANCELLED, operations=[backfill_op("delete", subject=JOB)]),
     ),
-    "one that is under way": (
+    (
+        "in progress",
         backfills_finish,
-        filled(backfill=record(state="running"), runs=[of_backfill(10, RunState.CLAIMED, finished_ms=None)]),
-    ),
-    "one that has just made its last run": (
-        backfills_finish,
-        filled((10,), backfill=record(state="running"), runs=[of_backfill(10, finished_ms=EPOCH_MS + 90_000)]),
-    ),
-    "a run that was redriven since": (
-        backfills_finish,
-        filled(
-            backfill=record(),
-            runs=[of_backfill(10, RunState.QUEUED)],
-            truth=[Redriven(index=70, at_s=70.0, run_id=of_backfill(10).run_id)],
+        backfilled(
+            backfill=backfill_record(state="running"), runs=[backfill_run(10, RunState.CLAIMED, finished_ms=None)]
         ),
     ),
-    "what was asked for": (backfills_match_requests, filled(backfill=record())),
-    "what may have been": (
-        backfills_match_requests,
-        filled(backfill=record(), operations=[asked("backfill", result="info", subject=None)]),
+    (
+        "last run just finished",
+        backfills_finish,
+        backfilled(
+            (10,), backfill=backfill_record(state="running"), runs=[backfill_run(10, finished_ms=EPOCH_MS + 90_000)]
+        ),
     ),
-    "one of a deleted job": (backfills_match_requests, replace(of_a_deleted_job(), end_s=91.0)),
-    "the right count": (dry_runs_are_accurate, filled(operations=[DRY])),
-    "an empty range": (
+    (
+        "run redriven after completion",
+        backfills_finish,
+        backfilled(
+            backfill=backfill_record(),
+            runs=[backfill_run(10, RunState.QUEUED)],
+            truth=[Redriven(index=70, at_s=70.0, run_id=backfill_run(10).run_id)],
+        ),
+    ),
+    ("acknowledged request", backfills_match_requests, backfilled(backfill=backfill_record())),
+    (
+        "indeterminate request",
+        backfills_match_requests,
+        backfilled(backfill=backfill_record(), operations=[backfill_op("backfill", result="info", subject=None)]),
+    ),
+    ("pruned with its deleted job", backfills_match_requests, replace(pruned_backfill(), end_s=91.0)),
+    ("correct dry run", dry_runs_are_accurate, backfilled(operations=[DRY_RUN])),
+    (
+        "dry run of an empty range",
         dry_runs_are_accurate,
-        filled(
+        backfilled(
             operations=[
                 replace(
-                    DRY,
+                    DRY_RUN,
                     backfill_range=replace(RANGE, to_ms=RANGE.from_ms + 500),
                     planned=BackfillPlanned(count=0, first_ms=None, last_ms=None),
                 )
             ]
         ),
     ),
-    "fewer, for a day off": (
+    (
+        "dry run with an excluded day",
         dry_runs_are_accurate,
-        filled(
-            operations=[replace(DRY, planned=BackfillPlanned(count=0, first_ms=None, last_ms=None))],
-            truth=[days_off(EPOCH_DAY)],
+        backfilled(
+            operations=[replace(DRY_RUN, planned=BackfillPlanned(count=0, first_ms=None, last_ms=None))],
+            truth=[excluding(EPOCH_DAY)],
             calendars=("c",),
         ),
     ),
-    "runs before the cancel": (
+    (
+        "runs before cancellation",
         cancelled_backfills_stop,
-        filled(
+        backfilled(
             (10,),
             backfill=CANCELLED,
-            operations=[STOP],
-            truth=[MADE, replace(ITS_CLAIM, index=41), STOPPED, replace(MADE, index=51, ticks_ms=[])],
+            operations=[CANCEL],
+            truth=[STEPPED, replace(BACKFILL_CLAIM, index=41), CANCEL_APPLIED, replace(STEPPED, index=51, ticks_ms=[])],
         ),
     ),
-    "a redrive after it": (
+    (
+        "redrive after cancellation",
         cancelled_backfills_stop,
-        filled(truth=[STOPPED, Redriven(index=55, at_s=55.0, run_id=ITS_CLAIM.run_id), ITS_CLAIM]),
+        backfilled(truth=[CANCEL_APPLIED, Redriven(index=55, at_s=55.0, run_id=BACKFILL_CLAIM.run_id), BACKFILL_CLAIM]),
     ),
-}
+    ("overridden args", targets_receive_args, manual_history('{"a":1}', manual_run())),
+    ("job's args", targets_receive_args, manual_history('{"job":1}', manual_run(args=None))),
+    ("correct due time", targets_receive_due_time, with_due_time("2001-09-09T01:46:44.000Z")),
+    ("due time not recorded", targets_receive_due_time, with_due_time(None)),
+    ("args not recorded", targets_receive_args, manual_history(None, manual_run())),
+    ("overrides as requested", overrides_match_requests, manual_history(None, manual_run())),
+    (
+        "policy reset by a redrive",
+        overrides_match_requests,
+        manual_history(
+            None, manual_run(overlap_policy="queue_all"), truth=[Redriven(index=9, at_s=9.0, run_id=MANUAL_RUN_ID)]
+        ),
+    ),
+    (
+        "backfill with the default policy",
+        overrides_match_requests,
+        manual_history(None, BACKFILL_RUN, operation=run_now_op(kind="backfill", subject="F1", overlap_policy=None)),
+    ),
+    (
+        "run with skip is skipped",
+        waiting_runs_are_not_skipped,
+        manual_history(None, manual_run(RunState.SKIPPED, overlap_policy="skip", reason=f"overlap: 6-{JOB}"), run(6)),
+    ),
+    (
+        "replaced run",
+        waiting_runs_are_not_skipped,
+        manual_history(
+            None,
+            manual_run(RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: 6-{JOB}"),
+            run(6, overlap_policy="replace"),
+        ),
+    ),
+]
 
 
-@pytest.mark.parametrize(("checker", "bad", "says"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
-def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> None:
-    found = [str(violation) for violation in checker(bad)]
-    assert any(says in one for one in found), found
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
 
 
-@pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
-def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> None:
-    assert [str(violation) for violation in checker(good)] == []
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
+
+
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("backfills")
 
 
 @pytest.mark.parametrize(("deleted", "end_s", "lost"), [(True, 91.0, False), (True, 89.0, True), (False, 91.0, True)])
 def test_only_retention_excuses_a_missing_cancelled_backfill(deleted: bool, end_s: float, lost: bool) -> None:
     """Simulator seed 96: the job was deleted, and its cancelled backfill was pruned a minute later."""
-    history = of_a_deleted_job() if deleted else filled()
-    history = replace(history, operations=[*history.operations, replace(STOP, backfill_range=None)], end_s=end_s)
+    history = pruned_backfill() if deleted else backfilled()
+    history = replace(history, operations=[*history.operations, replace(CANCEL, backfill_range=None)], end_s=end_s)
     assert [violation.guarantee for violation in cancelled_backfills_stop(history)] == ["effective-changes"] * lost
+
+
+@pytest.mark.parametrize(("policy", "is_caught"), [("replace", False), ("skip", True)])
+def test_redriven_run_is_checked_with_its_requested_policy(policy: str, is_caught: bool) -> None:
+    """Seed 500."""
+    skipped = run(6, RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: {MANUAL_RUN_ID}")
+    again = Redriven(index=40, at_s=40.0, run_id=MANUAL_RUN_ID)
+    history = manual_history(
+        None,
+        manual_run(overlap_policy="queue_all"),
+        skipped,
+        operation=run_now_op(overlap_policy=policy),
+        truth=[again],
+    )
+    assert any(waiting_runs_are_not_skipped(history)) == is_caught

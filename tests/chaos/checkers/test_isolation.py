@@ -1,4 +1,4 @@
-"""The isolation checkers catch each kind of harm that a hostile team can do, and excuse only injected faults."""
+"""Tests of the tenant isolation checkers."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.cluster import (
+from chaos.checkers.isolation import (
     attacks_harm_no_node,
     bystander_requests_succeed,
     bystander_ticks_are_on_time,
@@ -16,13 +16,14 @@ from chaos.checkers.cluster import (
 from chaos.checkers.verdict import Checker
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Sample, SessionEnded
 from chaos.live.http import format_instant
-from tests.support.chaos.histories import EPOCH_MS, GOOD, create, effect, operation
+from tests.support.chaos.cases import InvalidCase, checkers_in, params
+from tests.support.chaos.histories import EPOCH_MS, GOOD, create, operation, target_call
 
 FLOOD = replace(operation("flood", "hog"), client=HOSTILE_TEAM, invoked_s=7.0)
 WRITE = replace(operation("quota", "t"), invoked_s=20.0, ended_s=20.1)
-TICKS = [effect(due_s, due_at=format_instant(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
+TICKS = [target_call(due_s, due_at=format_instant(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
 UNHARMED = replace(
-    GOOD, operations=[create(team=BYSTANDER_TEAM), FLOOD, WRITE], truth=[], calls=[*TICKS, effect(7, job_id="hog")]
+    GOOD, operations=[create(team=BYSTANDER_TEAM), FLOOD, WRITE], truth=[], calls=[*TICKS, target_call(7, job_id="hog")]
 )
 KILL = Fault(at_s=19.0, description="kill n1")
 BLOATED = Sample(at_s=20.0, node="n1", process="node", descriptors=9, threads=1, rss_bytes=2**30, disk_bytes=0)
@@ -36,11 +37,11 @@ def lapsed(at_s: float) -> History:
     return harmed(truth=[SessionEnded(index=1, at_s=at_s, node="n1", incarnation=1)], faults=[KILL])
 
 
-BAD: list[tuple[str, Checker, History, str]] = [
+INVALID: list[InvalidCase] = [
     (
         "late tick",
         bystander_ticks_are_on_time,
-        harmed(calls=[replace(one, at_s=one.at_s + 2) for one in TICKS]),
+        harmed(calls=[replace(item, at_s=item.at_s + 2) for item in TICKS]),
         "2.1 s",
     ),
     ("missing tick", bystander_ticks_are_on_time, harmed(calls=TICKS[:9] + TICKS[10:]), "20.0 s"),
@@ -50,17 +51,26 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ("lapse after the recovery", attacks_harm_no_node, lapsed(61.0), "n1"),
     ("internal error", attacks_harm_no_node, harmed(operations=[replace(FLOOD, error_status=500)]), "internal"),
     ("memory", attacks_harm_no_node, harmed(samples=[BLOATED]), "1024 MiB"),
-    ("valid job refused", valid_floods_are_accepted, harmed(operations=[replace(FLOOD, error_status=422)]), "refused"),
+    (
+        "valid job rejected",
+        valid_floods_are_accepted,
+        harmed(operations=[replace(FLOOD, error_status=422)]),
+        "rejected",
+    ),
     ("attack never ran", valid_floods_are_accepted, harmed(calls=TICKS), "ran"),
 ]
 
 
-@pytest.mark.parametrize(("checker", "history", "detail"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
+@pytest.mark.parametrize(("checker", "history", "detail"), params(INVALID))
 def test_harm_is_caught(checker: Checker, history: History, detail: str) -> None:
     assert not any(checker(UNHARMED))
     assert any(detail in violation.message for violation in checker(history))
 
 
-def test_injected_fault_is_an_excuse() -> None:
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("isolation")
+
+
+def test_harm_during_an_injected_fault_is_exempt() -> None:
     assert not any(attacks_harm_no_node(lapsed(20.0)))
     assert not any(bystander_ticks_are_on_time(harmed(calls=TICKS[:9] + TICKS[10:], faults=[KILL])))

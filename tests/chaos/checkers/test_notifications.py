@@ -1,4 +1,4 @@
-"""What receivers were told: what must not be is caught, what may be passes."""
+"""Tests of the checkers for notifications."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from chaos.checkers.notifications import every_notification_arrives, no_spurious
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Notification
 from node.interface import Attempt, AttemptOutcome, Notify, Run, RunState
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, job, operation, run, state
 
 URL = "http://sink.example/bell"
@@ -18,7 +19,7 @@ ALL = Notify(url=URL, on=("dead", "failed", "recovered", "late", "skipped"), lat
 FAILED, TIMED_OUT, SUCCEEDED = AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT, AttemptOutcome.SUCCEEDED
 
 
-def told(event: str, due_s: int = 2, number: int = 1, **changes: Any) -> Notification:
+def notification(event: str, due_s: int = 2, number: int = 1, **changes: Any) -> Notification:
     run_id = f"{due_s}-{JOB}"
     values: dict[str, Any] = {
         "at_s": due_s + 3.0,
@@ -50,9 +51,9 @@ def ended(state_: RunState, *attempts: Attempt, due_s: int = 2, **changes: Any) 
     return run(due_s, state_, **{**values, **changes})
 
 
-def history(*runs: Run, said: tuple[Notification, ...] = (), notify: Notify | None = ALL) -> History:
-    """What was said of these runs of a job that asked for it."""
-    return replace(GOOD, notifications=said, states=[state(runs, jobs={JOB: job(notify=notify)})])
+def history(*runs: Run, sent: tuple[Notification, ...] = (), notify: Notify | None = ALL) -> History:
+    """Return a history with these runs and sent notifications."""
+    return replace(GOOD, notifications=sent, states=[state(runs, jobs={JOB: job(notify=notify)})])
 
 
 DEAD = ended(RunState.DEAD, attempt(1, FAILED))
@@ -63,100 +64,173 @@ LATER = ended(RunState.SUCCEEDED, attempt(1, SUCCEEDED, due_s=40), due_s=40)
 JUST_NOW = ended(RunState.DEAD, attempt(1, FAILED, due_s=85), due_s=85)
 ONLY_DEAD = Notify(url=URL, on=("dead",))
 ONLY_FAILED = Notify(url=URL, on=("failed",))
-SLOW_TO_TELL = Notify(url=URL, on=("dead", "recovered"), threshold=2)
+WITH_THRESHOLD = Notify(url=URL, on=("dead", "recovered"), threshold=2)
 REDRIVEN = replace(history(DEAD), operations=[replace(operation("read_run", DEAD.run_id), kind="redrive")])
-ARRIVES, RECOVERS, NOTHING_ELSE = every_notification_arrives, recoveries_are_notified, no_spurious_notifications
 
-BAD: list[tuple[str, Checker, History, str]] = [
-    ("a dead run", ARRIVES, history(DEAD), "was dead"),
+INVALID: list[InvalidCase] = [
+    ("dead run not notified", every_notification_arrives, history(DEAD), "missing dead"),
     (
-        "one that was told to a receiver that refused",
-        ARRIVES,
-        history(DEAD, said=(told("dead", accepted=False),)),
-        "dead",
+        "notification rejected by the receiver",
+        every_notification_arrives,
+        history(DEAD, sent=(notification("dead", accepted=False),)),
+        "missing dead",
     ),
-    ("a dead run of a job that asked for failures", ARRIVES, history(DEAD, notify=ONLY_FAILED), "attempt 1 was failed"),
-    ("a failed attempt", ARRIVES, history(RETRIED), "attempt 1 was failed"),
-    ("another attempt that failed", ARRIVES, history(RETRIED, said=(told("failed", attempt=2),)), "attempt 1 was"),
-    ("a skip", ARRIVES, history(SKIPPED), "was skipped"),
-    ("a late start", ARRIVES, history(LATE), "was late"),
-    ("a recovery", RECOVERS, history(DEAD, LATER, said=(told("dead"),)), "recovered with run 40"),
-    ("a recovery before another failure", RECOVERS, history(LATER, said=(told("recovered", 40),)), "no failure before"),
     (
-        "a second recovery",
-        RECOVERS,
-        history(DEAD, LATER, said=(told("dead"), told("recovered", 40, 2), told("recovered", 44, 3))),
-        "44-job1 was told as a recovery",
+        "dead run not notified as failed",
+        every_notification_arrives,
+        history(DEAD, notify=ONLY_FAILED),
+        "missing failed notification for run 2-job1, attempt 1",
     ),
-    ("what nobody asked for", NOTHING_ELSE, history(DEAD, said=(told("dead"),), notify=None), "nobody asked"),
     (
-        "an event that nobody asked for",
-        NOTHING_ELSE,
-        history(SKIPPED, said=(told("skipped"),), notify=ONLY_DEAD),
-        "nobody asked",
+        "failed attempt not notified",
+        every_notification_arrives,
+        history(RETRIED),
+        "missing failed notification for run 2-job1, attempt 1",
     ),
-    ("another receiver", NOTHING_ELSE, history(DEAD, said=(told("dead", url="http://evil.example"),)), "nobody asked"),
-    ("a death that was none", NOTHING_ELSE, history(RETRIED, said=(told("dead"),)), "it is succeeded"),
     (
-        "a death below the threshold",
-        NOTHING_ELSE,
-        history(DEAD, said=(told("dead"),), notify=SLOW_TO_TELL),
-        "of 1 dead",
+        "wrong attempt notified",
+        every_notification_arrives,
+        history(RETRIED, sent=(notification("failed", attempt=2),)),
+        "2-job1, attempt 1",
     ),
-    ("a recovery that was none", NOTHING_ELSE, history(DEAD, said=(told("recovered"),)), "it is dead"),
+    ("skip not notified", every_notification_arrives, history(SKIPPED), "missing skipped"),
+    ("late start not notified", every_notification_arrives, history(LATE), "missing late"),
     (
-        "a skip that was somebody's wish",
-        NOTHING_ELSE,
-        history(ended(RunState.SKIPPED, reason="paused"), said=(told("skipped"),)),
-        "skipped for paused",
+        "recovery not notified",
+        recoveries_are_notified,
+        history(DEAD, LATER, sent=(notification("dead"),)),
+        "missing recovered notification for job job1, run 40",
     ),
-    ("a start that was not late", NOTHING_ELSE, history(LATE, said=(told("late", late_s=0.5),)), "0.5 s late"),
-    ("a failure that was none", NOTHING_ELSE, history(LATE, said=(told("failed"),)), "attempt 1 has not failed"),
     (
-        "a message that comes again as another",
-        NOTHING_ELSE,
-        history(DEAD, said=(told("dead"), replace(told("dead"), event="failed"))),
-        "told ('dead', ",
+        "recovery without a failure",
+        recoveries_are_notified,
+        history(LATER, sent=(notification("recovered", 40),)),
+        "without an earlier failure",
+    ),
+    (
+        "second recovery",
+        recoveries_are_notified,
+        history(
+            DEAD, LATER, sent=(notification("dead"), notification("recovered", 40, 2), notification("recovered", 44, 3))
+        ),
+        "44-job1 was notified as recovered",
+    ),
+    (
+        "job without notifications",
+        no_spurious_notifications,
+        history(DEAD, sent=(notification("dead"),), notify=None),
+        "did not subscribe",
+    ),
+    (
+        "unsubscribed event",
+        no_spurious_notifications,
+        history(SKIPPED, sent=(notification("skipped"),), notify=ONLY_DEAD),
+        "did not subscribe",
+    ),
+    (
+        "wrong receiver",
+        no_spurious_notifications,
+        history(DEAD, sent=(notification("dead", url="http://evil.example"),)),
+        "did not subscribe",
+    ),
+    ("false dead event", no_spurious_notifications, history(RETRIED, sent=(notification("dead"),)), "run is succeeded"),
+    (
+        "dead event below the threshold",
+        no_spurious_notifications,
+        history(DEAD, sent=(notification("dead"),), notify=WITH_THRESHOLD),
+        "1 consecutive",
+    ),
+    (
+        "false recovered event",
+        no_spurious_notifications,
+        history(DEAD, sent=(notification("recovered"),)),
+        "run is dead",
+    ),
+    (
+        "skip caused by a pause",
+        no_spurious_notifications,
+        history(ended(RunState.SKIPPED, reason="paused"), sent=(notification("skipped"),)),
+        "skipped (paused)",
+    ),
+    (
+        "false late event",
+        no_spurious_notifications,
+        history(LATE, sent=(notification("late", late_s=0.5),)),
+        "0.5 s late",
+    ),
+    (
+        "false failed event",
+        no_spurious_notifications,
+        history(LATE, sent=(notification("failed"),)),
+        "attempt 1 did not fail",
+    ),
+    (
+        "duplicate differs",
+        no_spurious_notifications,
+        history(DEAD, sent=(notification("dead"), replace(notification("dead"), event="failed"))),
+        "from ('dead', ",
     ),
 ]
-GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "a dead run that was told": (ARRIVES, history(DEAD, said=(told("dead"),))),
-    "one that was told twice": (ARRIVES, history(DEAD, said=(told("dead", accepted=False), told("dead")))),
-    "a failed attempt that was told": (ARRIVES, history(RETRIED, said=(told("failed"),))),
-    "one that nobody asked for": (ARRIVES, history(RETRIED, notify=ONLY_DEAD)),
-    "a skip that was somebody's wish": (ARRIVES, history(ended(RunState.SKIPPED, reason="paused"))),
-    "a start in time": (ARRIVES, history(ended(RunState.SUCCEEDED, attempt(1, SUCCEEDED, late_s=0.5)))),
-    "a late second attempt": (
-        ARRIVES,
+VALID: list[ValidCase] = [
+    ("dead run notified", every_notification_arrives, history(DEAD, sent=(notification("dead"),))),
+    (
+        "notified on the second try",
+        every_notification_arrives,
+        history(DEAD, sent=(notification("dead", accepted=False), notification("dead"))),
+    ),
+    ("failed attempt notified", every_notification_arrives, history(RETRIED, sent=(notification("failed"),))),
+    ("unsubscribed failure", every_notification_arrives, history(RETRIED, notify=ONLY_DEAD)),
+    ("skip caused by a pause", every_notification_arrives, history(ended(RunState.SKIPPED, reason="paused"))),
+    ("timely start", every_notification_arrives, history(ended(RunState.SUCCEEDED, attempt(1, SUCCEEDED, late_s=0.5)))),
+    (
+        "late second attempt",
+        every_notification_arrives,
         history(
             ended(RunState.SUCCEEDED, attempt(1, AttemptOutcome.LOST, late_s=0.1), attempt(2, SUCCEEDED, late_s=9.0))
         ),
     ),
-    "a run that was lost": (ARRIVES, history(ended(RunState.SUCCEEDED, attempt(1, AttemptOutcome.LOST, late_s=9.0)))),
-    "what ended just now": (ARRIVES, history(JUST_NOW)),
-    "a job that wants to be told seldom": (ARRIVES, history(DEAD, notify=SLOW_TO_TELL)),
-    "a run that was redriven": (ARRIVES, REDRIVEN),
-    "a recovery": (RECOVERS, history(DEAD, LATER, said=(told("dead"), told("recovered", 40, 2)))),
-    "a success just after": (RECOVERS, history(DEAD, ended(RunState.SUCCEEDED, due_s=4), said=(told("dead"),))),
-    "no failure": (RECOVERS, history(LATER)),
-    "all that was asked for": (
-        NOTHING_ELSE,
-        history(DEAD, LATER, said=(told("dead"), told("dead"), told("recovered", 40, 2))),
+    (
+        "late lost attempt",
+        every_notification_arrives,
+        history(ended(RunState.SUCCEEDED, attempt(1, AttemptOutcome.LOST, late_s=9.0))),
     ),
-    "a dead run that was told as failed": (
-        NOTHING_ELSE,
-        history(DEAD, said=(told("failed"),), notify=ONLY_FAILED),
+    ("recent event", every_notification_arrives, history(JUST_NOW)),
+    ("job with a threshold", every_notification_arrives, history(DEAD, notify=WITH_THRESHOLD)),
+    ("redriven run", every_notification_arrives, REDRIVEN),
+    (
+        "recovery notified",
+        recoveries_are_notified,
+        history(DEAD, LATER, sent=(notification("dead"), notification("recovered", 40, 2))),
     ),
-    "a run that is forgotten": (NOTHING_ELSE, history(said=(told("dead"),))),
-}
+    (
+        "success within the clock skew",
+        recoveries_are_notified,
+        history(DEAD, ended(RunState.SUCCEEDED, due_s=4), sent=(notification("dead"),)),
+    ),
+    ("no failure", recoveries_are_notified, history(LATER)),
+    (
+        "only subscribed events",
+        no_spurious_notifications,
+        history(DEAD, LATER, sent=(notification("dead"), notification("dead"), notification("recovered", 40, 2))),
+    ),
+    (
+        "dead run notified as failed",
+        no_spurious_notifications,
+        history(DEAD, sent=(notification("failed"),), notify=ONLY_FAILED),
+    ),
+    ("pruned run", no_spurious_notifications, history(sent=(notification("dead"),))),
+]
 
 
-@pytest.mark.parametrize(("checker", "bad", "says"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
-def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> None:
-    found = [str(violation) for violation in checker(bad)]
-    assert any(says in one for one in found), found
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
 
 
-@pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
-def test_what_is_right_passes(checker: Checker, good: History) -> None:
-    assert [str(violation) for violation in checker(good)] == []
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
+
+
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("notifications")

@@ -1,4 +1,4 @@
-"""What is forgotten, and when: what must not be is caught, what may be passes."""
+"""Tests of the checkers for retention."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, 
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Pruned
 from node.interface import Run, RunKind, RunState
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state
 
 KEEP_TWO = {"keep_runs": 2}
@@ -26,100 +27,131 @@ def pruned(due_s: int, at_s: float, index: int = 50) -> Pruned:
     return Pruned(index=index, at_s=at_s, run_id=f"{due_s}-{JOB}", job_id=JOB)
 
 
-def kept(*runs: Run, gone: tuple[Pruned, ...] = (), keeps: dict[str, Any] | None = None, **changes: Any) -> History:
-    """What is left of a job, and what is not."""
-    jobs = {JOB: job(first_due_ms=EPOCH_MS, **(keeps or {}))}
-    latest = state(runs, jobs=jobs, pruned_ids=[one.run_id for one in gone])
-    return replace(GOOD, truth=list(gone), states=[latest], **changes)
+def retained(
+    *runs: Run, removed: tuple[Pruned, ...] = (), limits: dict[str, Any] | None = None, **changes: Any
+) -> History:
+    """Return a history with these runs, of which `removed` were pruned."""
+    jobs = {JOB: job(first_due_ms=EPOCH_MS, **(limits or {}))}
+    latest = state(runs, jobs=jobs, pruned_ids=[item.run_id for item in removed])
+    return replace(GOOD, truth=list(removed), states=[latest], **changes)
 
 
-def long(*runs: Run, **rest: Any) -> History:
-    """Looked at for long enough after the healing."""
-    return kept(*runs, healed_s=50.0, leader_agreed_s=51.0, end_s=400.0, **rest)
+def scanned(*runs: Run, **rest: Any) -> History:
+    """Return a history that continues long enough after healing for a retention scan."""
+    return retained(*runs, healed_s=50.0, leader_agreed_s=51.0, end_s=400.0, **rest)
 
 
 FOUR = tuple(ended(due_s) for due_s in (2, 4, 6, 8))
-COMES_BACK = kept(*FOUR, gone=(pruned(2, 90.0),), keeps=KEEP_TWO)
-SOON, BACK, GOES = no_early_pruning, pruned_runs_stay_deleted, expired_runs_are_pruned
+PRUNED = retained(*FOUR, removed=(pruned(2, 90.0),), limits=KEEP_TWO)
 
-BAD: list[tuple[str, Checker, History, str]] = [
-    ("a run of a job that keeps all", SOON, kept(*FOUR, gone=(pruned(2, 90.0),)), "and 3 were newer"),
-    ("one of the last two", SOON, kept(*FOUR, gone=(pruned(6, 90.0),), keeps=KEEP_TWO), "and 1 were newer"),
-    ("one that is not old enough", SOON, kept(*FOUR, gone=(pruned(2, 3000.0),), keeps=KEEP_AN_HOUR), "of 3600.0"),
-    ("one that has just ended", SOON, kept(*FOUR, gone=(pruned(2, 40.0),), keeps=KEEP_TWO), "over for 46.5 s"),
+INVALID: list[InvalidCase] = [
+    ("pruned without a limit", no_early_pruning, retained(*FOUR, removed=(pruned(2, 90.0),)), "and 3 runs"),
     (
-        "one that is not over",
-        SOON,
-        kept(*FOUR[1:], run(2, RunState.RUNNING), gone=(pruned(2, 90.0),), keeps=KEEP_TWO),
+        "pruned within keep_runs",
+        no_early_pruning,
+        retained(*FOUR, removed=(pruned(6, 90.0),), limits=KEEP_TWO),
+        "and 1 runs",
+    ),
+    (
+        "pruned within keep_days",
+        no_early_pruning,
+        retained(*FOUR, removed=(pruned(2, 3000.0),), limits=KEEP_AN_HOUR),
+        "of 3600.0",
+    ),
+    (
+        "pruned within a minute",
+        no_early_pruning,
+        retained(*FOUR, removed=(pruned(2, 40.0),), limits=KEEP_TWO),
+        "only 46.5 s",
+    ),
+    (
+        "pruned while running",
+        no_early_pruning,
+        retained(*FOUR[1:], run(2, RunState.RUNNING), removed=(pruned(2, 90.0),), limits=KEEP_TWO),
         "it is running",
     ),
     (
-        "one with newer ones that came later",
-        SOON,
-        kept(
+        "newer runs were created later",
+        no_early_pruning,
+        retained(
             FOUR[0],
             *(ended(due_s, created_ms=EPOCH_MS + 200_000) for due_s in (202, 204)),
-            gone=(pruned(2, 90.0),),
-            keeps=KEEP_TWO,
+            removed=(pruned(2, 90.0),),
+            limits=KEEP_TWO,
         ),
-        "and 0 were newer",
+        "and 0 runs",
     ),
-    ("a run that is there again", BACK, replace(COMES_BACK, states=[state(FOUR)]), "is there, forgotten"),
+    ("pruned run reappears", pruned_runs_stay_deleted, replace(PRUNED, states=[state(FOUR)]), "still exists"),
     (
-        "one that is handed out again",
-        BACK,
-        replace(COMES_BACK, truth=[pruned(2, 90.0), claimed(2)]),
-        "was handed out at index 2",
+        "pruned run dispatched",
+        pruned_runs_stay_deleted,
+        replace(PRUNED, truth=[pruned(2, 90.0), claimed(2)]),
+        "dispatched at index 2",
     ),
-    ("a run with newer ones enough", GOES, long(*FOUR, keeps=KEEP_TWO), "run 2-job1"),
-    ("a run that is too old", GOES, replace(long(*FOUR, keeps=KEEP_AN_HOUR), end_s=9000.0), "run 2-job1"),
+    ("kept beyond keep_runs", expired_runs_are_pruned, scanned(*FOUR, limits=KEEP_TWO), "run 2-job1"),
     (
-        "a run of a deleted job",
-        GOES,
-        replace(long(*FOUR, keeps=KEEP_AN_HOUR | {"deleted_ms": EPOCH_MS + 9000}), end_s=9000.0),
+        "kept beyond keep_days",
+        expired_runs_are_pruned,
+        replace(scanned(*FOUR, limits=KEEP_AN_HOUR), end_s=9000.0),
+        "run 2-job1",
+    ),
+    (
+        "expired run of a deleted job",
+        expired_runs_are_pruned,
+        replace(scanned(*FOUR, limits=KEEP_AN_HOUR | {"deleted_ms": EPOCH_MS + 9000}), end_s=9000.0),
         "run 8-job1",
     ),
     (
-        "one by hand",
-        GOES,
-        long(*FOUR, ended(1, run_id="by-hand", kind=RunKind.MANUAL), keeps=KEEP_TWO, gone=(pruned(2, 90.0),)),
-        "run by-hand",
+        "expired manual run",
+        expired_runs_are_pruned,
+        scanned(*FOUR, ended(1, run_id="manual", kind=RunKind.MANUAL), limits=KEEP_TWO, removed=(pruned(2, 90.0),)),
+        "run manual",
     ),
 ]
-GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "a run with newer ones enough": (SOON, kept(*FOUR, gone=(pruned(4, 90.0),), keeps=KEEP_TWO)),
-    "a run that was old enough": (SOON, kept(*FOUR, gone=(pruned(8, 2.0 * HOURS_S),), keeps=KEEP_AN_HOUR)),
-    "one that was forgotten": (BACK, COMES_BACK),
-    "a node that does not know it yet": (
-        BACK,
-        replace(COMES_BACK, states=[*COMES_BACK.states, state(FOUR, "n2", applied_index=49)]),
+VALID: list[ValidCase] = [
+    ("pruned beyond keep_runs", no_early_pruning, retained(*FOUR, removed=(pruned(4, 90.0),), limits=KEEP_TWO)),
+    (
+        "pruned beyond keep_days",
+        no_early_pruning,
+        retained(*FOUR, removed=(pruned(8, 2.0 * HOURS_S),), limits=KEEP_AN_HOUR),
     ),
-    "the last two": (GOES, long(*FOUR, keeps=KEEP_TWO, gone=(pruned(2, 90.0), pruned(4, 90.0)))),
-    "the last tick of a job": (
-        GOES,
-        replace(long(FOUR[3], keeps=KEEP_AN_HOUR), end_s=9000.0),
+    ("pruned run is absent", pruned_runs_stay_deleted, PRUNED),
+    (
+        "lagging replica",
+        pruned_runs_stay_deleted,
+        replace(PRUNED, states=[*PRUNED.states, state(FOUR, "n2", applied_index=49)]),
     ),
-    "a job that keeps all": (GOES, long(*FOUR)),
-    "what nobody had the time to look at": (GOES, kept(*FOUR, keeps=KEEP_TWO)),
-    "what has just ended": (
-        GOES,
-        long(*FOUR[2:], ended(4, finished_ms=EPOCH_MS + 300_000), keeps=KEEP_TWO),
+    (
+        "keep_runs kept",
+        expired_runs_are_pruned,
+        scanned(*FOUR, limits=KEEP_TWO, removed=(pruned(2, 90.0), pruned(4, 90.0))),
     ),
-}
+    ("last tick kept", expired_runs_are_pruned, replace(scanned(FOUR[3], limits=KEEP_AN_HOUR), end_s=9000.0)),
+    ("no limit", expired_runs_are_pruned, scanned(*FOUR)),
+    ("no time for a scan", expired_runs_are_pruned, retained(*FOUR, limits=KEEP_TWO)),
+    (
+        "recently finished",
+        expired_runs_are_pruned,
+        scanned(*FOUR[2:], ended(4, finished_ms=EPOCH_MS + 300_000), limits=KEEP_TWO),
+    ),
+]
 
 
-@pytest.mark.parametrize(("checker", "bad", "says"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
-def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> None:
-    found = [str(violation) for violation in checker(bad)]
-    assert any(says in one for one in found), found
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
 
 
-@pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
-def test_what_is_right_passes(checker: Checker, good: History) -> None:
-    assert [str(violation) for violation in checker(good)] == []
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
 
 
-def test_a_backfill_of_the_same_tick_is_a_newer_run() -> None:
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("retention")
+
+
+def test_backfill_run_is_newer_than_the_scheduled_run_of_its_tick() -> None:
     """Seed 314."""
     filled = ended(6, run_id=f"6-{JOB}-bF1", kind=RunKind.BACKFILL)
-    assert list(SOON(kept(*FOUR, filled, gone=(pruned(6, 90.0),), keeps=KEEP_TWO))) == []
+    assert list(no_early_pruning(retained(*FOUR, filled, removed=(pruned(6, 90.0),), limits=KEEP_TWO))) == []

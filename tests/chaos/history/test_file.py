@@ -1,4 +1,4 @@
-"""A history that was written is the history that is read."""
+"""Tests of reading and writing history files."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ from chaos.history.events import (
 from chaos.history.file import InvalidHistory, read_history, write_history
 from tests.support.chaos.histories import GOOD, operation
 
-ASKED = BackfillRange(job_id="j", from_ms=1, to_ms=9)
-SEEN = Observation(applied_index=7, stale_s=0.5, jobs={"j": ("n", 1)})
-WHOLE = replace(
+RANGE = BackfillRange(job_id="j", from_ms=1, to_ms=9)
+OBSERVED = Observation(applied_index=7, stale_s=0.5, jobs={"j": ("n", 1)})
+FULL = replace(
     GOOD,
     operations=[
         *GOOD.operations,
-        replace(operation("read", "j"), observed=SEEN),
-        replace(operation("plan", "j"), backfill_range=ASKED, planned=BackfillPlanned(count=3, first_ms=2, last_ms=9)),
+        replace(operation("read", "j"), observed=OBSERVED),
+        replace(operation("plan", "j"), backfill_range=RANGE, planned=BackfillPlanned(count=3, first_ms=2, last_ms=9)),
     ],
     truth=[
         *GOOD.truth,
@@ -76,30 +76,30 @@ WHOLE = replace(
 
 
 def plain(history: History) -> Any:
-    """Without the difference between lists and tuples."""
+    """Convert to JSON values, which removes the difference between lists and tuples."""
     return json.loads(json.dumps(msgspec.to_builtins(history)))
 
 
-def test_a_history_comes_back_as_it_was(tmp_path: Path) -> None:
-    write_history(tmp_path / "history", WHOLE)
-    assert plain(read_history(tmp_path / "history")) == plain(WHOLE)
-    assert WHOLE.truth, "a history without events proves nothing"
-    assert WHOLE.states
+def test_history_round_trips(tmp_path: Path) -> None:
+    write_history(tmp_path / "history", FULL)
+    assert plain(read_history(tmp_path / "history")) == plain(FULL)
+    assert FULL.truth, "a history without events proves nothing"
+    assert FULL.states
 
 
 def test_each_event_has_a_line(tmp_path: Path) -> None:
-    write_history(tmp_path / "history", WHOLE)
+    write_history(tmp_path / "history", FULL)
     lines = (tmp_path / "history").read_bytes().splitlines()
     events = (
-        *(WHOLE.operations, WHOLE.truth, WHOLE.calls, WHOLE.call_ends, WHOLE.faults),
-        *(WHOLE.states, WHOLE.outages, WHOLE.leaders, WHOLE.samples, WHOLE.notifications, WHOLE.votes),
+        *(FULL.operations, FULL.truth, FULL.calls, FULL.call_ends, FULL.faults),
+        *(FULL.states, FULL.outages, FULL.leaders, FULL.samples, FULL.notifications, FULL.votes),
     )
     assert len(lines) == sum(map(len, events)) + 1
 
 
-def test_a_file_that_was_cut_off_is_refused(tmp_path: Path) -> None:
-    write_history(tmp_path / "history", WHOLE)
+def test_truncated_file_is_rejected(tmp_path: Path) -> None:
+    write_history(tmp_path / "history", FULL)
     lines = (tmp_path / "history").read_bytes().splitlines(keepends=True)
     (tmp_path / "history").write_bytes(b"".join(lines[:-1]))
-    with pytest.raises(InvalidHistory, match="cut off"):
+    with pytest.raises(InvalidHistory, match="truncated"):
         read_history(tmp_path / "history")

@@ -1,4 +1,4 @@
-"""The expected ticks: at instants that can be looked up, and as the product has them."""
+"""Tests of the tick oracle against known times and against Horae's schedules."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.cron.schedule import ScheduleSpec, compile_schedule
 
 HOUR_MS = 3_600_000
 SPRING, AUTUMN = "2026-03-29T01:00", "2026-10-25T01:00"
-"""When the clocks of Berlin change, in UTC."""
+"""Berlin's clock changes, in UTC."""
 LEAP_DAY, NEW_YEAR = "2028-02-29T00:00", "2026-01-01T00:00"
 
 EXPRESSIONS = ("* * * * *", "*/7 2 * * *", "0,30 1,2,3 * * *", "1 3 * * *", "@daily", "@hourly")
@@ -35,17 +35,15 @@ def ms(text: str) -> int:
         ("@every 7200s", "UTC", NEW_YEAR, [NEW_YEAR]),
     ],
 )
-def test_instants_that_can_be_looked_up(expression: str, tz: str, around: str, expected: list[str]) -> None:
+def test_oracle_matches_known_times(expression: str, tz: str, around: str, expected: list[str]) -> None:
     at_ms = ms(around)
     found = ticks_of([expression], tz, at_ms - HOUR_MS + 1, at_ms + HOUR_MS)
     assert sorted(found) == [ms(tick) for tick in expected]
 
 
 @pytest.mark.parametrize("around", [SPRING, AUTUMN, LEAP_DAY, NEW_YEAR])
-@pytest.mark.parametrize(
-    "expression", ["* * * * *", "*/7 2 * * *", "0,30 1,2,3 * * *", "1 3 * * *", "@daily", "@hourly"]
-)
-def test_the_product_agrees(expression: str, around: str) -> None:
+@pytest.mark.parametrize("expression", EXPRESSIONS)
+def test_oracle_matches_the_product(expression: str, around: str) -> None:
     from_ms, until_ms = ms(around) - 5 * HOUR_MS, ms(around) + 5 * HOUR_MS
     schedule = compile_schedule(ScheduleSpec(expressions=(expression,), tz="Europe/Berlin"), "job")
     found = ticks_of([expression], "Europe/Berlin", from_ms + 1, until_ms)

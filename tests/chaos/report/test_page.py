@@ -1,5 +1,4 @@
-"""The page says what the history and the checkers say, is well formed, needs nothing else, and is no way in for text
-that somebody else chose."""
+"""Tests of the HTML report: content, well-formedness, escaping and independence of external resources."""
 
 from __future__ import annotations
 
@@ -17,16 +16,16 @@ from chaos.report.page import VIOLATIONS_SHOWN_MAX, render_report
 from chaos.report.scale import LogScale, Scale, clock, duration, size, time_ticks
 from chaos.report.timeline import points
 from horae.cli.main import main
-from tests.support.chaos.histories import GOOD, claimed, effect, operation, with_calls, with_truth
+from tests.support.chaos.histories import GOOD, claimed, operation, target_call, with_calls, with_truth
 
 VOID = {"meta", "br", "hr", "img", "input", "link"}
 HOSTILE = "\"'><script>alert(1)</script>\x00\x1b[31m"
-ABOUT = Metadata(
+METADATA = Metadata(
     harness="live", seed=77, nodes=3, commit="abc1234", command="horae chaos live --seed 77", started_ms=0, real_s=300.0
 )
-WHOLE = replace(
+FULL = replace(
     GOOD,
-    metadata=ABOUT,
+    metadata=METADATA,
     faults=[
         Fault(at_s=5.0, description="pause n1 both", node="n1", until_s=9.0),
         Fault(at_s=6.0, description="kill-all at once"),
@@ -45,7 +44,7 @@ WHOLE = replace(
 
 
 class Page(HTMLParser):
-    """Its elements and texts; raises when an element is not closed where it must be."""
+    """Parsed elements and text of a page. Fails if an element is not closed properly."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -75,25 +74,25 @@ class Page(HTMLParser):
         return [attributes for _, attributes in self.elements if kind in (attributes.get("class") or "").split()]
 
 
-def test_it_says_where_it_comes_from_and_what_held() -> None:
-    page = Page(render_report(WHOLE))
-    for said in ("All promises were kept", "abc1234", "horae chaos live --seed 77", "5.0 min", "1970-01-01 00:00:00"):
-        assert said in page.text
+def test_report_shows_the_origin_and_the_verdict() -> None:
+    page = Page(render_report(FULL))
+    for text in ("No violations found", "abc1234", "horae chaos live --seed 77", "5.0 min", "1970-01-01 00:00:00"):
+        assert text in page.text
     assert "real processes" in page.text
-    assert "I10 Reads are linearizable" in page.text
-    assert (len(page.of_class("chip")), len(page.of_class("kept"))) == (19, 15)
-    assert "15 kept, 4 not exercised (I10, isolation, told, kept)" in page.text
+    assert "linearizable-reads Reads are linearizable" in page.text
+    assert (len(page.of_class("chip")), len(page.of_class("valid"))) == (19, 15)
+    assert "15 valid, 4 not exercised (linearizable-reads, tenant-isolation, notifications, retention)" in page.text
 
 
-def test_it_says_how_much_was_looked_at() -> None:
-    assert "4 calls of targets" in Page(render_report(WHOLE)).text
-    assert "0 calls of targets" in Page(render_report(replace(WHOLE, calls=[]))).text
+def test_report_shows_how_many_items_were_examined() -> None:
+    assert "4 target calls" in Page(render_report(FULL)).text
+    assert "0 target calls" in Page(render_report(replace(FULL, calls=[]))).text
 
 
-def test_it_shows_what_broke_and_counts_what_it_does_not_show() -> None:
-    many = replace(WHOLE, errors=[f"error {number}" for number in range(VIOLATIONS_SHOWN_MAX + 3)])
+def test_report_lists_the_first_violations_and_counts_the_rest() -> None:
+    many = replace(FULL, errors=[f"error {number}" for number in range(VIOLATIONS_SHOWN_MAX + 3)])
     page = Page(render_report(many))
-    assert "A promise was not kept" in page.text
+    assert "not valid" in page.text
     assert "error 19" in page.text
     assert "error 20" not in page.text
     assert "and 3 more" in page.text
@@ -101,44 +100,44 @@ def test_it_shows_what_broke_and_counts_what_it_does_not_show() -> None:
     assert [attributes for tag, attributes in page.elements if tag == "details" and "open" in attributes]
 
 
-def test_the_timeline_draws_faults_absences_leaders_and_requests() -> None:
-    page = Page(render_report(WHOLE))
-    assert len([band for band in page.of_class("fault") if "x" in band]) == len(WHOLE.faults)
+def test_timeline_draws_faults_outages_leaders_and_requests() -> None:
+    page = Page(render_report(FULL))
+    assert len([band for band in page.of_class("fault") if "x" in band]) == len(FULL.faults)
     assert [len([band for band in page.of_class(kind) if "x" in band]) for kind in ("paused", "down")] == [1, 1]
-    assert "n1 led from 0:01, term 1" in page.text
+    assert "n1 is leader from 0:01, term 1" in page.text
     assert "n2 down from 0:06 to the end" in page.text
     assert len(page.of_class("change")) == 1
-    [answered] = [path for path in page.of_class("ok") if "d" in path]
-    assert (answered["d"] or "").count("M") == 1, "three at one moment are one point"
+    [succeeded] = [path for path in page.of_class("ok") if "d" in path]
+    assert (succeeded["d"] or "").count("M") == 1, "three simultaneous requests are one point"
 
 
-def test_a_fault_is_as_long_as_it_lasted() -> None:
-    bands = [band for band in Page(render_report(WHOLE)).of_class("fault") if "x" in band]
+def test_fault_width_is_proportional_to_its_duration() -> None:
+    bands = [band for band in Page(render_report(FULL)).of_class("fault") if "x" in band]
     widths = sorted(float(band["width"] or 0) for band in bands)
     assert widths[2] == pytest.approx(4 * widths[1], rel=0.02)
 
 
-def test_late_starts_are_told_apart() -> None:
-    late = replace(with_truth(claimed(70)), calls=[*GOOD.calls, effect(70, at_s=75.0)])
+def test_late_starts_are_highlighted() -> None:
+    late = replace(with_truth(claimed(70)), calls=[*GOOD.calls, target_call(70, at_s=75.0)])
     page = Page(render_report(late))
     [path] = [path for path in page.of_class("late") if "d" in path]
     assert (path["d"] or "").count("M") == 1
     assert "5.0 s" in page.text
 
 
-def test_a_history_of_nothing_has_a_page() -> None:
+def test_empty_history_has_a_report() -> None:
     nothing = replace(
         GOOD, operations=[], truth=[], calls=[], call_ends=[], states=[], end_s=0.0, healed_s=0.0, caught_up_s=None
     )
     page = Page(render_report(nothing))
-    for said in ("No run was started.", "Nobody asked anything.", "Nothing was broken on purpose.", "not recorded"):
-        assert said in page.text
+    for text in ("No run was started.", "No requests were sent.", "No faults were injected.", "not recorded"):
+        assert text in page.text
 
 
-def test_hostile_text_stays_text() -> None:
+def test_hostile_text_is_escaped() -> None:
     history = replace(
-        with_calls(effect(8, run_id=HOSTILE, node=HOSTILE)),
-        metadata=replace(ABOUT, command=HOSTILE, commit=HOSTILE),
+        with_calls(target_call(8, run_id=HOSTILE, node=HOSTILE)),
+        metadata=replace(METADATA, command=HOSTILE, commit=HOSTILE),
         faults=[Fault(at_s=5.0, description=HOSTILE, node="n1")],
         errors=[HOSTILE],
         outages=[Outage(node=HOSTILE, from_s=1.0, until_s=2.0, kind="down")],
@@ -151,15 +150,15 @@ def test_hostile_text_stays_text() -> None:
     assert not re.search(r"[\x00-\x08\x0b-\x1f]", text)
 
 
-def test_it_needs_nothing_else() -> None:
-    text = render_report(WHOLE)
+def test_report_loads_no_external_resources() -> None:
+    text = render_report(FULL)
     page = Page(text)
     assert not {tag for tag, _ in page.elements} & {"script", "link", "img", "iframe", "object", "use"}
     assert not [attributes for _, attributes in page.elements if {"src", "href", "srcset"} & attributes.keys()]
     assert not re.search(r"https?:|url\(|@import", text)
 
 
-def test_a_page_of_many_runs_stays_small() -> None:
+def test_coincident_points_are_merged() -> None:
     places = [(number % 1000 / 1.0, number % 150 / 1.0) for number in range(100_000)]
     assert len(points(places, "points").get("d", "")) < 100_000
 
@@ -175,22 +174,24 @@ def test_scales() -> None:
     assert [size(5), size(5 << 10), size(5 << 20), size(5 << 30)] == ["5 B", "5 KiB", "5 MiB", "5.0 GiB"]
 
 
-def judged(tmp_path: Path, history: History) -> tuple[int, str]:
+def run_report(tmp_path: Path, history: History) -> tuple[int, str]:
     write_history(tmp_path / "history.jsonl", history)
-    told = CliRunner().invoke(main, ["chaos", "report", str(tmp_path / "history.jsonl"), "-o", str(tmp_path / "page")])
-    return told.exit_code, told.output
+    result = CliRunner().invoke(
+        main, ["chaos", "report", str(tmp_path / "history.jsonl"), "-o", str(tmp_path / "page")]
+    )
+    return result.exit_code, result.output
 
 
-def test_the_command_writes_the_page_and_says_a_line_with_an_exit_code(tmp_path: Path) -> None:
-    code, said = judged(tmp_path, WHOLE)
-    assert (code, said.splitlines()[-1][:6]) == (0, "passed")
-    assert (tmp_path / "page").read_text() == render_report(WHOLE)
-    code, said = judged(tmp_path, replace(WHOLE, errors=["n1: KeyError"]))
-    assert (code, said.splitlines()[-1][:6]) == (1, "FAILED")
+def test_report_command_writes_the_page_and_exits_with_the_verdict(tmp_path: Path) -> None:
+    code, text = run_report(tmp_path, FULL)
+    assert (code, text.splitlines()[-1][:6]) == (0, "passed")
+    assert (tmp_path / "page").read_text() == render_report(FULL)
+    code, text = run_report(tmp_path, replace(FULL, errors=["n1: KeyError"]))
+    assert (code, text.splitlines()[-1][:6]) == (1, "FAILED")
 
 
-def test_the_command_refuses_what_is_no_history(tmp_path: Path) -> None:
+def test_report_command_rejects_an_invalid_file(tmp_path: Path) -> None:
     (tmp_path / "odd").write_text('{"kind": "History"}')
-    told = CliRunner().invoke(main, ["chaos", "report", str(tmp_path / "odd")])
-    assert told.exit_code == 2
-    assert "no history" in told.output
+    result = CliRunner().invoke(main, ["chaos", "report", str(tmp_path / "odd")])
+    assert result.exit_code == 2
+    assert "not a valid history" in result.output

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.checkers.cluster import bystander_ticks
+from chaos.checkers.isolation import bystander_ticks
 from chaos.sim.campaign import Campaign, SeedVerdict, run_seed
 from node.base.clock import SystemClock
 from tests.support.chaos.mutants import MUTANTS

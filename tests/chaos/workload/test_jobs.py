@@ -1,10 +1,11 @@
-"""What clients ask for is what it is meant to be: good jobs are taken, some tick at odd instants, bad ones are bad."""
+"""Tests that generated job and calendar definitions are valid or invalid as intended."""
 
 from __future__ import annotations
 
 import asyncio
 import random
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -24,52 +25,53 @@ from node.service.calendars import calendar_of
 SOON_MS = 90_000
 
 
-def taken(draft: JobRequest) -> bool:
+def is_accepted(definition: JobRequest) -> bool:
     try:
-        admit(draft, job_id="01ARZ3NDEKTSV4RRFFQ69G5FAV", now_ms=EPOCHS_MS[0] + 5000, allow_link_local=False)
+        admit(definition, job_id="01ARZ3NDEKTSV4RRFFQ69G5FAV", now_ms=EPOCHS_MS[0] + 5000, allow_link_local=False)
     except Invalid:
         return False
     return True
 
 
-def drafts_of(seed: int) -> JobGenerator:
+def job_generator(seed: int) -> JobGenerator:
     return JobGenerator("c0", random.Random(seed), EPOCHS_MS[0])
 
 
-def test_good_drafts_are_taken() -> None:
-    drafts = drafts_of(1)
-    valid = [drafts.valid(number, 5.0) for number in range(1000)]
-    assert all(map(taken, valid[:200]))
-    assert {draft.run_at is None for draft in valid} == {True, False}
-    usual = [draft for draft in valid if not draft.exclude_calendars]
-    assert {(draft.schedule, draft.tz) for draft in usual if draft.tz is not None} == set(CRON_SCHEDULES)
-    assert all(map(taken, map(drafts.other, valid[:200])))
-    assert taken(drafts.steady(1))
+def test_valid_jobs_are_accepted() -> None:
+    generator = job_generator(1)
+    valid = [generator.valid(number, 5.0) for number in range(1000)]
+    assert all(map(is_accepted, valid[:200]))
+    assert {definition.run_at is None for definition in valid} == {True, False}
+    usual = [definition for definition in valid if not definition.exclude_calendars]
+    assert {(definition.schedule, definition.tz) for definition in usual if definition.tz is not None} == set(
+        CRON_SCHEDULES
+    )
+    assert all(map(is_accepted, map(generator.other, valid[:200])))
+    assert is_accepted(generator.steady(1))
 
 
-def test_the_rarer_policies_are_taken_too() -> None:
-    drafts = PolicyJobGenerator("c0", random.Random(3), EPOCHS_MS[0])
-    valid = [drafts.definition(number, 5.0) for number in range(200)]
-    assert all(map(taken, valid))
-    assert {"catch_up", "skip", "run_once"} <= {draft.misfire_policy for draft in valid}
+def test_jobs_with_rarer_policies_are_accepted() -> None:
+    generator = PolicyJobGenerator("c0", random.Random(3), EPOCHS_MS[0])
+    valid = [generator.generate(number, 5.0) for number in range(200)]
+    assert all(map(is_accepted, valid))
+    assert {"catch_up", "skip", "run_once"} <= {definition.misfire_policy for definition in valid}
     for field in ("max_runs", "starts_at", "ends_at", "run_at", "pause_on_failure", "exclude_calendars"):
-        assert any(getattr(draft, field) for draft in valid), field
-    assert {draft.after_completion for draft in valid if draft.max_runs} == {"keep", "delete"}
+        assert any(getattr(definition, field) for definition in valid), field
+    assert {definition.after_completion for definition in valid if definition.max_runs} == {"keep", "delete"}
 
 
-def test_the_days_of_a_calendar_are_days() -> None:
-    """And in one of the zones, a day ends soon after each epoch."""
+def test_calendars_are_valid_and_midnight_follows_each_epoch() -> None:
     rng = random.Random(4)
     for epoch_ms in EPOCHS_MS:
-        drafted: list[CalendarRequest] = []
+        recorded: list[CalendarRequest] = []
 
-        async def keep(node: str, call: Any, drafted: list[CalendarRequest] = drafted) -> Any:
-            return await call(Keeps(drafted))
+        async def keep(node: str, call: Any, recorded: list[CalendarRequest] = recorded) -> Any:
+            return await call(SimpleNamespace(calendars=FakeCalendars(recorded)))
 
         requests = Requests("c0", ("n1",), keep, lambda: 20.0, rng)
         for _ in range(20):
             asyncio.run(Calendars(requests, epoch_ms).set_any())
-        assert all(calendar_of("c", draft).spans for draft in drafted)
+        assert all(calendar_of("c", definition).spans for definition in recorded)
         assert any(_ends_soon(epoch_ms, zone) for zone in ZONES)
 
 
@@ -81,24 +83,24 @@ def _ends_soon(epoch_ms: int, zone: str) -> bool:
     return len(days) > 1
 
 
-class Keeps:
-    """A scheduler that takes calendars."""
+class FakeCalendars:
+    """Fake calendar service that records its requests."""
 
-    def __init__(self, drafted: list[CalendarRequest]) -> None:
-        self._drafted = drafted
+    def __init__(self, recorded: list[CalendarRequest]) -> None:
+        self._recorded = recorded
 
-    async def put_calendar(self, name: str, draft: CalendarRequest) -> Calendar:
-        self._drafted.append(draft)
+    async def put(self, name: str, definition: CalendarRequest) -> Calendar:
+        self._recorded.append(definition)
         return Calendar(name=name, version=1)
 
 
-def test_whatever_is_too_much_is_refused_for_that() -> None:
-    drafts = drafts_of(2)
-    assert not any(taken(drafts.invalid(number, 5.0)) for number in range(200))
-    valid = msgspec.structs.replace(drafts.valid(1, 5.0), schedule="@every 5s", run_at=None, tz=None)
-    assert not any(taken(msgspec.structs.replace(valid, **change)) for change in INVALID_CHANGES)
+def test_invalid_jobs_are_rejected() -> None:
+    generator = job_generator(2)
+    assert not any(is_accepted(generator.invalid(number, 5.0)) for number in range(200))
+    valid = msgspec.structs.replace(generator.valid(1, 5.0), schedule="@every 5s", run_at=None, tz=None)
+    assert not any(is_accepted(msgspec.structs.replace(valid, **change)) for change in INVALID_CHANGES)
 
 
 @pytest.mark.parametrize(("expression", "tz"), CRON_SCHEDULES)
-def test_each_expression_ticks_soon_after_one_of_the_epochs(expression: str, tz: str) -> None:
+def test_each_expression_ticks_soon_after_an_epoch(expression: str, tz: str) -> None:
     assert any(ticks_of([expression], tz, epoch_ms, epoch_ms + SOON_MS) for epoch_ms in EPOCHS_MS)

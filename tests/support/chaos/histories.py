@@ -21,7 +21,7 @@ from chaos.history.events import (
 from node.interface import Job, JobRequest, NoopTarget, Run, RunKind, RunState
 
 EPOCH_MS = 1_000_000_000_000
-JOB, GONE = "job1", "job2"
+JOB, DELETED_JOB = "job1", "job2"
 
 
 def job(job_id: str = JOB, **changes: Any) -> Job:
@@ -60,14 +60,14 @@ def skip(*, count: int) -> Run:
 
 
 def state(runs: Sequence[Run], node: str = "n1", **changes: Any) -> FinalState:
-    jobs = {JOB: job(), GONE: job(GONE, deleted_ms=EPOCH_MS + 5000, first_due_ms=None)}
+    jobs = {JOB: job(), DELETED_JOB: job(DELETED_JOB, deleted_ms=EPOCH_MS + 5000, first_due_ms=None)}
     values: dict[str, Any] = {
         "node": node,
         "applied_index": 90,
         "digest": "d",
         "jobs": jobs,
         "next_ms": {},
-        "runs": {one.run_id: one for one in runs},
+        "runs": {run.run_id: run for run in runs},
     }
     return FinalState(**{**values, **changes})
 
@@ -87,7 +87,7 @@ def claimed(due_s: int, token: int = 1, **changes: Any) -> Claimed:
     return Claimed(**{**values, **changes})
 
 
-def effect(due_s: int, token: int = 1, **changes: Any) -> TargetCall:
+def target_call(due_s: int, token: int = 1, **changes: Any) -> TargetCall:
     values: dict[str, Any] = {
         "at_s": due_s + 0.1,
         "node": "n1",
@@ -99,7 +99,7 @@ def effect(due_s: int, token: int = 1, **changes: Any) -> TargetCall:
     return TargetCall(**{**values, **changes})
 
 
-def effect_end(due_s: int, token: int = 1, **changes: Any) -> TargetCallEnd:
+def target_call_end(due_s: int, token: int = 1, **changes: Any) -> TargetCallEnd:
     values: dict[str, Any] = {
         "at_s": due_s + 0.2,
         "node": "n1",
@@ -127,7 +127,7 @@ def create(**changes: Any) -> Operation:
 DUE_S = (2, 4, 6, 8)
 RUNS = [*(run(due_s) for due_s in DUE_S), skip(count=41)]
 GOOD = History(
-    operations=[operation("create", JOB), operation("create", GONE), operation("delete", GONE)],
+    operations=[operation("create", JOB), operation("create", DELETED_JOB), operation("delete", DELETED_JOB)],
     truth=[
         SessionOpened(index=1, at_s=0.5, node="n1", incarnation=1, capacity=8),
         Fired(index=1, job_id=JOB, runs_ms=[EPOCH_MS + due_s * 1000 for due_s in DUE_S], skips=[]),
@@ -135,8 +135,8 @@ GOOD = History(
         *(entry for due_s in DUE_S for entry in (claimed(due_s), finished(due_s))),
         SessionEnded(index=60, at_s=60.0, node="n1", incarnation=1),
     ],
-    calls=[effect(due_s) for due_s in DUE_S],
-    call_ends=[effect_end(due_s) for due_s in DUE_S],
+    calls=[target_call(due_s) for due_s in DUE_S],
+    call_ends=[target_call_end(due_s) for due_s in DUE_S],
     faults=[],
     states=[state(RUNS), state(RUNS, "n2")],
     healed_s=50.0,
@@ -155,5 +155,5 @@ def with_truth(*truth: Any) -> History:
     return replace(GOOD, truth=[*GOOD.truth, *truth])
 
 
-def with_calls(*effects: TargetCall) -> History:
-    return replace(GOOD, calls=[*GOOD.calls, *effects])
+def with_calls(*calls: TargetCall) -> History:
+    return replace(GOOD, calls=[*GOOD.calls, *calls])

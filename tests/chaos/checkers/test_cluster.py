@@ -1,0 +1,215 @@
+"""Tests of the checkers for lease safety, placement, workers and resource leaks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.cluster import (
+    comparable_samples,
+    dead_nodes_hold_no_claims,
+    ended_sessions_kill_attempts,
+    ended_sessions_start_nothing,
+    no_resource_leaks,
+    runs_match_node_tags,
+    workers_only_execute,
+)
+from chaos.checkers.verdict import Checker
+from chaos.history.events import BucketsAssigned, Fault, History, Outage, Sample, VoteSent
+from chaos.sim.faults import WORKER, tags_of
+from chaos.sim.plan import Plan
+from node.interface import Lease, Run, RunState
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params, paused
+from tests.support.chaos.histories import (
+    EPOCH_MS,
+    GOOD,
+    claimed,
+    run,
+    state,
+    target_call,
+    target_call_end,
+    with_calls,
+    with_truth,
+)
+
+TAGS = {"n1": {"zone": "a"}, "n2": {"zone": "b"}, "w1": {"zone": "a", "gpu": "yes"}}
+TAGGED = run(2, run_on={"zone": "a"})
+LEASE = Lease(until_ms=EPOCH_MS + 99_000, ends_ms=EPOCH_MS + 99_000, heartbeat_ms=5000, backoff_ms=1000)
+
+
+def tagged(*truth: Any, calls: Any = ()) -> History:
+    return replace(GOOD, truth=list(truth), calls=list(calls), states=[state([TAGGED])], tags=TAGS)
+
+
+def with_worker(*truth: Any, votes: Any = ()) -> History:
+    return replace(GOOD, truth=list(truth), votes=list(votes), workers=["w1"])
+
+
+def with_dead_node(*runs: Run, from_s: float = 40.0, until_s: float = float("inf")) -> History:
+    outage = Outage(node="w1", from_s=from_s, until_s=until_s, kind="down")
+    return replace(GOOD, states=[state(runs)], outages=[outage])
+
+
+def assigned(node: str) -> BucketsAssigned:
+    return BucketsAssigned(index=3, node=node, count=341)
+
+
+def vote(node: str) -> VoteSent:
+    return VoteSent(at_s=1.0, node=node, message_type="response_vote")
+
+
+HELD = run(2, RunState.CLAIMED, node="w1")
+
+
+def plan(seed: int, *faults: str) -> Plan:
+    return Plan.draw(seed, nodes=3, steps=4, faults=faults)
+
+
+MIB = 1024 * 1024
+
+
+def sample(at_s: float, **changes: Any) -> Sample:
+    values: dict[str, Any] = {
+        "at_s": at_s,
+        "node": "n1",
+        "process": "node",
+        "descriptors": 30,
+        "threads": 4,
+        "rss_bytes": 90 * MIB,
+        "disk_bytes": 50 * MIB,
+    }
+    return Sample(**{**values, **changes})
+
+
+def sampled(*after: Sample) -> History:
+    """Return a history with baseline samples, a peak during the faults, and `after`. Faults heal at 50 s."""
+    peak = sample(30.0, descriptors=900, threads=90, rss_bytes=900 * MIB)
+    before = [sample(1.0, descriptors=5), sample(8.0), sample(9.0, node="n2", descriptors=40)]
+    return replace(GOOD, faults=[Fault(at_s=10.0, description="kill n1")], samples=[*before, peak, *after])
+
+
+def running_at_the_end(ended_s: float | None, *outages: Outage) -> History:
+    """Return a history in which n1 starts an attempt shortly before its session ends at 60 s."""
+    ends = [] if ended_s is None else [target_call_end(8, 2, at_s=ended_s)]
+    history = replace(with_truth(claimed(8, 2)), outages=outages, call_ends=ends)
+    return replace(history, calls=[target_call(8, 2, at_s=58.0)])
+
+
+INVALID: list[InvalidCase] = [
+    ("dispatched to another zone", runs_match_node_tags, tagged(claimed(2, node="n2")), "dispatched to n2"),
+    ("executed in another zone", runs_match_node_tags, tagged(calls=[target_call(2, node="n2")]), "executed by n2"),
+    ("node without tags", runs_match_node_tags, tagged(claimed(2, node="n9")), "['zone']"),
+    ("worker owns buckets", workers_only_execute, with_worker(assigned("w1")), "341 buckets"),
+    ("worker votes", workers_only_execute, with_worker(votes=[vote("w1")]), "sent response_vote"),
+    ("claim held by a dead node", dead_nodes_hold_no_claims, with_dead_node(HELD), "down for 55 s"),
+    (
+        "attempt held by a dead node",
+        dead_nodes_hold_no_claims,
+        with_dead_node(run(2, RunState.RUNNING, node="w1")),
+        "is held by w1",
+    ),
+    ("descriptor leak", no_resource_leaks, sampled(sample(90, descriptors=90)), "90 descriptors"),
+    ("thread leak", no_resource_leaks, sampled(sample(90, threads=40)), "40 threads"),
+    ("memory leak", no_resource_leaks, sampled(sample(90, rss_bytes=300 * MIB)), "rss_bytes"),
+    ("disk leak", no_resource_leaks, sampled(sample(90, disk_bytes=5000 * MIB)), "bytes of disk"),
+    (
+        "started after the session ended",
+        ended_sessions_start_nothing,
+        with_calls(target_call(8, at_s=60.5)),
+        "its session ended",
+    ),
+    ("not killed when the session ended", ended_sessions_kill_attempts, running_at_the_end(61.0), "until 61"),
+    ("never killed", ended_sessions_kill_attempts, running_at_the_end(None), "until 95"),
+    ("not killed on resuming", ended_sessions_kill_attempts, running_at_the_end(66.0, paused(57.0, 62.0)), "until 66"),
+    (
+        "resumed before the session ended",
+        ended_sessions_kill_attempts,
+        running_at_the_end(62.0, paused(57.0, 59.0)),
+        "until 62",
+    ),
+    (
+        "only the Raft process was suspended",
+        ended_sessions_kill_attempts,
+        running_at_the_end(62.0, paused(57.0, 65.0, process="log")),
+        "62",
+    ),
+    (
+        "another node was suspended",
+        ended_sessions_kill_attempts,
+        running_at_the_end(62.0, paused(57.0, 65.0, node="n2")),
+        "until 62",
+    ),
+]
+VALID: list[ValidCase] = [
+    ("matching zone", runs_match_node_tags, tagged(claimed(2, node="n1"), claimed(2, 2, node="w1"))),
+    ("run without tags", runs_match_node_tags, tagged(claimed(4, node="n2"))),
+    ("members own buckets and vote", workers_only_execute, with_worker(assigned("n1"), votes=[vote("n2")])),
+    ("worker executes a run", workers_only_execute, with_worker(claimed(2, node="w1"))),
+    ("claim of a live node", dead_nodes_hold_no_claims, with_dead_node(run(2, RunState.CLAIMED, node="n1"))),
+    ("finished run of a dead node", dead_nodes_hold_no_claims, with_dead_node(run(2, node="w1"))),
+    (
+        "asynchronous attempt of a dead node",
+        dead_nodes_hold_no_claims,
+        with_dead_node(run(2, RunState.RUNNING, node="w1", lease=LEASE)),
+    ),
+    ("node died recently", dead_nodes_hold_no_claims, with_dead_node(HELD, from_s=85.0)),
+    ("node restarted", dead_nodes_hold_no_claims, with_dead_node(HELD, until_s=60.0)),
+    ("temporary peak", no_resource_leaks, sampled(sample(90), sample(91, descriptors=900))),
+    ("no samples", no_resource_leaks, GOOD),
+    (
+        "suspended as the session ended",
+        ended_sessions_start_nothing,
+        replace(with_calls(target_call(8, at_s=60.5)), outages=[paused(58.0, 60.4)], preemptive_pauses=True),
+    ),
+    ("killed in time", ended_sessions_kill_attempts, running_at_the_end(59.9)),
+    ("killed on resuming", ended_sessions_kill_attempts, running_at_the_end(65.5, paused(57.0, 65.0))),
+    ("node killed", ended_sessions_kill_attempts, running_at_the_end(None, paused(59.0, 70.0, kind="down"))),
+    (
+        "target outlives a killed node",
+        ended_sessions_kill_attempts,
+        running_at_the_end(64.0, paused(59.0, 62.0, kind="down")),
+    ),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
+
+
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("cluster")
+
+
+def test_gpu_tag_is_always_on_a_node_that_stays() -> None:
+    for workers, goes in (((), False), ((WORKER,), False), ((WORKER,), True)):
+        tags = tags_of(("n1", "n2", "n3"), workers, goes=goes)
+        staying = [tags[name] for name in tags if not (goes and name == WORKER)]
+        assert {"gpu": "yes"}.items() <= {pair: None for item in staying for pair in item.items()}.keys()
+
+
+def test_only_seeds_with_a_worker_have_worker_faults() -> None:
+    plans = [plan(seed, "kill", "pause", "worker") for seed in range(200)]
+    assert 20 < sum(op.has_worker for op in plans) < 80
+    assert all(("worker" in op.faults) is op.has_worker for op in plans)
+    assert not any("worker" in plan(seed, "kill").faults for seed in range(50))
+
+
+def test_only_samples_with_a_baseline_are_counted() -> None:
+    """A test that ends too soon after healing, or has no fault-free start, proves nothing about leaks."""
+    assert comparable_samples(sampled(sample(90), sample(91))) == 2
+    assert comparable_samples(sampled(sample(55))) == 0
+    assert comparable_samples(replace(sampled(sample(90)), faults=[Fault(at_s=3.0, description="kill n1")])) == 0
+
+
+def test_pause_does_not_exempt_a_run_that_became_due_during_it() -> None:
+    """The node cannot have checked its lease for that run before the pause."""
+    late = replace(with_calls(target_call(8, at_s=60.5)), outages=[paused(6.0, 60.4)], preemptive_pauses=True)
+    assert list(ended_sessions_start_nothing(late))

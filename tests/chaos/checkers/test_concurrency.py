@@ -1,0 +1,313 @@
+"""Tests of the checkers for overlap, concurrency limits, quotas and catch-up order."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.concurrency import (
+    calls_do_not_overlap,
+    catch_up_drops_no_ticks,
+    catch_up_runs_in_order,
+    exclusive_runs_do_not_overlap,
+    jobs_stay_within_max_concurrent,
+    quota_usage_matches_claims,
+    sessions_stay_within_capacity,
+    skips_have_reasons,
+    teams_stay_within_quota,
+)
+from chaos.checkers.verdict import Checker
+from chaos.history.events import Claimed, History, QuotaSet, Redriven, SessionEnded, Withdrawn
+from node.interface import Run, RunKind, RunState
+from tests.support.chaos.cases import (
+    FIRST_CLAIM,
+    MANUAL_RUN_ID,
+    REDRIVE,
+    SECOND_CLAIM,
+    InvalidCase,
+    ValidCase,
+    assert_violation,
+    checkers_in,
+    completed,
+    detached,
+    manual_history,
+    manual_run,
+    params,
+    redriven,
+)
+from tests.support.chaos.histories import (
+    GOOD,
+    JOB,
+    claimed,
+    finished,
+    job,
+    run,
+    skip,
+    state,
+    target_call_end,
+    with_runs,
+    with_truth,
+)
+
+MISSED = [run(due_s, catch_up=True) for due_s in (2, 4)]
+NEWER = run(6)
+MANUAL = run(8, kind=RunKind.MANUAL)
+ALLOWED = run(8, kind=RunKind.MANUAL, overlap_policy="allow")
+
+
+def caught_up(
+    *due_s: float, runs: Sequence[Run] = (*MISSED, NEWER), more: Sequence[Any] = (), **changes: Any
+) -> History:
+    """Return a history in which each whole number is a run's first claim, and that number + 0.5 is its result."""
+    truth = [claimed(int(at_s)) if at_s == int(at_s) else finished(int(at_s)) for at_s in due_s]
+    states = [state(runs, jobs={JOB: job(**{"misfire_policy": "catch_up", **changes})})]
+    return replace(GOOD, truth=[*more, *truth], states=states)
+
+
+RESUMED = replace(GOOD, states=[state([], jobs={JOB: job(overlap_policy="skip", version=3)})])
+OVERLAPPING = (
+    claimed(6),
+    claimed(4, run_id=MANUAL_RUN_ID, index=7),
+    replace(finished(4), run_id=MANUAL_RUN_ID, index=8),
+    finished(6),
+)
+
+
+def quota(limit: int | None) -> QuotaSet:
+    return QuotaSet(index=1, team="t", max_concurrent=limit)
+
+
+def team_history(*truth: Any) -> History:
+    return replace(GOOD, truth=list(truth), states=[state([], jobs={"job1": job(team="t")})])
+
+
+def limited_job(*truth: Any) -> History:
+    return replace(GOOD, truth=list(truth), states=[state([], jobs={"job1": job(max_concurrent=2)})])
+
+
+def claims(*due_s: int) -> list[Claimed]:
+    return [claimed(item) for item in due_s]
+
+
+def with_usage(held: int, *runs: Any) -> History:
+    return replace(GOOD, states=[state(list(runs), held={"t": held})])
+
+
+WITHDRAWN = Withdrawn(index=1, run_id=claimed(2).run_id, token=1, code="ok")
+ENDED = SessionEnded(index=1, at_s=3.0, node=claimed(2).node, incarnation=claimed(2).session)
+HELD = (run(2, RunState.CLAIMED), run(4, RunState.RUNNING), run(6), run(8, RunState.QUEUED))
+
+
+def exclusive(*truth: Any) -> History:
+    """Return a history with these events, for a job that skips overlaps."""
+    return replace(GOOD, truth=truth, states=[state([], jobs={JOB: job(overlap_policy="skip")})])
+
+
+def skipped(reason: str | None) -> History:
+    return with_runs(run(2), run(4, RunState.SKIPPED, reason=reason))
+
+
+INVALID: list[InvalidCase] = [
+    ("catch-up ticks dropped", catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)]), "(misfire)"),
+    ("two catch-up runs at once", catch_up_runs_in_order, caught_up(2, 4, 2.5, 4.5), "during catch-up run"),
+    ("catch-up runs out of order", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5), "earlier catch-up run 2-job1"),
+    ("newer tick first", catch_up_runs_in_order, caught_up(2, 2.5, 6, 6.5, 4, 4.5), "earlier catch-up run 4-job1"),
+    ("newer tick during catch-up", catch_up_runs_in_order, caught_up(2, 2.5, 4, 6, 4.5, 6.5), "during catch-up run"),
+    (
+        "manual run during catch-up",
+        catch_up_runs_in_order,
+        caught_up(2, 8, 2.5, 8.5, runs=[*MISSED, MANUAL]),
+        "during catch-up run",
+    ),
+    (
+        "catch-up during a manual run",
+        catch_up_runs_in_order,
+        caught_up(8, 2, 2.5, 8.5, runs=[*MISSED, MANUAL]),
+        "8-job1 was active",
+    ),
+    (
+        "overlap with an asynchronous attempt",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(2), detached(), claimed(4), completed()),
+        "was dispatched while",
+    ),
+    (
+        "overlap after a resume",
+        calls_do_not_overlap,
+        replace(RESUMED, call_ends=[target_call_end(2, at_s=5.0)]),
+        "concurrency-limits",
+    ),
+    (
+        "unrequested overlap",
+        exclusive_runs_do_not_overlap,
+        manual_history(None, manual_run(overlap_policy="skip"), run(6), truth=OVERLAPPING),
+        "was dispatched while",
+    ),
+    (
+        "overlap beside an allowed run",
+        exclusive_runs_do_not_overlap,
+        manual_history(
+            None, manual_run(), run(6), run(8), truth=[*OVERLAPPING[:3], claimed(8, index=9), finished(8), finished(6)]
+        ),
+        "run 8-job1 was dispatched while 6-job1",
+    ),
+    ("claim above the quota", teams_stay_within_quota, team_history(quota(2), *claims(2, 4, 6)), "held 3"),
+    ("claim above a lowered quota", teams_stay_within_quota, team_history(*claims(2, 4), quota(1), *claims(6)), "is 1"),
+    (
+        "fenced result releases nothing",
+        teams_stay_within_quota,
+        team_history(quota(1), *claims(2), finished(2, code="fenced"), *claims(4)),
+        "held 2",
+    ),
+    (
+        "another session's end releases nothing",
+        teams_stay_within_quota,
+        team_history(quota(1), *claims(2), replace(ENDED, node="n9"), *claims(4)),
+        "held 2",
+    ),
+    ("claim above max_concurrent", jobs_stay_within_max_concurrent, limited_job(*claims(2, 4, 6)), "held 3"),
+    ("claim never released", quota_usage_matches_claims, with_usage(3, *HELD), "usage of 3"),
+    ("claim released twice", quota_usage_matches_claims, with_usage(1, *HELD), "usage of 1, but holds 2"),
+    (
+        "redriven run overlaps another",
+        exclusive_runs_do_not_overlap,
+        redriven(
+            FIRST_CLAIM,
+            finished(4),
+            REDRIVE,
+            SECOND_CLAIM,
+            claimed(6, index=42),
+            finished(4, 2),
+            finished(6),
+            exclusive=True,
+        ),
+        "was dispatched while",
+    ),
+    ("two runs at once", exclusive_runs_do_not_overlap, exclusive(claimed(2), claimed(4), finished(2)), "while 2-job1"),
+    (
+        "run during another's backoff",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(2), claimed(4), claimed(2, 2)),
+        "while",
+    ),
+    ("skip without a reason", skips_have_reasons, skipped(None), "reason None"),
+    ("skip with an unknown reason", skips_have_reasons, skipped("a whim"), "'a whim'"),
+    ("overlap names no run", skips_have_reasons, skipped("overlap"), "but ''"),
+    ("overlap names an unknown run", skips_have_reasons, skipped("overlap: 9-job1"), "'9-job1'"),
+    ("overlap names itself", skips_have_reasons, skipped(f"overlap: 4-{JOB}"), "'4-job1'"),
+    (
+        "session above its capacity",
+        sessions_stay_within_capacity,
+        replace(GOOD, truth=[*GOOD.truth[:-1], *(claimed(100 + due_s) for due_s in range(9))]),
+        "held 9 claims",
+    ),
+]
+VALID: list[ValidCase] = [
+    ("catch-up in order", catch_up_runs_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
+    (
+        "newer ticks overlap each other",
+        catch_up_runs_in_order,
+        caught_up(2, 2.5, 6, 8, 6.5, 8.5, runs=[MISSED[0], NEWER, run(8)]),
+    ),
+    (
+        "manual run with allow during catch-up",
+        catch_up_runs_in_order,
+        caught_up(2, 8, 2.5, 8.5, runs=[*MISSED, ALLOWED]),
+    ),
+    (
+        "redriven catch-up run",
+        catch_up_runs_in_order,
+        caught_up(4, 4.5, 2, 2.5, more=[Redriven(index=1, at_s=1.0, run_id=MISSED[0].run_id)]),
+    ),
+    ("no ticks dropped", catch_up_drops_no_ticks, caught_up()),
+    (
+        "ticks outside the misfire window",
+        catch_up_drops_no_ticks,
+        caught_up(runs=[skip(count=41)], misfire_window_s=9.0),
+    ),
+    ("other misfire policy", catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)], misfire_policy="skip")),
+    (
+        "run after an asynchronous completion",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(2), detached(), completed(), claimed(4), completed()),
+    ),
+    ("no overlap after a resume", calls_do_not_overlap, RESUMED),
+    ("requested overlap", exclusive_runs_do_not_overlap, manual_history(None, manual_run(), run(6), truth=OVERLAPPING)),
+    ("no quota", teams_stay_within_quota, team_history(*claims(2, 4, 6))),
+    ("exactly at the quota", teams_stay_within_quota, team_history(quota(2), *claims(2, 4))),
+    ("quota removed", teams_stay_within_quota, team_history(quota(1), *claims(2), quota(None), *claims(4))),
+    ("released by a result", teams_stay_within_quota, team_history(quota(1), *claims(2), finished(2), *claims(4))),
+    ("released by a withdrawal", teams_stay_within_quota, team_history(quota(1), *claims(2), WITHDRAWN, *claims(4))),
+    ("released by a session end", teams_stay_within_quota, team_history(quota(1), *claims(2), ENDED, *claims(4))),
+    ("exactly at max_concurrent", jobs_stay_within_max_concurrent, limited_job(*claims(2, 4), finished(2), *claims(6))),
+    ("usage matches the claims", quota_usage_matches_claims, with_usage(2, *HELD)),
+    (
+        "another run before the redrive",
+        exclusive_runs_do_not_overlap,
+        redriven(
+            FIRST_CLAIM,
+            finished(4),
+            claimed(6),
+            finished(6),
+            REDRIVE,
+            SECOND_CLAIM,
+            replace(finished(4, 2), index=43),
+            exclusive=True,
+        ),
+    ),
+    ("sequential runs", exclusive_runs_do_not_overlap, exclusive(claimed(2), finished(2), claimed(4), finished(4))),
+    ("overlap allowed", exclusive_runs_do_not_overlap, with_truth(claimed(70), claimed(72), finished(70))),
+    (
+        "rejected result",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(2), finished(2), claimed(4), finished(2, 1, "fenced"), finished(4)),
+    ),
+    ("overlap names the other run", skips_have_reasons, skipped(f"overlap: 2-{JOB}")),
+    ("misfire", skips_have_reasons, skipped("misfire")),
+    (
+        "capacity reused",
+        sessions_stay_within_capacity,
+        replace(
+            GOOD,
+            truth=[
+                GOOD.truth[0],
+                *(
+                    entry
+                    for due_s in range(20)
+                    for entry in (
+                        claimed(due_s),
+                        Withdrawn(index=due_s, run_id=f"{due_s}-{JOB}", token=1, code="ok")
+                        if due_s % 2
+                        else finished(due_s),
+                    )
+                ),
+            ],
+        ),
+    ),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
+
+
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("concurrency")
+
+
+@pytest.mark.parametrize(("earlier_ms", "is_caught"), [(0, False), (1, True)])
+def test_run_with_allow_may_precede_a_tick_only_if_released_no_earlier(earlier_ms: int, is_caught: bool) -> None:
+    """Seeds 167 and 327: one entry unblocked a tick and then a backfill run, and dispatched them in ID order."""
+    tick = claimed(6)
+    allowed = replace(tick, run_id=MANUAL_RUN_ID, release_ms=tick.release_ms - earlier_ms)
+    history = manual_history(None, manual_run(), truth=(allowed, tick, *OVERLAPPING[2:]))
+    assert any(exclusive_runs_do_not_overlap(history)) == is_caught

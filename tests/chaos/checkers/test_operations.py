@@ -1,0 +1,307 @@
+"""Tests of the checkers for cancel, pause, update, delete and redrive."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import pytest
+
+from chaos.checkers.convergence import no_stuck_runs
+from chaos.checkers.operations import (
+    cancelled_runs_stop,
+    cancels_are_durable,
+    deleted_jobs_start_nothing,
+    no_unrequested_redrives,
+    old_definitions_start_nothing,
+    paused_jobs_start_no_ticks,
+    redriven_runs_are_dispatched,
+    redriven_runs_finish,
+    redrives_are_durable,
+)
+from chaos.checkers.verdict import Checker
+from chaos.history.events import Completed, History, Operation, Outage
+from node.interface import Attempt, AttemptOutcome, Run, RunKind, RunState
+from tests.support.chaos.cases import (
+    FIRST_CLAIM,
+    LATE_FAILURE,
+    REDRIVE,
+    SECOND_CLAIM,
+    InvalidCase,
+    ValidCase,
+    assert_violation,
+    change_op,
+    checkers_in,
+    dead_run_history,
+    params,
+    redrive_op,
+    redriven,
+)
+from tests.support.chaos.histories import (
+    DELETED_JOB,
+    EPOCH_MS,
+    GOOD,
+    JOB,
+    job,
+    operation,
+    run,
+    state,
+    target_call,
+    target_call_end,
+    with_calls,
+)
+
+CANCELLED_ID = run(8).run_id
+
+
+def cancelled(
+    final: RunState = RunState.CANCELLED,
+    *,
+    effective: bool = True,
+    starts_s: float = 8.0,
+    ended_s: float | None = 9.5,
+    outages: Sequence[Outage] = (),
+) -> History:
+    """Return a history in which a cancellation takes from 9 s to 10 s. The only attempt ran on n1."""
+    operation = Operation(
+        kind="cancel", node="n1", invoked_s=9.0, ended_s=10.0, result="ok", subject=CANCELLED_ID, effective=effective
+    )
+    ends = [] if ended_s is None else [target_call_end(8, at_s=ended_s, outcome="killed")]
+    return replace(
+        GOOD,
+        operations=[operation],
+        states=[state([run(8, final)])],
+        calls=[target_call(8, at_s=starts_s)],
+        call_ends=ends,
+        outages=outages,
+    )
+
+
+def outage(kind: str, until_s: float) -> Outage:
+    return Outage(node=target_call(8).node, from_s=9.2, until_s=until_s, kind=kind)  # type: ignore[arg-type]
+
+
+def changed(*changes: Operation, runs: tuple[Run, ...], starts_s: tuple[float, ...]) -> History:
+    """Return a history with these changes, in which each of `runs` starts at its time in `starts_s`."""
+    calls = [replace(target_call(4), run_id=one.run_id, at_s=at_s) for one, at_s in zip(runs, starts_s, strict=True)]
+    return replace(GOOD, operations=list(changes), states=[state(list(runs))], calls=calls)
+
+
+OLD, NEW, MANUAL = run(4), run(6, job_version=2), run(8, job_version=2, kind=RunKind.MANUAL)
+UPDATE = change_op("update", 4.0, 5.0)
+PAUSE, RESUME = change_op("pause", 4.0, 5.0), change_op("resume", 7.0, 8.0, version=3)
+STARTED_AFTER = changed(UPDATE, runs=(OLD,), starts_s=(5.1,))
+DEAD_AGAIN = run(4, RunState.DEAD)
+QUEUED = run(4, RunState.QUEUED)
+
+INVALID: list[InvalidCase] = [
+    ("cancelled run succeeded", cancels_are_durable, cancelled(RunState.SUCCEEDED), "succeeded"),
+    ("cancelled run is retried", cancels_are_durable, cancelled(RunState.RETRYING, effective=False), "retrying"),
+    ("cancelled run is missing", cancels_are_durable, replace(cancelled(), states=[state([])]), "unknown"),
+    (
+        "attempt starts after cancellation",
+        cancelled_runs_stop,
+        cancelled(starts_s=10.5, ended_s=11.0),
+        "started at 10.5",
+    ),
+    ("attempt continues after cancellation", cancelled_runs_stop, cancelled(ended_s=12.0), "until 12"),
+    ("attempt never ends", cancelled_runs_stop, cancelled(ended_s=None), "until"),
+    (
+        "attempt continues after its node resumes",
+        cancelled_runs_stop,
+        cancelled(ended_s=15.0, outages=[outage("paused", 12.0)]),
+        "until 15",
+    ),
+    (
+        "run of an earlier definition",
+        old_definitions_start_nothing,
+        changed(UPDATE, runs=(OLD, NEW), starts_s=(5.1, 6.0)),
+        OLD.run_id,
+    ),
+    (
+        "tick of a paused job",
+        paused_jobs_start_no_ticks,
+        changed(PAUSE, RESUME, runs=(NEW,), starts_s=(6.0,)),
+        NEW.run_id,
+    ),
+    (
+        "tick of a job that is never resumed",
+        paused_jobs_start_no_ticks,
+        changed(PAUSE, runs=(NEW,), starts_s=(9.0,)),
+        NEW.run_id,
+    ),
+    (
+        "dead again without an attempt",
+        redriven_runs_are_dispatched,
+        redriven(FIRST_CLAIM, REDRIVE, final=DEAD_AGAIN),
+        "without an attempt",
+    ),
+    (
+        "redriven twice without an attempt",
+        redriven_runs_are_dispatched,
+        redriven(FIRST_CLAIM, REDRIVE, replace(REDRIVE, index=42), SECOND_CLAIM),
+        "index 40 but finished without",
+    ),
+    (
+        "redriven with an old token",
+        redriven_runs_are_dispatched,
+        redriven(FIRST_CLAIM, REDRIVE, replace(SECOND_CLAIM, token=1)),
+        "attempt 2 with token 1",
+    ),
+    (
+        "redriven with an old attempt number",
+        redriven_runs_are_dispatched,
+        redriven(FIRST_CLAIM, REDRIVE, replace(SECOND_CLAIM, attempt=1)),
+        "as attempt 1",
+    ),
+    ("redrive not applied", redrives_are_durable, redriven(FIRST_CLAIM), "but had 0"),
+    (
+        "redrive applied before the request",
+        redrives_are_durable,
+        redriven(FIRST_CLAIM, replace(REDRIVE, at_s=20.0)),
+        "but had 0",
+    ),
+    (
+        "redrive count too high",
+        redrives_are_durable,
+        redriven(FIRST_CLAIM, REDRIVE, operations=[redrive_op("redrive_dead", redriven=2)]),
+        "reported 2 runs",
+    ),
+    (
+        "unrequested redrive",
+        no_unrequested_redrives,
+        redriven(FIRST_CLAIM, REDRIVE, operations=[]),
+        "requested 0 times",
+    ),
+    (
+        "two redrives for one request",
+        no_unrequested_redrives,
+        redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM, replace(REDRIVE, index=50)),
+        "redriven 2 times",
+    ),
+    ("stuck after a redrive", redriven_runs_finish, redriven(FIRST_CLAIM, REDRIVE, final=QUEUED), "stuck in queued"),
+    (
+        "retry scheduled a year ahead",
+        redriven_runs_finish,
+        redriven(FIRST_CLAIM, REDRIVE, final=run(4, RunState.RETRYING, retry_at_ms=EPOCH_MS + 365 * 24 * 3_600_000)),
+        "stuck in retrying",
+    ),
+    (
+        "started after deletion",
+        deleted_jobs_start_nothing,
+        with_calls(target_call(9, job_id=DELETED_JOB)),
+        "was deleted at",
+    ),
+]
+VALID: list[ValidCase] = [
+    (
+        "slow 202 of a completed attempt",
+        cancelled_runs_stop,
+        replace(
+            cancelled(ended_s=12.0),
+            truth=[Completed(index=4, run_id=CANCELLED_ID, token=1, outcome="failed", code="ok")],
+        ),
+    ),
+    ("durable cancellation", cancels_are_durable, cancelled()),
+    ("attempt killed", cancelled_runs_stop, cancelled()),
+    ("cancellation not yet effective", cancelled_runs_stop, cancelled(effective=False, ended_s=12.0)),
+    ("suspended node", cancelled_runs_stop, cancelled(ended_s=12.5, outages=[outage("paused", 12.0)])),
+    ("killed node", cancelled_runs_stop, cancelled(ended_s=None, outages=[outage("down", 12.0)])),
+    ("started before the update", old_definitions_start_nothing, changed(UPDATE, runs=(OLD, NEW), starts_s=(4.9, 6.0))),
+    (
+        "update not yet effective",
+        old_definitions_start_nothing,
+        changed(replace(UPDATE, effective=False), runs=(OLD,), starts_s=(5.1,)),
+    ),
+    (
+        "indeterminate update",
+        old_definitions_start_nothing,
+        changed(replace(UPDATE, result="info", version=None), runs=(OLD,), starts_s=(5.1,)),
+    ),
+    (
+        "retry after the update",
+        old_definitions_start_nothing,
+        replace(
+            STARTED_AFTER,
+            calls=[replace(STARTED_AFTER.calls[0], at_s=3.0), replace(STARTED_AFTER.calls[0], attempt=2, token=2)],
+        ),
+    ),
+    ("tick after a resume", paused_jobs_start_no_ticks, changed(PAUSE, RESUME, runs=(NEW,), starts_s=(7.5,))),
+    ("manual run of a paused job", paused_jobs_start_no_ticks, changed(PAUSE, runs=(MANUAL,), starts_s=(6.0,))),
+    ("redriven as a later attempt", redriven_runs_are_dispatched, redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM)),
+    ("redriven run waits", redriven_runs_are_dispatched, redriven(FIRST_CLAIM, REDRIVE, final=QUEUED)),
+    (
+        "redriven run cancelled",
+        redriven_runs_are_dispatched,
+        redriven(FIRST_CLAIM, REDRIVE, final=run(4, RunState.CANCELLED)),
+    ),
+    ("single redrive applied", redrives_are_durable, redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM)),
+    (
+        "bulk redrive applied",
+        redrives_are_durable,
+        redriven(REDRIVE, operations=[redrive_op("redrive_dead", redriven=1)]),
+    ),
+    ("bulk redrive of no runs", redrives_are_durable, redriven(operations=[redrive_op("redrive_dead", redriven=0)])),
+    ("rejected redrive", redrives_are_durable, redriven(operations=[redrive_op(result="fail", error_status=409)])),
+    (
+        "two redrives for two tries",
+        no_unrequested_redrives,
+        redriven(REDRIVE, replace(REDRIVE, index=50), operations=[redrive_op(tries=2)]),
+    ),
+    (
+        "indeterminate bulk redrive",
+        no_unrequested_redrives,
+        redriven(REDRIVE, operations=[redrive_op("redrive_dead", result="info")]),
+    ),
+    ("redriven run finished", redriven_runs_finish, redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM)),
+    (
+        "redriven run backs off",
+        redriven_runs_finish,
+        redriven(
+            FIRST_CLAIM,
+            REDRIVE,
+            final=run(4, RunState.RETRYING, attempts=(LATE_FAILURE,), retry_at_ms=EPOCH_MS + 94_000),
+        ),
+    ),
+    ("retry of a deleted job", deleted_jobs_start_nothing, with_calls(target_call(8, 2, job_id=DELETED_JOB))),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
+
+
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("operations")
+
+
+@pytest.mark.parametrize(
+    ("kind", "checker"), [("pause", paused_jobs_start_no_ticks), ("delete", deleted_jobs_start_nothing)]
+)
+def test_first_delivery_counts_whatever_its_attempt_number(kind: str, checker: Checker) -> None:
+    change = replace(operation(kind, JOB), ended_s=9.5, effective=True)
+    assert any(checker(replace(dead_run_history("unstarted called"), operations=[change])))
+    assert not any(checker(replace(dead_run_history("failed called"), operations=[change])))
+
+
+@pytest.mark.parametrize(("failures", "stuck"), [(2, True), (7, False)])
+def test_allowed_backoff_grows_with_the_attempt_count(failures: int, stuck: bool) -> None:
+    failed = Attempt(attempt=1, node="n1", outcome=AttemptOutcome.FAILED, finished_ms=EPOCH_MS + 41_000)
+    retrying = run(4, RunState.RETRYING, attempts=(failed,) * failures, retry_at_ms=EPOCH_MS + 105_000)
+    states = [state([retrying], jobs={JOB: job(backoff_base_s=1.0)})]
+    assert any(redriven_runs_finish(replace(redriven(FIRST_CLAIM, REDRIVE), states=states))) == stuck
+
+
+@pytest.mark.parametrize(("head", "stuck"), [(RunState.RETRYING, False), (RunState.DEAD, True)])
+def test_queue_is_not_stuck_while_its_head_is_active(head: RunState, stuck: bool) -> None:
+    """Live, seed 11: redriven runs of 25 s each, one after another, and a tick every 5 s behind them."""
+    queue = [run(due_s, RunState.QUEUED, parked=True) for due_s in (4, 6)]
+    first = run(2, head, exclusive=True, release_ms=EPOCH_MS + 90_000)
+    history = replace(redriven(FIRST_CLAIM, REDRIVE), states=[state([first, *queue])])
+    assert any(no_stuck_runs(history)) == any(redriven_runs_finish(history)) == stuck

@@ -1,0 +1,164 @@
+"""Tests of the checkers for clock errors, start delay and deadlines."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.checkers.timing import (
+    deadlines_are_enforced,
+    no_early_misfires,
+    no_early_starts,
+    no_starts_after_deadline,
+    start_delay,
+    start_delay_by_phase,
+    start_delay_is_bounded,
+)
+from chaos.checkers.verdict import Checker
+from chaos.history.events import Fault, Fired, History, SessionEnded, SessionOpened
+from node.interface import Run, RunState
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
+from tests.support.chaos.histories import (
+    EPOCH_MS,
+    GOOD,
+    JOB,
+    claimed,
+    create,
+    finished,
+    job,
+    run,
+    state,
+    target_call,
+    with_calls,
+    with_truth,
+)
+
+
+def ending_with(final: Run) -> History:
+    return replace(GOOD, states=[state([final])], calls=[])
+
+
+def started(at_s: float, version: int = 1, *, call_s: float | None = None, ended: bool = True) -> History:
+    """Return a history in which a run, released at 4 s with a 6 s start deadline, is dispatched at `at_s`."""
+    limited = job(start_deadline_s=6.0, version=version)
+    truth = [claimed(4, at_s=at_s), *([finished(4)] if ended else [])]
+    calls = [] if call_s is None else [target_call(4, at_s=call_s)]
+    return replace(GOOD, truth=truth, calls=calls, states=[state([], jobs={"job1": limited})])
+
+
+SOON_MS = EPOCH_MS + 6000
+LATER_MS = EPOCH_MS + 10_000_000
+
+INVALID: list[InvalidCase] = [
+    (
+        "early misfire",
+        no_early_misfires,
+        with_truth(
+            Fired(index=9, at_s=143.9, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS, EPOCH_MS + 90_000, 46, "misfire")])
+        ),
+        "misfire 6.1 s early",
+    ),
+    (
+        "early start",
+        no_early_starts,
+        replace(GOOD, truth=[claimed(70)], calls=[target_call(70, at_s=63.9)]),
+        "6.1 s early",
+    ),
+    (
+        "late start",
+        start_delay_is_bounded,
+        replace(with_truth(claimed(70)), calls=[target_call(70, at_s=72.5)]),
+        "of 1 starts",
+    ),
+    (
+        "queued past the start deadline",
+        deadlines_are_enforced,
+        ending_with(run(4, RunState.QUEUED, start_by_ms=SOON_MS)),
+        "queued",
+    ),
+    (
+        "retrying past the run timeout",
+        deadlines_are_enforced,
+        ending_with(run(4, RunState.RETRYING, end_by_ms=SOON_MS)),
+        "retrying",
+    ),
+    ("start after the deadline", no_starts_after_deadline, started(23.0), "13.0 s after"),
+    ("late start of a resumed job", no_starts_after_deadline, started(23.0, version=3), "13.0 s after"),
+    (
+        "late call after a timely claim",
+        no_starts_after_deadline,
+        started(5.0, call_s=24.0, ended=False),
+        "14.0 s after",
+    ),
+]
+VALID: list[ValidCase] = [
+    ("finished run", deadlines_are_enforced, ending_with(run(4, end_by_ms=SOON_MS))),
+    ("deadline not reached", deadlines_are_enforced, ending_with(run(4, RunState.QUEUED, start_by_ms=LATER_MS))),
+    (
+        "started before the deadline",
+        deadlines_are_enforced,
+        ending_with(run(4, RunState.RUNNING, start_by_ms=SOON_MS, end_by_ms=LATER_MS)),
+    ),
+    ("timely start", no_starts_after_deadline, started(9.0)),
+    ("withdrawn claim", no_starts_after_deadline, started(23.0, ended=False)),
+    (
+        "deadline changed by an update",
+        no_starts_after_deadline,
+        replace(started(23.0, version=2), operations=[create(), replace(create(start_deadline_s=6.0), kind="update")]),
+    ),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
+
+
+def test_every_checker_has_an_invalid_history() -> None:
+    assert {checker for _, checker, _, _ in INVALID} == checkers_in("timing")
+
+
+def test_lone_wrong_clock_is_exempt_until_three_nodes_have_sessions() -> None:
+    misfire = Fired(index=9, at_s=143.9, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS, EPOCH_MS + 90_000, 46, "misfire")])
+
+    def opened(at_s: float, *nodes: str) -> list[SessionOpened]:
+        return [SessionOpened(index=1, at_s=at_s, node=node, incarnation=1) for node in nodes]
+
+    def ended(at_s: float, *nodes: str) -> list[SessionEnded]:
+        return [SessionEnded(index=5, at_s=at_s, node=node, incarnation=1) for node in nodes]
+
+    three = opened(1.0, "n1", "n2", "n3")
+    for truth, exempt in (
+        (three, False),
+        ([*three, *ended(110.0, "n1")], False),
+        ([*three, *ended(110.0, "n1", "n2")], True),
+        ([*three, *ended(120.0, "n1", "n2")], False),
+        ([*three, *ended(120.0, "n1", "n2", "n3"), *opened(121.0, "n3")], True),
+        ([*three, *ended(110.0, "n1", "n2"), *opened(140.5, "n1")], True),
+        ([*three, *ended(110.0, "n1", "n2"), *opened(140.5, "n1", "n2")], False),
+    ):
+        history = replace(GOOD, truth=[*truth, misfire], end_s=200.0)
+        assert (list(no_early_misfires(history)) == []) is exempt, truth
+
+
+def test_start_delay_counts_only_first_deliveries() -> None:
+    history = with_calls(target_call(8, 2, at_s=30.0), target_call(10, 2, at_s=11.5))
+    history = replace(history, truth=[*history.truth, claimed(8, 2), claimed(10, 2)])
+    late = start_delay(history)
+    assert (late.count, late.max_s) == (5, 1.5)
+    assert start_delay(history, from_s=7.0).count == 2
+    assert start_delay(replace(history, calls=[])).count == 0
+
+
+def test_start_delay_is_grouped_by_release_time() -> None:
+    faults = [Fault(at_s=5.0, description="kill n1")]
+    history = replace(with_truth(claimed(70)), faults=faults, calls=[*GOOD.calls, target_call(70, at_s=70.5)])
+    parts = start_delay_by_phase(history)
+    assert (parts.overall.count, parts.in_faults.count, parts.recovered.count) == (5, 2, 1)
+    assert parts.recovered.max_s == 0.5
