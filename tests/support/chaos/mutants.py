@@ -130,7 +130,7 @@ MUTANTS: dict[str, Mutant] = {
     "no-headroom": Mutant("statemachine.model.headroom:admits", "headroom(capacity)", "0", HOSTILE),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
-        "node.policy.validation:admit", "draft.max_retries is None", "not draft.max_retries"
+        "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"
     ),
     "idempotency-key-forgotten": Mutant(
         "statemachine.store.idempotency:find_idempotency_entry", "IDEMPOTENCY_KEPT_MS", "7"
