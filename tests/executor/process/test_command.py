@@ -99,7 +99,7 @@ async def test_the_exit_code_is_the_outcome(
         (attempt("true", cwd="/no/such/folder"), "/no/such/folder (target.cwd)"),
         (attempt(), "target.argv must start with a program"),
         (attempt("true", env={"HORAE_RUN_ID": "forged"}), "target.env.HORAE_RUN_ID"),
-        (attempt("true", "\0"), "target.argv[1] has a NUL byte"),
+        (attempt("true", "\0"), "target.argv[1] contains a NUL byte"),
         (attempt("true", "\ud800"), "invalid target"),
     ],
 )
