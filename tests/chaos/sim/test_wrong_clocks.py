@@ -93,7 +93,7 @@ def skipped(history: History) -> list[tuple[int, int, int, str]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("who", "jump_s"), [(leader, YEAR_S), (follower, -3600.0), (restarted, 10.0)])
+@pytest.mark.parametrize(("victims", "jump_s"), [(leader, YEAR_S), (follower, -3600.0), (restarted, 10.0)])
 def test_clock_jump_on_one_node_does_not_move_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
 ) -> None:
@@ -102,7 +102,7 @@ def test_clock_jump_on_one_node_does_not_move_runs(
 
 @pytest.mark.long
 @pytest.mark.parametrize("jump_s", JUMPS_S)
-@pytest.mark.parametrize("who", [leader, follower, restarted])
+@pytest.mark.parametrize("victims", [leader, follower, restarted])
 def test_clock_jump_of_any_size_on_any_node_does_not_move_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
 ) -> None:
