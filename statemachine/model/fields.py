@@ -103,10 +103,10 @@ def _size_check(limits: Mapping[str, int]) -> _Check:
         elif size > most:
             errors.append((path, f"has more than {most} entries"))
         elif item_length and size:
-            is_map = isinstance(value, dict)
-            for key, text in value.items() if is_map else enumerate(value):
-                if len(text) > item_length or (is_map and len(key) > item_length):
-                    item = f"{path}.{key}" if is_map else f"{path}[{key}]"
-                    errors.append((item, f"is longer than {item_length} characters"))
+            if isinstance(value, dict):
+                items = [f".{key}" for key, text in value.items() if len(key) > item_length or len(text) > item_length]
+            else:
+                items = [f"[{index}]" for index, text in enumerate(value) if len(text) > item_length]
+            errors += [(path + item, f"is longer than {item_length} characters") for item in items]
 
     return check
