@@ -88,6 +88,7 @@ class FakeCalendars:
 
     def __init__(self, recorded: list[CalendarRequest]) -> None:
         self._recorded = recorded
+        self.calendars = self
 
     async def put(self, name: str, definition: CalendarRequest) -> Calendar:
         self._recorded.append(definition)
