@@ -15,6 +15,7 @@ from statemachine.store.tables import open_environment
 from tests.support.cluster.conditions import create, http_target, until
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import Sink
+from tests.support.paths import ROOT
 from tests.support.planted_bugs import SECRET
 
 pytestmark = pytest.mark.plants_bug
@@ -35,7 +36,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
     bug = tmp_path / "sitecustomize.py"
     bug.write_text(SITECUSTOMIZE)
     async with (
-        LocalCluster(tmp_path, workers=1, environment={"PYTHONPATH": str(tmp_path)}) as cluster,
+        LocalCluster(tmp_path, workers=1, environment={"PYTHONPATH": f"{tmp_path}:{ROOT}"}) as cluster,
         Api(cluster.urls) as api,
     ):
         for name in ("broken", "healthy"):
