@@ -68,13 +68,13 @@ def backfills_finish(history: History) -> Iterator[Violation]:
             where = f"{state.node}: backfill {backfill.backfill_id}"
             if backfill.state == "cancelled" and not requested & {backfill.backfill_id, backfill.job_id}:
                 yield Violation("at-least-once", f"{where} is cancelled ({backfill.reason}) without a request")
-            made = runs.get(backfill.backfill_id, [])
-            if backfill.state == "running" and _is_stuck(history, made):
+            own_runs = runs.get(backfill.backfill_id, [])
+            if backfill.state == "running" and _is_stuck(history, own_runs):
                 message = (
                     f"{where} is still running {ADVANCE_S:.0f} s after healing, although all its runs are finished"
                 )
                 yield Violation("at-least-once", message)
-            for run in made:
+            for run in own_runs:
                 open_ = backfill.state == "completed" and run.state not in FINAL_STATES
                 if open_ and run.run_id not in redriven:
                     yield Violation("at-least-once", f"{where} is completed, but its run {run.run_id} is {run.state}")

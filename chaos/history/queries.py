@@ -62,7 +62,7 @@ def jobs_with_constant(history: History, *fields: str) -> list[Job]:
 def first_deliveries(history: History) -> list[TargetCall]:
     """Return the first call that a target received for each run, whatever its attempt number or token.
 
-    A call after a redrive is not among them: a client asked for it.
+    A call after a redrive is not among them: a client requested it.
     """
     redriven: set[str] = set()
     after_redrive: set[tuple[str, int]] = set()

@@ -115,9 +115,9 @@ class Requests:
             except (TimeoutError, OutcomeUnknown) as error:
                 unknown = True
                 errors.append(f"{node}: {error!r}")
-            except NodeUnreachable as gone:
-                unknown = unknown or not gone.definite
-                errors.append(f"{node}: {gone}")
+            except NodeUnreachable as error:
+                unknown = unknown or not error.definite
+                errors.append(f"{node}: {error}")
             except HoraeError as error:
                 unknown = unknown or not error.definite
                 errors.append(f"{node}: {error}")

@@ -33,7 +33,7 @@ def harmed(**changes: Any) -> History:
     return replace(UNHARMED, **changes)
 
 
-def lapsed(at_s: float) -> History:
+def session_ended(at_s: float) -> History:
     return harmed(truth=[SessionEnded(index=1, at_s=at_s, node="n1", incarnation=1)], faults=[KILL])
 
 
@@ -47,8 +47,8 @@ INVALID: list[InvalidCase] = [
     ("missing tick", bystander_ticks_are_on_time, harmed(calls=TICKS[:9] + TICKS[10:]), "20.0 s"),
     ("throttled admin", bystander_requests_succeed, harmed(operations=[FLOOD, replace(WRITE, tries=2)]), "quota"),
     ("slow write", bystander_requests_succeed, harmed(operations=[FLOOD, replace(WRITE, ended_s=23.0)]), "3.0 s"),
-    ("lapse before the faults", attacks_harm_no_node, lapsed(18.0), "n1"),
-    ("lapse after the recovery", attacks_harm_no_node, lapsed(61.0), "n1"),
+    ("session ends before the faults", attacks_harm_no_node, session_ended(18.0), "n1"),
+    ("session ends after recovery", attacks_harm_no_node, session_ended(61.0), "n1"),
     ("internal error", attacks_harm_no_node, harmed(operations=[replace(FLOOD, error_status=500)]), "internal"),
     ("memory", attacks_harm_no_node, harmed(samples=[BLOATED]), "1024 MiB"),
     (
@@ -72,5 +72,5 @@ def test_every_checker_has_an_invalid_history() -> None:
 
 
 def test_harm_during_an_injected_fault_is_exempt() -> None:
-    assert not any(attacks_harm_no_node(lapsed(20.0)))
+    assert not any(attacks_harm_no_node(session_ended(20.0)))
     assert not any(bystander_ticks_are_on_time(harmed(calls=TICKS[:9] + TICKS[10:], faults=[KILL])))
