@@ -189,9 +189,9 @@ def test_every_checker_has_an_invalid_history() -> None:
 
 
 def test_gpu_tag_is_always_on_a_node_that_stays() -> None:
-    for workers, goes in (((), False), ((WORKER,), False), ((WORKER,), True)):
-        tags = tags_of(("n1", "n2", "n3"), workers, goes=goes)
-        staying = [tags[name] for name in tags if not (goes and name == WORKER)]
+    for workers, removable in (((), False), ((WORKER,), False), ((WORKER,), True)):
+        tags = tags_of(("n1", "n2", "n3"), workers, removable=removable)
+        staying = [tags[name] for name in tags if not (removable and name == WORKER)]
         assert {"gpu": "yes"}.items() <= {pair: None for item in staying for pair in item.items()}.keys()
 
 
