@@ -93,7 +93,7 @@ def test_a_failing_seed_shrinks_to_the_fault_that_matters(failing: SeedVerdict) 
     number, *_ = fault.split()
     assert fault.endswith("reset")
     assert shrunk.verdict.replay.endswith(f" --steps {STEPS} --faults {','.join(FAULTS)} --only {number}")
-    assert "planted" in shrunk.verdict.violations[0].what
+    assert "planted" in shrunk.verdict.violations[0].message
     assert fault in failing.faults, "the fault keeps its number and time"
 
 
