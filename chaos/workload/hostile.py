@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
-from operator import methodcaller
 from typing import Any
 
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Operation, OperationKind
@@ -120,9 +119,8 @@ class HostileWorkload:
         # A concurrency limit keeps its runs from being dispatched ahead of time: each needs a free slot when due.
         job = await self._create_bystander(bystander, "late", priority=0, max_concurrent=100)
         while job is not None and not self._stopping:
-            run = methodcaller("run_now", job.job_id, args=None, overlap_policy=None, idempotency_key=bystander.key())
-            await bystander.repeat("run_now", run, job_id=job.job_id)
-            await admin.repeat("quota", methodcaller("put_team", "unused", TeamRequest()), subject="unused")
+            await bystander.repeat("run_now", _run_now(job.job_id, bystander.key()), job_id=job.job_id)
+            await admin.repeat("quota", lambda api: api.teams.put("unused", TeamRequest()), subject="unused")
             await asyncio.sleep(PROBE_EVERY_S)
 
     def _definition(self, attack: str, number: int, script: str, **fields: Any) -> JobRequest:
@@ -162,7 +160,7 @@ class HostileWorkload:
         definition = self._definition(name, 0, "quick", schedule=EXPENSIVE_SCHEDULE, tz="UTC")
         job = await self._open(HOSTILE_TEAM).repeat("attack", _create(definition), name=name)
         if job is not None:
-            await self._repeat(name, methodcaller("plan_backfill", job.job_id, from_ms=0, to_ms=self._epoch_ms))
+            await self._repeat(name, lambda api: api.backfills.plan(job.job_id, from_ms=0, to_ms=self._epoch_ms))
 
     async def _repeat(self, name: str, call: Call) -> None:
         requests = self._open(HOSTILE_TEAM)
@@ -172,4 +170,8 @@ class HostileWorkload:
 
 
 def _create(definition: JobRequest) -> Call:
-    return methodcaller("create_job", definition, idempotency_key=definition.name)
+    return lambda api: api.jobs.create(definition, idempotency_key=definition.name)
+
+
+def _run_now(job_id: str, key: str) -> Call:
+    return lambda api: api.jobs.run_now(job_id, args=None, overlap_policy=None, idempotency_key=key)
