@@ -135,6 +135,8 @@ def _calls(history: History) -> int:
 
 
 CHECKS: tuple[Check, ...] = (
+    # First, because an exception usually explains the other violations.
+    Check("no-errors", convergence.no_errors, lambda history: len(history.truth), "log events"),
     Check("one-run-per-tick", ticks.one_run_per_tick, _entries(Fired), "fire commands"),
     Check("one-run-per-tick", attempts.calls_have_claims, _calls, "target calls"),
     Check("no-silent-skips", ticks.every_tick_is_recorded, _runs(), "stored runs"),
@@ -257,7 +259,6 @@ CHECKS: tuple[Check, ...] = (
     Check("termination", convergence.every_session_ends, _entries(SessionOpened), "sessions"),
     Check("termination", convergence.every_call_ends, _calls, "target calls"),
     Check("no-leaks", cluster.no_resource_leaks, cluster.comparable_samples, "samples after healing"),
-    Check("no-errors", convergence.no_errors, lambda history: len(history.truth), "log events"),
     Check("no-errors", reads.invalid_requests_are_rejected, _requests("excess"), "invalid requests"),
 )
 
