@@ -43,6 +43,8 @@ class LogArchive:
         self._folder = folder
         self._queue_length_max = queue_length_max
         self._queue: deque[str] = deque()
+        self._pending: set[str] = set()
+        """Queued or uploading. The start-up scan can find a log that is also being added."""
         self._changed = asyncio.Event()
         self._in_progress = 0
         self._uploaded = self._failed = self._dropped = 0
@@ -74,10 +76,8 @@ class LogArchive:
 
     async def run(self) -> None:
         """Upload queued logs until cancelled, including those that a previous process queued."""
-        known = set(self._queue)
         for name in await asyncio.to_thread(self._folder.queued_uploads):
-            if name not in known:
-                self._push(name)
+            self._push(name)
         async with asyncio.TaskGroup() as group:
             for _ in range(UPLOAD_CONCURRENCY):
                 group.create_task(self._upload_loop())
@@ -117,10 +117,15 @@ class LogArchive:
         return ArchiveStats(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
 
     def _push(self, name: str) -> None:
+        if name in self._pending:
+            return
+        self._pending.add(name)
         self._queue.append(name)
         if len(self._queue) > self._queue_length_max:
             self._dropped += 1
-            self._folder.dequeue_upload(self._queue.popleft())
+            oldest = self._queue.popleft()
+            self._pending.remove(oldest)
+            self._folder.dequeue_upload(oldest)
         self._idle.clear()
         self._changed.set()
 
@@ -135,6 +140,7 @@ class LogArchive:
             uploaded = await self._upload(name)
             self._in_progress -= 1
             if uploaded:
+                self._pending.remove(name)
                 retry_after_s = RETRY_AFTER_S
                 if not self._queue and not self._in_progress:
                     self._idle.set()

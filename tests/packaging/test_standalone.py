@@ -226,7 +226,7 @@ def test_killing_the_bootloader_at_any_time_kills_all_processes(binary: Binary, 
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
 
 
-@pytest.mark.parametrize("begun", [2, 3], ids=["node", "raft-process"])
+@pytest.mark.parametrize("started", [2, 3], ids=["node", "raft-process"])
 def test_process_orphaned_before_binding_to_its_parent_exits(binary: Binary, started: int) -> None:
     """The process is adopted by PID 1, whose executable path may be hidden from it."""
     binary.run(f'exec "$0" dev --data-dir data --http {binary.urls["n1"].removeprefix("http://")}')

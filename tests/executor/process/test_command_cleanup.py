@@ -98,6 +98,8 @@ async def test_restarted_node_kills_orphaned_commands(output: KeptOutput) -> Non
     """Orphans are found by mark, so a reused pid is never killed (dkron#316)."""
     before = spawn(plan("sleep", "600", mark=owner().mark))
     child = Child(before, output)
+    # The environment, and so the mark, is invisible until the exec has finished.
+    await until("the mark is visible", lambda: before.process.pid in marked(lambda _: True))
     after = started()
     assert await after.reap() == 1
     await child.ended.wait()

@@ -75,6 +75,15 @@ async def test_log_is_uploaded_when_its_attempt_finishes(tmp_path: Path, store: 
     assert list((tmp_path / "logs" / "to-upload").iterdir()) == []
 
 
+async def test_log_queued_twice_is_uploaded_once(tmp_path: Path, store: MemoryStore) -> None:
+    folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
+    folder.write(run_id(1), 1, ONE)
+    archive = archiver.LogArchive(store, folder)
+    archive.add(run_id(1), 1)
+    archive.add(run_id(1), 1)
+    assert archive.stats.waiting == 1
+
+
 async def test_failed_uploads_are_retried(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store)
     store.failures = 5

@@ -76,7 +76,7 @@ class RecordingSink:
 
     def close_log(self, log: LiveLog) -> int | None:
         log.end()
-        self.outputs.append((log.run_id, log.kept_in_memory().text()))
+        self.outputs.append((log.run_id, log.contents_in_memory().text()))
         return log.total_bytes or None
 
     def ended(
