@@ -79,7 +79,9 @@ def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -
         return [("target.type", f"must be one of {', '.join(REGISTRY)}")]
     errors = list(reference_errors(target))
     paths = {path for path, _ in errors}
-    return errors + [one for one in registration.check(_as_expanded(target), allow_link_local) if one[0] not in paths]
+    return errors + [
+        error for error in registration.check(_as_expanded(target), allow_link_local) if error[0] not in paths
+    ]
 
 
 def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -1,1 +1,1 @@
-"""The HTTP surface: JSON to values and back, errors, and the client."""
+"""The HTTP API server, the dashboard and the Python client."""

@@ -113,7 +113,7 @@ def compose(
         reads=Reads(reader=deps.reader, probe=runtime.probe),
         proposer=Proposer(log=deps.log, clock=clock),
         clock=clock,
-        make_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=deps.random.randbytes),
+        new_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=deps.random.randbytes),
         random=deps.random.random,
         random_bytes=deps.random.randbytes,
         allow_link_local=allow_link_local,

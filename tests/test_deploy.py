@@ -135,7 +135,7 @@ def test_documented_scrape_config_is_valid(tmp_path: Path) -> None:
 
 def test_grafana_queries_are_valid(tmp_path: Path) -> None:
     tool = promtool()
-    queries = [one.replace("$__rate_interval", "1m").replace("$job", "horae") for one in expressions_of_dashboard()]
+    queries = [item.replace("$__rate_interval", "1m").replace("$job", "horae") for item in expressions_of_dashboard()]
     rules = [{"record": f"panel:{number}", "expr": query} for number, query in enumerate(queries)]
     (tmp_path / "panels.yml").write_text(yaml.safe_dump({"groups": [{"name": "panels", "rules": rules}]}))
     assert f"{len(queries)} rules found" in run(tool, "check", "rules", str(tmp_path / "panels.yml"))
@@ -173,13 +173,11 @@ def metrics_in(expression: str) -> Iterator[str]:
 @pytest.mark.slow
 def test_alerts_and_panels_use_the_exported_metrics(dev: Any) -> None:
     dev.horae("cluster", "status")  # returns when the node is ready
-    with urllib.request.urlopen(f"{dev.address}/metrics", timeout=10) as answer:
-        text = answer.read().decode()
+    with urllib.request.urlopen(f"{dev.address}/metrics", timeout=10) as response:
+        text = response.read().decode()
     exported = set(re.findall(r"^# TYPE (\S+)", text, re.MULTILINE))
-    used = {name for one in [*expressions_of_rules(), *expressions_of_dashboard()] for name in metrics_in(one)}
+    used = {name for item in [*expressions_of_rules(), *expressions_of_dashboard()] for name in metrics_in(item)}
     assert len(used) > 30
     assert used - exported == set()
-    undrawn = {name for name in exported if name.startswith("horae_") and not name.endswith("_created")} - used
-    assert undrawn <= {"horae_raft_first_index", "horae_lmdb_map_bytes"}, (
-        "add a panel for the metric, or exempt it here"
-    )
+    unused = {name for name in exported if name.startswith("horae_") and not name.endswith("_created")} - used
+    assert unused <= {"horae_raft_first_index", "horae_lmdb_map_bytes"}, "add a panel for the metric, or exempt it here"

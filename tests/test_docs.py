@@ -19,7 +19,7 @@ LINK = re.compile(r"\[[^\]]*\]\((?!https?:)(?P<path>[^)#]*)(?:#(?P<anchor>[^)]+)
 
 def links_of(page: Path) -> list[tuple[Path, str | None]]:
     text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
-    return [(page.parent / one["path"] if one["path"] else page, one["anchor"]) for one in LINK.finditer(text)]
+    return [(page.parent / item["path"] if item["path"] else page, item["anchor"]) for item in LINK.finditer(text)]
 
 
 def anchors_in(page: Path) -> set[str]:

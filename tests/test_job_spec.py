@@ -97,10 +97,10 @@ def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
     result = subprocess.run(["node", "--input-type=module"], input=script, capture_output=True, text=True, check=True)
     sections = json.loads(result.stdout)
     targets = sections.pop("targets")
-    inputs = [one for section in sections.values() for one in (section if isinstance(section, list) else [section])]
-    assert sorted(one["path"].removesuffix(".type") for one in inputs) == sorted(DEFINITION_FIELDS)
-    assert {tag: [one["path"] for one in own] for tag, own in targets.items()} == TARGET_PATHS
-    assert [one for own in (inputs, *targets.values()) for one in own if one["label"] == one["path"]] == []
+    inputs = [item for section in sections.values() for item in (section if isinstance(section, list) else [section])]
+    assert sorted(item["path"].removesuffix(".type") for item in inputs) == sorted(DEFINITION_FIELDS)
+    assert {tag: [item["path"] for item in own] for tag, own in targets.items()} == TARGET_PATHS
+    assert [item for own in (inputs, *targets.values()) for item in own if item["label"] == item["path"]] == []
 
 
 @pytest.mark.parametrize(("field", "least", "most"), with_ranges(JobRequest))

@@ -30,7 +30,7 @@ CHARS_MIN = 4
 PART_CHARS = 8
 """A fragment of a value counts as a match from this length on."""
 PART_SEARCH_CHARS = 32 * 1024
-"""How much of the encoded values is searched for fragments of an error detail."""
+"""Length of the encoded values that is searched for fragments of an error detail."""
 LINES_MAX = 128
 """Lines of multi-line values that are also masked on their own, as loggers prefix or indent them."""
 ANCHOR_BYTES = 64
@@ -76,7 +76,7 @@ class MaskedOutput:
         self._held = b""
         """The end of the output, which may turn out to be the start of a value."""
         self._held_masked = 0
-        """How many bytes of `_held` belong to an earlier match."""
+        """Bytes of `_held` that belong to an earlier match."""
         self._matching: dict[bytes, int] = {}
         """Forms that matched up to the end of the last write, and how many of their bytes did."""
         self._ends_with_mask = False

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 NAME_CHARS_MAX = 63
 NAME_PATTERN = rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS_MAX - 1}}}"
-NAME_WORDS = f"1 to {NAME_CHARS_MAX} characters from a-z 0-9 . _ -, starting with a letter or digit"
+NAME_RULE = f"1 to {NAME_CHARS_MAX} characters from a-z 0-9 . _ -, starting with a letter or digit"
 SHOWN_CHARS_MAX = 40
 REFERENCES_MAX = 64
 """Per target, including escapes. Bounds the cost of expanding a target and masking its output."""
@@ -67,8 +67,8 @@ def expand(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
             )
         return value
 
-    whole = _expand_fields(target, counted)
-    return whole | {BODY_IS_SECRET: True} if _is_body_secret(target) else whole
+    expanded = _expand_fields(target, counted)
+    return expanded | {BODY_IS_SECRET: True} if _is_body_secret(target) else expanded
 
 
 def needs_expansion(target: Mapping[str, Any]) -> bool:
@@ -141,7 +141,7 @@ def _malformed(text: str) -> str | None:
 def _malformed_message(text: str) -> str:
     shown = text if len(text) <= SHOWN_CHARS_MAX else f"{text[: SHOWN_CHARS_MAX - 1]}…"
     return (
-        f"has the malformed secret reference {shown}; write ${{secret:NAME}}, where NAME is {NAME_WORDS}, "
+        f"has the malformed secret reference {shown}; write ${{secret:NAME}}, where NAME is {NAME_RULE}, "
         f"or start with $${{secret for literal text"
     )
 

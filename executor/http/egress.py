@@ -101,11 +101,11 @@ class EgressRules:
         if _is_in(_as_called(plain), self.allow):
             return None
         candidates = [plain, *embedded_addresses(plain)]
-        if any(one.is_unspecified or one == _LOCALHOST[6] for one in candidates):
+        if any(candidate.is_unspecified or candidate == _LOCALHOST[6] for candidate in candidates):
             candidates += (_LOCALHOST[plain.version], _LOCALHOST[4])  # they reach the same local listeners
-        if not self.allow_loopback and any(one.is_loopback for one in candidates):
+        if not self.allow_loopback and any(candidate.is_loopback for candidate in candidates):
             return f"{address} is a loopback address; to allow it, start the node with --allow-egress {_span(plain)}"
-        if any(_is_in(one, self.deny) for one in candidates):
+        if any(_is_in(candidate, self.deny) for candidate in candidates):
             return f"{address} is blocked by --deny-egress"
         return None
 

@@ -84,7 +84,7 @@ class HttpExecutor:
         self._rules = rules or EgressRules(allow_link_local=allow_link_local)
         self._resolver = resolver
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """By whether they reuse connections."""
+        """Sessions, keyed by whether they reuse connections."""
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:

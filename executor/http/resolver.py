@@ -1,6 +1,6 @@
 """DNS lookups for targets, each on its own thread.
 
-The event loop's `getaddrinfo` runs only a few lookups at a time, so a few names whose name servers never answer would
+The event loop's `getaddrinfo` runs only a few lookups at a time, so a few names whose name servers never respond would
 delay the requests of every team.
 """
 

@@ -25,7 +25,7 @@ HEAD_BYTES_MAX = 128 * 1024
 """Interim (1xx) responses and the final headers together. A 102 every 20 s fits for a day."""
 READ_BUFFER_BYTES = 32 * 1024
 CONNECT_TIMEOUT_S = 10.0
-"""Per address of a host; the caller's own timeout may end it earlier."""
+"""Timeout for each address of a host; the caller's own timeout may end it earlier."""
 
 
 class HeadTooLarge(aiohttp.ClientError):

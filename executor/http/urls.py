@@ -69,10 +69,10 @@ def url_error(text: str, allow_link_local: bool) -> str | None:
 
 
 def _address_error(host: str, address: str, allow_link_local: bool) -> str | None:
-    refused = None if allow_link_local else block_reason(address)
-    if refused is None and ":" not in host and host != address:
+    reason = None if allow_link_local else block_reason(address)
+    if reason is None and ":" not in host and host != address:
         return f"has an IP address in a non-standard form; write {address}"
-    return refused
+    return reason
 
 
 def plain_url(url: URL) -> str:

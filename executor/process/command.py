@@ -28,7 +28,7 @@ TIMEOUT_GRACE_S = 1.0
 KILL_GRACE_S = 0.2
 """From SIGTERM to SIGKILL after a cancellation. A node whose lease expired has 0.3 s to stop its attempts."""
 KILLED_S = 0.5
-"""How long to wait for a killed process to exit. One that is blocked on a broken disk may never do so."""
+"""Time to wait for a killed process to exit. A process that is blocked on a broken disk may never do so."""
 SPAWNING_MAX = 4
 """Threads that start processes, so that exec does not block the event loop."""
 

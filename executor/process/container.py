@@ -27,7 +27,7 @@ an attempt's timeout.
 TIMEOUT_GRACE_S = 1
 """From the stop signal to SIGKILL after a timeout."""
 LAST_OUTPUT_S = 2.0
-"""How long to wait for remaining output after the container exits."""
+"""Time to wait for remaining output after the container exits."""
 RECONNECT_DELAY_S = 0.5
 RECONNECT_TRIES = 20
 """Wait for an engine that restarts: with live-restore, the container keeps running."""

@@ -81,7 +81,7 @@ class DockerClient:
         found: Sequence[Mapping[str, Any]] = await self._call(
             "GET", "/containers/json", {"all": "1", "filters": filters}
         )
-        return [str(one["Names"][0]).removeprefix("/") for one in found if one["Names"]]
+        return [str(container["Names"][0]).removeprefix("/") for container in found if container["Names"]]
 
     async def has_image(self, image: str) -> bool:
         try:
@@ -162,8 +162,8 @@ class DockerClient:
             )
         return self._session
 
-    def _unavailable(self, why: str) -> DockerUnavailable:
-        return DockerUnavailable(f"the container engine at {self.socket} is unavailable: {why}")
+    def _unavailable(self, reason: str) -> DockerUnavailable:
+        return DockerUnavailable(f"the container engine at {self.socket} is unavailable: {reason}")
 
 
 def chosen_version(offered: str) -> str:

@@ -42,7 +42,7 @@ def check_container(target: Mapping[str, Any]) -> Iterator[FieldError]:
         yield "target.image", "is not a valid image; use [host/]name[:tag][@sha256:…] in lower case, as for docker pull"
     entrypoint = target.get("entrypoint") or ()
     yield from _check_arguments("target.entrypoint", entrypoint)
-    yield from _check_arguments("target.command", target.get("command") or (), beside=entrypoint)
+    yield from _check_arguments("target.command", target.get("command") or (), preceding=entrypoint)
     yield from _check_variables(target.get("env") or {})
     yield from _check_range("target.cpu", target.get("cpu"), CPU_MIN, CPU_MAX, "processors")
     yield from _check_range("target.memory_mb", target.get("memory_mb"), CONTAINER_MEMORY_MB_MIN, MEMORY_MB_MAX, "MiB")
@@ -69,11 +69,11 @@ def check_command(target: Mapping[str, Any]) -> Iterator[FieldError]:
     yield from _check_range("target.open_files", target.get("open_files"), OPEN_FILES_MIN, OPEN_FILES_MAX, "files")
 
 
-def _check_arguments(path: str, arguments: Any, *, beside: Any = ()) -> Iterator[FieldError]:
+def _check_arguments(path: str, arguments: Any, *, preceding: Any = ()) -> Iterator[FieldError]:
     if isinstance(arguments, str):
         yield path, "must be a list of arguments"
         return
-    if len(arguments) > ARGUMENTS_MAX - len(beside):
+    if len(arguments) > ARGUMENTS_MAX - len(preceding):
         yield path, f"has more than {ARGUMENTS_MAX} arguments"
         return
     for number, argument in enumerate(arguments):

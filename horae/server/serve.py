@@ -133,7 +133,7 @@ async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: Nod
             address=settings.http,
             version=version("horae"),
             access_log=settings.access_log,
-            access=Access(asks_tokens=settings.requires_tokens, open_probes=open_probes(settings.open)),
+            access=Access(requires_tokens=settings.requires_tokens, open_probes=open_probes(settings.open)),
             requests_per_s=settings.requests_per_s,
             peer_tls=tls.peers,
             more_metrics=tls.expiry.metrics_text,

@@ -37,7 +37,7 @@ RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
 RAFT_LOG_MIB_MAX = 4_096
 """The log can grow to eight times this during a snapshot transfer: half the LMDB map it shares with the state."""
 LOG_MIB_DEFAULT = 2_048
-"""Room for about two million short run logs, or two thousand uncompressed logs of the maximum size."""
+"""Enough for about two million short run logs, or two thousand uncompressed logs of the maximum size."""
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 

@@ -37,9 +37,14 @@ class NoQuorum(Refused):
 
 
 class Unreachable(ClientError):
-    """No node responded. `tries` has one error message per address."""
+    """No node responded.
 
-    def __init__(self, tries: Sequence[str], *, definite: bool) -> None:
+    `tries` has one error message per address. `certificate_rejected` is True if the TLS certificate of any node failed
+    verification.
+    """
+
+    def __init__(self, tries: Sequence[str], *, definite: bool, certificate_rejected: bool = False) -> None:
         super().__init__("; ".join(tries))
         self.tries = tuple(tries)
+        self.certificate_rejected = certificate_rejected
         self.definite = definite

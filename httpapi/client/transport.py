@@ -186,7 +186,7 @@ class Transport:
                 async for chunk in response.content.iter_any():
                     yield chunk
         except aiohttp.ClientConnectorError as error:
-            raise Unreachable([f"{address}: {_describe_connect_error(error)}"], definite=True) from None
+            raise _connect_error(address, error, definite=True) from None
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
             raise Unreachable([f"{address}: {error or type(error).__name__}"], definite=True) from None
 
@@ -220,7 +220,7 @@ class Transport:
                 content = await response.read()
         except aiohttp.ClientConnectorError as error:
             definite = _is_safe(method) or len(sends) == sends_before
-            raise Unreachable([f"{address}: {_describe_connect_error(error)}"], definite=definite) from None
+            raise _connect_error(address, error, definite=definite) from None
         except TimeoutError:
             limit_s = self._timeout.total
             raise Unreachable([f"{address}: no response within {limit_s:g} s"], definite=_is_safe(method)) from None
@@ -248,13 +248,16 @@ def _is_safe(method: str) -> bool:
     return method in SAFE_METHODS
 
 
-def _describe_connect_error(error: aiohttp.ClientConnectorError) -> str:
+def _connect_error(address: str, error: aiohttp.ClientConnectorError, *, definite: bool) -> Unreachable:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         reason = getattr(error.certificate_error, "verify_message", "") or str(error.certificate_error)
-        return f"its certificate is not accepted: {reason}"
+        message = f"{address}: its certificate is not accepted: {reason}"
+        return Unreachable([message], definite=definite, certificate_rejected=True)
     if isinstance(error, aiohttp.ClientConnectorSSLError):
-        return "TLS handshake failed; if the node does not use TLS, use an http:// address"
-    return (error.os_error.strerror or str(error.os_error) or "cannot connect").lower()
+        reason = "TLS handshake failed; if the node does not use TLS, use an http:// address"
+    else:
+        reason = (error.os_error.strerror or str(error.os_error) or "cannot connect").lower()
+    return Unreachable([f"{address}: {reason}"], definite=definite)
 
 
 def _response_error(response: aiohttp.ClientResponse, content: bytes, method: str) -> Refused:
@@ -283,5 +286,9 @@ def _combined_error(failures: Sequence[ClientError]) -> ClientError:
     responses = [failure for failure in failures if isinstance(failure, NoQuorum)]
     if responses:
         return NoQuorum({**responses[-1].problem, "outcome": "definite" if definite else "indefinite"})
-    tries = [message for failure in failures if isinstance(failure, Unreachable) for message in failure.tries]
-    return Unreachable(tries, definite=definite)
+    unreachable = [failure for failure in failures if isinstance(failure, Unreachable)]
+    return Unreachable(
+        [message for failure in unreachable for message in failure.tries],
+        definite=definite,
+        certificate_rejected=any(failure.certificate_rejected for failure in unreachable),
+    )

@@ -30,7 +30,7 @@ _RECHECK: web.RequestKey[partial[Any]] = web.RequestKey("recheck", partial)
 class Access:
     """A node's authentication settings."""
 
-    asks_tokens: bool = False
+    requires_tokens: bool = False
     """Require tokens even if the cluster does not."""
     open_probes: Collection[str] = OPEN_DEFAULT
     """The probes (healthz, readyz, metrics) that never need a token."""
@@ -68,7 +68,7 @@ async def _authorize(request: web.Request, scheduler: Scheduler, access: Access)
     role, address = _route_role(request), request.remote or ""
     if role == "public" or (role == "probe" and request.path.strip("/") in access.open_probes):
         return None
-    if not access.asks_tokens and await _is_anonymous(request, scheduler):
+    if not access.requires_tokens and await _is_anonymous(request, scheduler):
         request[_RECHECK] = partial(_check_still_open, scheduler)
         return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=address)
     token = _bearer_token(request)

@@ -19,7 +19,7 @@ REQUESTS_MAX = 2_048
 """Concurrent requests on a node, including streams and forwarded requests."""
 WRITES_MAX = 512
 """Concurrent writes. A single tenant gets up to half: about one group commit."""
-REFUSAL_WAIT_S = 0.2
+REJECTION_DELAY_S = 0.2
 """Delay before a 429, so that clients that ignore Retry-After do not become the load."""
 SMALL_BODY_BYTES = 64 * 1024
 """A larger request or response body counts against BODY_MEMORY_BYTES, and keeps its request slot until it is sent."""
@@ -77,7 +77,7 @@ def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middlewar
                     slots.enter_context(writes.hold())
             except Overloaded:
                 await slots.aclose()
-                await asyncio.sleep(REFUSAL_WAIT_S)
+                await asyncio.sleep(REJECTION_DELAY_S)
                 raise
             if (size := _body_bytes_max(request)) > SMALL_BODY_BYTES:
                 await slots.enter_async_context(uploads.wait_and_hold(size))

@@ -56,20 +56,20 @@ def _section(tag: str, document: Json) -> str:
 
 def _operation(method: str, path: str, operation: Json) -> str:
     parts = [f"<p>{_text(operation['description'])}</p>" if "description" in operation else ""]
-    parts.append(_listing("Parameters", (_parameter(one) for one in operation.get("parameters", ()))))
+    parts.append(_listing("Parameters", (_parameter(parameter) for parameter in operation.get("parameters", ()))))
     if "requestBody" in operation:
         parts.append(_body(operation["requestBody"]))
-    parts.append(_listing("Responses", (_response(*one) for one in operation["responses"].items())))
+    parts.append(_listing("Responses", (_response(*entry) for entry in operation["responses"].items())))
     return (
         f'<details id="{_text(operation["operationId"])}"><summary><span class="method">{method.upper()}</span>'
         f" <code>{_text(path)}</code> {_text(operation['summary'])}</summary>{''.join(parts)}</details>"
     )
 
 
-def _parameter(one: Json) -> tuple[str, str]:
-    place = f"{one['in']}, required" if one.get("required") else str(one["in"])
-    return f"<code>{_text(one['name'])}</code> <span class=note>{place}</span>", (
-        f"{_text(one['description'])} {_kind(one['schema'])}"
+def _parameter(parameter: Json) -> tuple[str, str]:
+    place = f"{parameter['in']}, required" if parameter.get("required") else str(parameter["in"])
+    return f"<code>{_text(parameter['name'])}</code> <span class=note>{place}</span>", (
+        f"{_text(parameter['description'])} {_kind(parameter['schema'])}"
     )
 
 
@@ -129,8 +129,8 @@ def _kinds(schema: Json) -> Iterator[str]:
         name = _text(schema["$ref"].rpartition("/")[2])
         yield f'<a href="#{name}">{name}</a>'
     elif "anyOf" in schema:
-        for one in schema["anyOf"]:
-            yield from _kinds(one)
+        for member in schema["anyOf"]:
+            yield from _kinds(member)
     elif "enum" in schema:
         yield from (f"<code>{_text(json.dumps(value))}</code>" for value in schema["enum"])
     elif schema.get("type") == "array":

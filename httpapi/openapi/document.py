@@ -97,7 +97,7 @@ def described_routes(app: web.Application) -> Iterator[Described]:
 def document(routes: Iterable[Described], *, version: str) -> Json:
     """Return the OpenAPI document for these routes."""
     routes = list(routes)
-    types = [one for route in routes for one in _types(route.operation)]
+    types = [kind for route in routes for kind in _types(route.operation)]
     unique = list(dict.fromkeys([*types, Problem]))
     schemas, components = msgspec.json.schema_components(unique, ref_template=REFERENCE)
     references = dict(zip(unique, schemas, strict=True))
@@ -200,9 +200,9 @@ def _error_statuses(route: Described) -> list[int]:
         found |= {*WITH_ID}
     if route.method not in SAFE_METHODS:
         found |= {*CHANGES}
-    if any(one.name == "If-Match" for one in route.operation.parameters):
+    if any(parameter.name == "If-Match" for parameter in route.operation.parameters):
         found.add(HTTPStatus.PRECONDITION_FAILED)
-    if any(one.name == "Idempotency-Key" for one in route.operation.parameters):
+    if any(parameter.name == "Idempotency-Key" for parameter in route.operation.parameters):
         found.add(HTTPStatus.UNPROCESSABLE_ENTITY)
     return sorted(found)
 
@@ -219,7 +219,7 @@ def _patch_of(schema: Json) -> Json:
 
 def _partial(schema: Json) -> Json:
     members = schema.get("anyOf", [schema])
-    if any("$ref" in one for one in members):
+    if any("$ref" in member for member in members):
         return {"type": "object"}
     return {name: value for name, value in schema.items() if name not in ("default", "description")}
 

@@ -20,7 +20,7 @@ UI_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""Allow only this node's files and no inline code. Trusted types make the browser refuse to parse text as HTML."""
+"""Allow only this node's files and no inline code. Trusted types make the browser reject strings used as HTML."""
 PAGE_FILE = "index.html"
 PAGE_PATHS = (
     "/ui",

@@ -166,7 +166,7 @@ class Batch:
                 self._capacity.release()
 
     async def _create(self, number: int, line: bytes) -> Json:
-        job = build(JobRequest, decode_json(line, what="The line"))
+        job = build(JobRequest, decode_json(line, subject="The line"))
         check_idempotency_key("idempotency_key", job.idempotency_key)
         check_team(job.team)
         key = job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")

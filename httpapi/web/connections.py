@@ -15,7 +15,7 @@ CONNECTIONS_MAX = 4_096
 class Connections:
     """Open connections, grouped by the tenant of their latest request.
 
-    The tenant of a new connection is not known yet, so refusing it could lock out an admin. At the limit, the tenant
+    The tenant of a new connection is not known yet, so rejecting it could lock out an admin. At the limit, the tenant
     with the most connections loses its least recently used one instead.
     """
 

@@ -12,7 +12,7 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from httpapi.wire.problem import PeerFellSilent, PeerUnreachable
+from httpapi.wire.problem import PeerResponseLost, PeerUnreachable
 from node.interface import CALLER, NotFound
 
 FORWARDED_HEADER = "Horae-Forwarded-By"
@@ -60,7 +60,7 @@ class Peers:
             ):
                 return await _copy_response(response, kept_headers)
         except (TimeoutError, aiohttp.ClientError, ValueError) as error:
-            raise (PeerUnreachable if method == "GET" else PeerFellSilent)(_message(unreachable, error)) from error
+            raise (PeerUnreachable if method == "GET" else PeerResponseLost)(_message(unreachable, error)) from error
 
     async def stream(
         self, address: str, path: str, *, unreachable: str, params: Mapping[str, str], headers: Mapping[str, str]

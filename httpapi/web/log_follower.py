@@ -98,7 +98,7 @@ class LogFollower:
     def _attempt_after(self, run: Run, number: int) -> int | None:
         if self._chosen is not None or not _is_finished(run, number):
             return None
-        later = [one.attempt for one in run.attempts if one.attempt > number]
+        later = [attempt.attempt for attempt in run.attempts if attempt.attempt > number]
         return min(later, default=run.attempt if run.attempt > number else None)
 
     async def _attempt_events(self, run: Run, number: int, encoder: PieceEncoder) -> AsyncIterator[Event]:
@@ -195,15 +195,17 @@ async def local_events(scheduler: Scheduler, run_id: str, *, attempt: int, offse
 
 
 def _is_finished(run: Run, number: int) -> bool:
-    return run.state in FINAL_STATES or number < run.attempt or any(one.attempt == number for one in run.attempts)
+    return (
+        run.state in FINAL_STATES or number < run.attempt or any(attempt.attempt == number for attempt in run.attempts)
+    )
 
 
 def _holder(run: Run, number: int) -> str | None:
-    ended = next((one.node for one in run.attempts if one.attempt == number), None)
+    ended = next((attempt.node for attempt in run.attempts if attempt.attempt == number), None)
     return ended or (run.node if number == run.attempt else None)
 
 
 def _end(run: Run, number: int) -> Event:
-    outcome = next((one.outcome.value for one in run.attempts if one.attempt == number), None)
+    outcome = next((attempt.outcome.value for attempt in run.attempts if attempt.attempt == number), None)
     data = {"state": run.state.value, "attempt": number, "outcome": outcome, "reason": run.reason}
     return Event(name="end", data=data)

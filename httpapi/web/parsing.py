@@ -118,21 +118,21 @@ def _too_large() -> TooLarge:
     return TooLarge(f"The body is larger than {BODY_BYTES_MAX} bytes.")
 
 
-def decode_json(body: bytes, what: str = "The body") -> Any:
-    """Decode JSON, or raise Malformed with the error position. `what` names the text in error messages."""
+def decode_json(body: bytes, subject: str = "The body") -> Any:
+    """Decode JSON, or raise Malformed with the error position. `subject` names the text in error messages."""
     if not body:
-        raise Malformed(f"{what} is empty; a JSON object is expected.")
+        raise Malformed(f"{subject} is empty; a JSON object is expected.")
     if _count_values(body) > VALUES_MAX and _count_values(_without_strings(body)) > VALUES_MAX:
-        raise Malformed(f"{what} has more than {VALUES_MAX} JSON values.")
+        raise Malformed(f"{subject} has more than {VALUES_MAX} JSON values.")
     try:
         value = msgspec.json.decode(body)
     except RecursionError:
         raise _too_deep() from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Malformed(f"{what} is not JSON: {error}") from None
+        raise Malformed(f"{subject} is not JSON: {error}") from None
     if body.count(b"[") + body.count(b"{") > NESTING_MAX and _is_too_deep(value):
         raise _too_deep()
-    json.loads(body, object_pairs_hook=partial(_reject_duplicate_keys, what))
+    json.loads(body, object_pairs_hook=partial(_reject_duplicate_keys, subject))
     return value
 
 
@@ -144,12 +144,12 @@ def _without_strings(text: bytes) -> bytes:
     return _STRING.sub(b"", text, count=2 * VALUES_MAX)
 
 
-def _reject_duplicate_keys(what: str, members: list[tuple[str, Any]]) -> None:
+def _reject_duplicate_keys(subject: str, members: list[tuple[str, Any]]) -> None:
     """Reject duplicate keys, which would silently lose a value. msgspec cannot detect them, hence the second parse."""
     seen: set[str] = set()
     for name, _ in members:
         if name in seen:
-            raise Malformed(f"{what} has {shorten(name)!r} twice in one object.")
+            raise Malformed(f"{subject} has {shorten(name)!r} twice in one object.")
         seen.add(name)
 
 
@@ -157,8 +157,8 @@ def _is_too_deep(value: Any) -> bool:
     """Check the depth without recursion, which could overflow the stack."""
     level = [value]
     for _ in range(NESTING_MAX):
-        level = [member for one in level for member in _members(one)]
-    return any(isinstance(one, dict | list) for one in level)
+        level = [member for node in level for member in _members(node)]
+    return any(isinstance(node, dict | list) for node in level)
 
 
 def _members(value: Any) -> Iterable[Any]:
@@ -205,7 +205,7 @@ def expected_version(request: web.Request) -> int | None:
 
 
 def checked_reason(text: str | None) -> str | None:
-    """Return the `reason` field of a request, or None if it is empty. Raise Invalid."""
+    """Return the `reason` field of a request, or None if it is empty. Raises Invalid."""
     if len(text or "") > REASON_LENGTH_MAX or not (text or "").isprintable():
         message = f"must be at most {REASON_LENGTH_MAX} printable characters, on one line"
         raise Invalid(errors=[FieldError(path="reason", message=message)])
@@ -214,11 +214,11 @@ def checked_reason(text: str | None) -> str | None:
 
 def on_one_line(text: str | None) -> str | None:
     """Replace control characters in a target's report with spaces. Rejecting it would lose the result."""
-    return None if text is None else "".join(one if one.isprintable() else " " for one in text)
+    return None if text is None else "".join(char if char.isprintable() else " " for char in text)
 
 
 def idempotency_key(request: web.Request) -> str | None:
-    """Return the Idempotency-Key header, without the quotes of the IETF draft's format. Raise Invalid."""
+    """Return the Idempotency-Key header, without the quotes of the IETF draft's format. Raises Invalid."""
     key = request.headers.get("Idempotency-Key")
     if len(request.headers.getall("Idempotency-Key", ())) > 1:
         raise Invalid(errors=[FieldError(path="Idempotency-Key", message="is given more than once")])

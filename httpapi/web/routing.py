@@ -89,12 +89,14 @@ class Endpoint:
         annotated = {name: hint.__metadata__ for name, hint in hints.items() if hasattr(hint, "__metadata__")}
         self._query = {name: found for name, found in annotated.items() if found[0].location == "query"}
         self._headers = {name: found for name, found in annotated.items() if name not in self._query}
-        self._known = None if ignore_query else [one.name for found in self._query.values() for one in found]
+        self._known = (
+            None if ignore_query else [parameter.name for found in self._query.values() for parameter in found]
+        )
         summary, _, description = (inspect.getdoc(handler) or "").partition("\n\n")
         self._operation = Operation(
             summary=summary.removesuffix("."),
             description=" ".join(description.split()),
-            parameters=tuple(one for found in annotated.values() for one in found),
+            parameters=tuple(parameter for found in annotated.values() for parameter in found),
             **{"body": hints.get("body"), **operation},
         )
 
@@ -139,4 +141,4 @@ def endpoint_of(handler: object) -> Endpoint | None:
 def _read(query: Query, parameters: tuple[Parameter, ...]) -> Any:
     if len(parameters) == 1:
         return parameters[0].read(query, parameters[0])
-    return {one.name: one.read(query, one) for one in parameters}
+    return {parameter.name: parameter.read(query, parameter) for parameter in parameters}

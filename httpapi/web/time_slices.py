@@ -109,8 +109,13 @@ class TimeSlices:
 
     def _start_slice(self) -> None:
         self._is_scheduled, self._spent_s = False, 0.0
-        self._accounts = {tenant: one for tenant, one in self._accounts.items() if one.waiters or one.is_suspended}
-        ready = sorted((one for one in self._accounts.values() if not one.is_suspended), key=lambda one: one.used_s)
+        self._accounts = {
+            tenant: account for tenant, account in self._accounts.items() if account.waiters or account.is_suspended
+        }
+        ready = sorted(
+            (account for account in self._accounts.values() if not account.is_suspended),
+            key=lambda account: account.used_s,
+        )
         self._is_contended = bool(ready)
         # Usage is relative to the least-served tenant, so that a newcomer starts level with it.
         least_s = ready[0].used_s if ready else 0.0

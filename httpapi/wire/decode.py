@@ -107,11 +107,16 @@ def _alternatives(kind: inspect.Type) -> Sequence[inspect.Type]:
 
 def _structs(kind: inspect.Type) -> dict[Any, inspect.StructType]:
     """Return the structs that a type allows, by tag. An untagged struct has the key None."""
-    return {one.tag: one for one in _alternatives(kind) if isinstance(one, inspect.StructType)}
+    return {option.tag: option for option in _alternatives(kind) if isinstance(option, inspect.StructType)}
 
 
 def _literals(kind: inspect.Type) -> list[str]:
-    return [str(value) for one in _alternatives(kind) if isinstance(one, inspect.LiteralType) for value in one.values]
+    return [
+        str(value)
+        for option in _alternatives(kind)
+        if isinstance(option, inspect.LiteralType)
+        for value in option.values
+    ]
 
 
 def wrong_choice(found: Any, known: Collection[str]) -> str:
@@ -153,8 +158,8 @@ def _at(kind: inspect.Type, value: Any, where: str) -> tuple[inspect.Type, Any]:
             struct = structs.get(None) or structs[value["type"]]
             kind, value = next(field.type for field in struct.fields if field.encode_name == name), value[name]
         else:
-            items = (getattr(one, "item_type", None) for one in _alternatives(kind))
-            kind, value = next((one for one in items if one is not None), inspect.AnyType()), value[int(index)]
+            items = (getattr(option, "item_type", None) for option in _alternatives(kind))
+            kind, value = next((item for item in items if item is not None), inspect.AnyType()), value[int(index)]
     return kind, value
 
 
@@ -175,7 +180,7 @@ def _as_field_error(path: str, error: str, value: Any, kind: inspect.Type) -> Fi
         inner, found = _at(kind, value, where)
         message = wrong_choice(found, _literals(inner))
     else:
-        message = _in_json_words(message)
+        message = _with_json_type_names(message)
     return FieldError(path=f"{path}{where}", message=message)
 
 
@@ -190,9 +195,9 @@ def _with_key(value: Any, where: str) -> str:
     return f"{before}.{shorten(key)}{after}"
 
 
-def _in_json_words(message: str) -> str:
+def _with_json_type_names(message: str) -> str:
     expected = _EXPECTED.match(message)
     if expected is None:
         return message[0].lower() + message[1:]
-    wanted = " or ".join(_JSON_TYPES.get(one, one) for one in expected[1].split(" | "))
+    wanted = " or ".join(_JSON_TYPES.get(name, name) for name in expected[1].split(" | "))
     return f"must be {wanted}, not {_JSON_TYPES.get(expected[2], expected[2])}"

@@ -84,7 +84,7 @@ class PeerUnreachable(HoraeError):
     status = 502
 
 
-class PeerFellSilent(PeerUnreachable):
+class PeerResponseLost(PeerUnreachable):
     """The request was forwarded to a node that did not respond; it may have been applied."""
 
     definite = False

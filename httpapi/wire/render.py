@@ -135,7 +135,7 @@ def run(record: Run) -> Json:
         responses.RunResponse,
         record,
         fence_token=record.token,
-        attempts=[_attempt(one) for one in record.attempts],
+        attempts=[_attempt(attempt) for attempt in record.attempts],
         log_url=f"/v1/runs/{record.run_id}/log",
     )
     if record.log_bytes is not None:
@@ -194,7 +194,7 @@ def team(view: TeamView) -> Json:
 
 
 def cluster(view: ClusterView) -> Json:
-    return _fill(responses.ClusterResponse, view, nodes=[node(one) for one in view.nodes])
+    return _fill(responses.ClusterResponse, view, nodes=[node(member) for member in view.nodes])
 
 
 def node(view: NodeView) -> Json:

@@ -74,10 +74,10 @@ class PieceEncoder:
         if cut_bytes > 0:
             yield from self.flush()
         data = self._rest + piece.data
-        whole = len(data) - _incomplete_bytes(data)
-        self._rest = data[whole:]
-        if whole:
-            yield self._event(data[:whole], cut_bytes)
+        complete_bytes = len(data) - _incomplete_bytes(data)
+        self._rest = data[complete_bytes:]
+        if complete_bytes:
+            yield self._event(data[:complete_bytes], cut_bytes)
 
     def flush(self) -> Iterator[Event]:
         """Yield the buffered bytes of an incomplete character, when no more of it will arrive."""

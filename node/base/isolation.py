@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 
 
 def contain(component: Component, subject: str, error: Exception) -> None:
-    """Log and count an unexpected error about `subject`. Re-raise database and memory faults, which stop the node.
+    """Log and count an unexpected error about `subject`. Re-raise database and memory errors, which stop the node.
 
     An OSError is contained too: in this process it comes from a socket or a run log, never from the replicated state.
     """

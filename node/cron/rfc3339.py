@@ -155,12 +155,12 @@ def _with_offset(minutes: int) -> str:
 def _spellings() -> dict[str, str]:
     """Map normalized spellings to zone names. Full names take priority over cities, and exact matches over typos."""
     names = sorted(zone_names(), key=lambda name: (name.count("/") != 1, name))
-    whole = [(_normalize(name), name) for name in names]
+    full_names = [(_normalize(name), name) for name in names]
     cities = [(_normalize(name.rpartition("/")[2]), name) for name in names]
     found: dict[str, str] = {}
-    for text, name in whole + cities:
+    for text, name in full_names + cities:
         found.setdefault(text, name)
-    for text, name in whole + cities:
+    for text, name in full_names + cities:
         for form in _typo_variants(text):
             found.setdefault(form, name)
     return found
@@ -187,8 +187,8 @@ def _below(limit: int, text: str | None) -> int:
     return number
 
 
-def _invalid_timestamp(text: str, field: str, why: str) -> InvalidSchedule:
-    return InvalidSchedule(field=field, reason=f"{quoted(text)} {why}", suggestion=_suggest_timestamp(text))
+def _invalid_timestamp(text: str, field: str, reason: str) -> InvalidSchedule:
+    return InvalidSchedule(field=field, reason=f"{quoted(text)} {reason}", suggestion=_suggest_timestamp(text))
 
 
 def _suggest_timestamp(text: str) -> str:

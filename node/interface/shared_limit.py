@@ -41,7 +41,7 @@ class SharedLimit:
     def hold(self, units: int = 1) -> Iterator[None]:
         """Hold `units` for the current tenant. Raises Overloaded if its share is used up."""
         tenant = TENANT.get()
-        if not self._has_room(tenant):
+        if not self._has_capacity(tenant):
             raise self._overloaded(tenant)
         self._add(tenant, units)
         try:
@@ -56,7 +56,7 @@ class SharedLimit:
         Raises Overloaded after QUEUE_TIMEOUT_S.
         """
         tenant = TENANT.get()
-        if self._has_room(tenant):
+        if self._has_capacity(tenant):
             self._add(tenant, units)
         else:
             await self._wait(tenant, units)
@@ -81,7 +81,7 @@ class SharedLimit:
     def _release(self, tenant: Tenant, units: int) -> None:
         self._add(tenant, -units)
         for waiting, queue in list(self._waiters.items()):
-            while queue and self._has_room(waiting):
+            while queue and self._has_capacity(waiting):
                 granted, wanted = queue.popleft()
                 if not granted.cancelled():
                     self._add(waiting, wanted)
@@ -90,7 +90,7 @@ class SharedLimit:
             if not queue:
                 del self._waiters[waiting]
 
-    def _has_room(self, tenant: Tenant) -> bool:
+    def _has_capacity(self, tenant: Tenant) -> bool:
         held = self._held[tenant]
         return within_share(held=held, used=self._used, capacity=self._capacity, use_reserve=tenant.is_admin)
 

@@ -54,7 +54,7 @@ class RetentionScan:
         while not self.is_finished and capacity > 0 and cost < STEP_COST_MAX:
             for job in self._next_jobs(view):
                 found = self._find_expired(view, job, now_ms, capacity)
-                cost += JOB_COST + found.looked_at
+                cost += JOB_COST + found.scanned
                 if found.item is not None:
                     items.append(found.item)
                     capacity -= len(found.item.run_ids)

@@ -49,12 +49,12 @@ class LiveLog:
         """True after a failed disk write. No more writes are tried until the attempt finishes."""
 
     def write(self, data: bytes) -> None:
-        room = HEAD_BYTES_MAX - self._flushed - len(self._head)
+        free_bytes = HEAD_BYTES_MAX - self._flushed - len(self._head)
         self.total_bytes += len(data)
-        if room:
-            self._head += data[:room]
-        if len(data) > room:
-            self._tail += data[room:] if len(data) - room <= TAIL_BYTES_MAX else data[-TAIL_BYTES_MAX:]
+        if free_bytes:
+            self._head += data[:free_bytes]
+        if len(data) > free_bytes:
+            self._tail += data[free_bytes:] if len(data) - free_bytes <= TAIL_BYTES_MAX else data[-TAIL_BYTES_MAX:]
             if len(self._tail) > 2 * TAIL_BYTES_MAX:  # trim only occasionally, because it copies the rest
                 del self._tail[:-TAIL_BYTES_MAX]
         self._changed.set()

@@ -82,9 +82,9 @@ class BackfillSteps:
     def _in_fair_order(self, active: Iterable[Backfill]) -> list[Backfill]:
         """Interleave the teams; the least recently served team and backfill go first."""
         backfills = list(active)
-        self._turns = {one.backfill_id: self._turns.get(one.backfill_id, 0) for one in backfills}
+        self._turns = {backfill.backfill_id: self._turns.get(backfill.backfill_id, 0) for backfill in backfills}
         by_team: dict[str, list[Backfill]] = {}
-        for backfill in sorted(backfills, key=lambda one: self._turns[one.backfill_id]):
+        for backfill in sorted(backfills, key=lambda candidate: self._turns[candidate.backfill_id]):
             by_team.setdefault(backfill.team, []).append(backfill)
         queues = sorted(by_team.values(), key=lambda queue: self._turns[queue[-1].backfill_id])
         return [backfill for row in zip_longest(*queues) for backfill in row if backfill is not None]

@@ -71,7 +71,7 @@ class Backfills(BaseService):
         body = f"backfill\0{job_id}\0{from_ms}\0{to_ms}\0{overlap_policy}\0".encode() + (own_args or b"")
         command = StartBackfill(
             now_ms=now_ms,
-            backfill_id=self._deps.make_id(),
+            backfill_id=self._deps.new_id(),
             job_id=job_id,
             from_ms=from_ms,
             to_ms=to_ms,
@@ -103,9 +103,11 @@ class Backfills(BaseService):
         def items_after(view: ReadView, after: str | None) -> Iterator[BackfillView]:
             if view.job(job_id) is None:
                 raise NotFound.of("job", job_id)
-            return (_backfill_view(view, one) for one in view.backfills_of(job_id, after))
+            return (_backfill_view(view, backfill) for backfill in view.backfills_of(job_id, after))
 
-        return await self._reads.page(f"backfills of {job_id}", items_after, lambda one: one.backfill.backfill_id, page)
+        return await self._reads.page(
+            f"backfills of {job_id}", items_after, lambda item: item.backfill.backfill_id, page
+        )
 
     async def cancel(self, backfill_id: str, *, reason: str | None = None) -> BackfillView:
         if len(reason or "") > REASON_LENGTH_MAX or not (reason or "").isprintable():

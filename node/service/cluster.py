@@ -72,7 +72,10 @@ class Cluster(BaseService):
             applied_index=read.applied_index,
             quorum=status.quorum,
             tzdata=self._deps.identity.tzdata,
-            nodes=[replace(one, applied_index=read.applied_index) if one.node == self._node else one for one in nodes],
+            nodes=[
+                replace(member, applied_index=read.applied_index) if member.node == self._node else member
+                for member in nodes
+            ],
         )
 
     def node_addresses(self) -> Mapping[str, str]:
@@ -89,7 +92,11 @@ class Cluster(BaseService):
     async def drain(self, *, undo: bool = False) -> NodeView:
         await self._proposer.audit("undrain" if undo else "drain", self._node)
         with await self._reads.open() as (view, _):
-            eligible = {one.node for one in view.sessions() if one.live and one.takes_buckets and not one.draining}
+            eligible = {
+                session.node
+                for session in view.sessions()
+                if session.live and session.takes_buckets and not session.draining
+            }
         if not undo and not eligible - {self._node}:
             raise Conflict(f"Node {self._node} cannot be drained: no other node can take its buckets.")
         self._set_draining(not undo)
@@ -99,8 +106,10 @@ class Cluster(BaseService):
             if self._log.status.leader == self._node:
                 with suppress(LogError):  # best effort: a draining node can safely remain the leader
                     await self._log.transfer_leadership()
-            await self._wait(REBALANCE_TIMEOUT_S, lambda view: all(one.node != self._node for one in view.buckets()))
-        return next(one for one in (await self.status()).nodes if one.node == self._node)
+            await self._wait(
+                REBALANCE_TIMEOUT_S, lambda view: all(owner.node != self._node for owner in view.buckets())
+            )
+        return next(member for member in (await self.status()).nodes if member.node == self._node)
 
     async def transfer_leadership(self, *, to: str | None = None) -> str:
         members, leader = self._log.status.members, self._log.status.leader
@@ -165,7 +174,11 @@ class Cluster(BaseService):
 
     def _node_views(self, status: LogStatus, view: ReadView) -> list[NodeView]:
         """Describe every member, every worker that ever had a session, and the live learners."""
-        sessions = {one.node: one for one in view.sessions() if one.node in status.members or one.live or not one.raft}
+        sessions = {
+            session.node: session
+            for session in view.sessions()
+            if session.node in status.members or session.live or not session.raft
+        }
         for node in set(status.members) - set(sessions):
             sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))
         buckets = Counter(owner.node for owner in view.buckets())

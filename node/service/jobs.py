@@ -159,7 +159,7 @@ class Jobs(BaseService):
         now_ms = self._clock.wall_ms()
         try:
             job = admit(
-                request, job_id=self._deps.make_id(), now_ms=now_ms, allow_link_local=self._deps.allow_link_local
+                request, job_id=self._deps.new_id(), now_ms=now_ms, allow_link_local=self._deps.allow_link_local
             )
         except Invalid:
             # A retry can arrive after its run_at has passed. It must still get the original result.
@@ -201,7 +201,7 @@ class Jobs(BaseService):
         command = RunNow(
             now_ms=self._clock.wall_ms(),
             job_id=job_id,
-            nonce=self._deps.make_id(),
+            nonce=self._deps.new_id(),
             args=own_args,
             overlap_policy=overlap_policy,
             idempotency_key=idempotency_key,

@@ -73,7 +73,7 @@ class Logs(BaseService):
 
     def _check_is_local(self, run: Run, attempt: int) -> None:
         """Raise unless this node ran the attempt or received its output in a completion."""
-        finished_on = next((one.log_node or one.node for one in run.attempts if one.attempt == attempt), None)
+        finished_on = next((item.log_node or item.node for item in run.attempts if item.attempt == attempt), None)
         node = finished_on or (run.node if attempt == run.attempt else None)
         if node is None:
             raise NotFound(f"Run {run.run_id} has no attempt {attempt}.")

@@ -7,7 +7,7 @@ from typing import Unpack
 
 import msgspec
 
-from executor.base.secret_refs import NAME_WORDS, is_secret_name
+from executor.base.secret_refs import NAME_RULE, is_secret_name
 from node.base.encryption import NoClusterSecret, SecretCipher
 from node.base.names import identifier_error
 from node.interface import (
@@ -105,7 +105,7 @@ def _validate(name: str, team: str, value: str) -> None:
     """Raise Invalid with all errors. No message quotes the value."""
     errors = []
     if not is_secret_name(name):
-        errors.append(FieldError(path="name", message=f"must be {NAME_WORDS}"))
+        errors.append(FieldError(path="name", message=f"must be {NAME_RULE}"))
     if (message := identifier_error(team, TEAM_LENGTH_MAX)) is not None:
         errors.append(FieldError(path="team", message=message))
     if len(value) < SECRET_VALUE_CHARS_MIN:

@@ -48,7 +48,7 @@ class Teams(BaseService):
         def items_after(view: ReadView, after: str | None) -> Iterator[TeamView]:
             return (_team_view(view, name) for name in view.team_names(after))
 
-        return await self._reads.page("teams", items_after, lambda one: one.team.team, page)
+        return await self._reads.page("teams", items_after, lambda item: item.team.team, page)
 
     async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         request = await self._with_current_secret(team, request)

@@ -48,7 +48,7 @@ class Tokens(BaseService):
 
     async def create(self, request: TokenRequest) -> TokenCreated:
         now_ms = self._clock.wall_ms()
-        token_id = self._deps.make_id()
+        token_id = self._deps.new_id()
         text = new_token(token_id, self._deps.random_bytes(SECRET_BYTES))
         token = Token(
             token_id=token_id,
@@ -83,7 +83,7 @@ class Tokens(BaseService):
     async def are_required(self) -> bool:
         with self._reads.open_at(0) as (view, _):
             required = view.requires_tokens()
-        # An empty or outdated replica says no, so a no counts only after this node has caught up once.
+        # An empty or outdated replica lacks the flag, so trust its absence only after this node has caught up once.
         if required or self._reads.has_caught_up:
             return required
         with await self._reads.open() as (view, _):

@@ -83,7 +83,7 @@ def _pending_run_ids(view: ReadView, until_ms: int) -> Iterator[str]:
     """Yield the IDs of runs that may not have started. Each has a timer, is claimed, or is queued."""
     yield from (run_id for _, _, run_id, _ in view.timers_until(until_ms, RUNS_MAX))
     live = [session for session in view.sessions() if session.live]
-    held = (run_id for one in live for run_id, _ in view.claims_of(one.node, one.incarnation))
+    held = (run_id for session in live for run_id, _ in view.claims_of(session.node, session.incarnation))
     yield from islice(held, RUNS_MAX)
     yield from islice(view.waiting_run_ids(), RUNS_MAX)
 

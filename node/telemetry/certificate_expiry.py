@@ -39,7 +39,7 @@ class CertificateFile:
             found = x509.load_pem_x509_certificates(path.read_bytes())
         except (OSError, ValueError):
             return cls(setting=setting, path=path, expires_s=None)
-        first = min(one.not_valid_after_utc for one in found)
+        first = min(certificate.not_valid_after_utc for certificate in found)
         return cls(setting=setting, path=path, expires_s=first.timestamp())
 
     def warning(self, now_s: float) -> str | None:

@@ -108,7 +108,9 @@ class Attempts:
         self._clock = clock
         self._executors = executors
         # Precomputed: a runtime Protocol check per run took 8% of a node's CPU time.
-        self._instant_executors = {kind: one for kind, one in executors.items() if isinstance(one, InstantExecutor)}
+        self._instant_executors = {
+            kind: executor for kind, executor in executors.items() if isinstance(executor, InstantExecutor)
+        }
         self._sink = sink
         self._may_start = may_start
         self._tracer = tracer
@@ -231,8 +233,8 @@ class Attempts:
 
     def kill(self, session: int) -> int:
         """Kill the session's attempts without reporting them. Return how many were killed."""
-        running = [one for one in self._running.values() if one.attempt.key not in self._stopping]
-        victims = [one for one in running if one.attempt.claim.session == session]
+        running = [entry for entry in self._running.values() if entry.attempt.key not in self._stopping]
+        victims = [entry for entry in running if entry.attempt.claim.session == session]
         for victim in victims:
             victim.task.cancel()
         return len(victims)

@@ -24,7 +24,9 @@ class Reaper:
     """Orphan reaper. `unavailable` maps each target type that cannot run at the moment to the reason."""
 
     def __init__(self, executors: Mapping[str, Executor]) -> None:
-        self._executors = {kind: one for kind, one in executors.items() if isinstance(one, ReapingExecutor)}
+        self._executors = {
+            kind: executor for kind, executor in executors.items() if isinstance(executor, ReapingExecutor)
+        }
         self._kinds = tuple(executors)
         self.unavailable: dict[str, str] = {}
 

@@ -63,7 +63,7 @@ class Reconciliation:
             for number, (run_id, token) in enumerate(view.claims_of(self._config.node, session), start=1):
                 key = ClaimKey(run_id, token)
                 shown.add(key)
-                if not self._timers.knows(key):
+                if not self._timers.contains(key):
                     unknown.extend(_claims_of_run(view, key))
                 if number % SLICE_MAX == 0:
                     await asyncio.sleep(0)

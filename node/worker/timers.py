@@ -61,7 +61,7 @@ class Stopped:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Lapsed:
+class SessionLost:
     """Event: this node's session ended, so none of its claims may start."""
 
     incarnation: int
@@ -83,7 +83,7 @@ class Reconciled:
     """Claims that were asked to stop, in case the event was lost."""
 
 
-TimerEvent = Claimed | Finished | Superseded | Stopped | Lapsed | ShuttingDown | Reconciled
+TimerEvent = Claimed | Finished | Superseded | Stopped | SessionLost | ShuttingDown | Reconciled
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -129,7 +129,7 @@ class ReleaseTimers:
         self._clear()
         self.session = session
 
-    def knows(self, key: ClaimKey) -> bool:
+    def contains(self, key: ClaimKey) -> bool:
         """Return whether the claim is held, or finished but still visible in the state."""
         return key in self._held or key in self._done
 
@@ -163,7 +163,7 @@ class ReleaseTimers:
                 held = self._held.pop(event.key, None)
                 if held is not None:
                     self._done[event.key] = held.index
-            case Lapsed() if event.incarnation == self.session:
+            case SessionLost() if event.incarnation == self.session:
                 self._clear()
                 self.session = None
             case ShuttingDown():

@@ -33,9 +33,9 @@ from node.worker.timers import (
     Claimed,
     ClaimKey,
     Finished,
-    Lapsed,
     Reconciled,
     ReleaseTimers,
+    SessionLost,
     ShuttingDown,
     Stopped,
     Superseded,
@@ -205,7 +205,7 @@ class Worker:
     def _kill(self, action: KillAll) -> None:
         if not self._ending_session:
             logger.warning("session %d lapsed: %s", action.incarnation, action.reason)
-        self._timer_events.append(Lapsed(incarnation=action.incarnation))
+        self._timer_events.append(SessionLost(incarnation=action.incarnation))
         unstarted = self.attempts.remove_waiting(lambda attempt: attempt.claim.session == action.incarnation)
         # If this arrives before the session ends, a start that was committed but not used does not count as lost.
         self._withdraw([attempt.claim for attempt in unstarted if attempt.claim.commit_start], None)
@@ -354,7 +354,7 @@ class Worker:
         deadline_s = self._clock.monotonic() + BUCKETS_MOVED_TIMEOUT_S
         while self._clock.monotonic() < deadline_s:
             with self._source.view() as view:
-                eligible = [one for one in view.sessions() if one.live and not one.draining]
+                eligible = [session for session in view.sessions() if session.live and not session.draining]
                 if not eligible or not view.owned_buckets(self._config.node):
                     return
             await asyncio.sleep(BUCKETS_MOVED_POLL_S)

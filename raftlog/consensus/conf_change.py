@@ -38,7 +38,7 @@ class ConfChanges(Snapshots):
 
     def reported_members(self) -> Members:
         """Return the members reported by connected peers. Use them only as addresses to dial."""
-        return {node: address for one in self._followers.values() for node, address in one.members.items()}
+        return {node: address for follower in self._followers.values() for node, address in follower.members.items()}
 
     def change_member(self, node: str, address: str | None) -> None:
         """See `RaftNode.change_member`."""

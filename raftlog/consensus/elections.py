@@ -219,8 +219,8 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
 
         A leader of an older term does not count, because it can no longer lead this node ("ignored stale leader").
         """
-        heard_lately = self._heard_leader_at > self._clock() - self._config.election_min_s
-        return self.is_leader() or (self.leader() is not None and heard_lately)
+        has_recent_contact = self._heard_leader_at > self._clock() - self._config.election_min_s
+        return self.is_leader() or (self.leader() is not None and has_recent_contact)
 
     def _on_vote_request(self, node: PeerNode, message: Message) -> None:
         """Pass a vote request to PySyncObj, or ignore it, including its higher term.

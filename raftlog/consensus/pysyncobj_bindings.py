@@ -87,8 +87,8 @@ def _missing_methods() -> list[str]:
 
 
 def _missing_attributes() -> list[str]:
-    made = _names_in(syncobj.SyncObj.__init__) | _names_in(getattr(syncobj.SyncObj, f"{_P}__onBecomeLeader", None))
-    return [name for name in ATTRIBUTES if name not in made]
+    assigned = _names_in(syncobj.SyncObj.__init__) | _names_in(getattr(syncobj.SyncObj, f"{_P}__onBecomeLeader", None))
+    return [name for name in ATTRIBUTES if name not in assigned]
 
 
 def _missing_globals() -> list[str]:

@@ -16,7 +16,7 @@ from raftlog.base.errors import DiskFull, LogClosed, LogOverloaded, NoQuorum, Ou
 from raftlog.base.interface import EventListener, Lane, LogStatus, Role, StatusListener
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, WireError, frame, pack
 from raftlog.consensus.leader_transfer import check_transferee
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.ipc.batcher import Batcher, PendingCommand
 from raftlog.ipc.unix_socket import short_address
 
@@ -27,14 +27,14 @@ READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
 
 SHAPES: Final[dict[str, tuple[type, ...]]] = {
-    local.HELLO: (int, int, dict),
-    local.REPLY: (int, list),
-    local.REJECTED: (int, str, str),
-    local.READ_INDEX: (int, int),
-    local.READ_INDEX_REJECTED: (int, str),
-    local.MEMBER: (str, str),
-    local.EVENTS: (int, str, list),
-    local.STATUS: (dict,),
+    protocol.HELLO: (int, int, dict),
+    protocol.REPLY: (int, list),
+    protocol.REJECTED: (int, str, str),
+    protocol.READ_INDEX: (int, int),
+    protocol.READ_INDEX_REJECTED: (int, str),
+    protocol.MEMBER: (str, str),
+    protocol.EVENTS: (int, str, list),
+    protocol.STATUS: (dict,),
 }
 
 
@@ -72,9 +72,9 @@ class LogClient(asyncio.Protocol):
         """Connect to the Raft process of a data directory. Raises LogClosed if it is absent or does not respond."""
         client = cls(config)
         try:
-            with short_address(local.socket_path(data_dir)) as address:
+            with short_address(protocol.socket_path(data_dir)) as address:
                 await client._loop.create_unix_connection(lambda: client, address)
-            client._send(local.HELLO, local.VERSION)
+            client._send(protocol.HELLO, protocol.VERSION)
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 await client._hello
         except (OSError, TimeoutError) as error:
@@ -128,7 +128,7 @@ class LogClient(asyncio.Protocol):
         self._check_open()
         check_transferee(self.status, to)
         if self.status.role is Role.LEADER:
-            self._send(local.TRANSFER, to or "")
+            self._send(protocol.TRANSFER, to or "")
             await self._wait_status(lambda status: status.leader not in (None, status.node), timeout_s)
             self._check_open()
         return self.status.role is not Role.LEADER
@@ -143,7 +143,7 @@ class LogClient(asyncio.Protocol):
         assert address != "", "an empty address means removal in the local protocol"
         response = self._loop.create_future()
         self._member_responses.append(response)
-        self._send(local.MEMBER, node, address or "")
+        self._send(protocol.MEMBER, node, address or "")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await response
@@ -175,7 +175,7 @@ class LogClient(asyncio.Protocol):
 
     def subscribe(self, topic: str, listener: EventListener) -> None:
         if topic not in self._listeners:
-            self._send(local.SUBSCRIBE, topic)
+            self._send(protocol.SUBSCRIBE, topic)
         self._listeners[topic].append(listener)
 
     def on_status(self, listener: StatusListener) -> None:
@@ -204,7 +204,7 @@ class LogClient(asyncio.Protocol):
     def _pump(self) -> None:
         self._pump_scheduled = False
         while (batch := self._batcher.next_batch(self._loop.time())) is not None:
-            self._send(local.PROPOSE, batch.seq, batch.acknowledged, batch.commands)
+            self._send(protocol.PROPOSE, batch.seq, batch.acknowledged, batch.commands)
 
     def _on_timeout(self, waiting: PendingCommand, timeout_s: float) -> None:
         if waiting.slot.done():
@@ -218,7 +218,7 @@ class LogClient(asyncio.Protocol):
     def _abandon(self, waiting: PendingCommand) -> None:
         cancelled_seq = self._batcher.abandon(waiting)
         if cancelled_seq is not None:
-            self._send(local.CANCEL, cancelled_seq)
+            self._send(protocol.CANCEL, cancelled_seq)
             self._schedule_pump()
 
     def _reply(self, seq: int, replies: list[bytes]) -> None:
@@ -251,7 +251,7 @@ class LogClient(asyncio.Protocol):
         self._next_read = None
         self._last_read_id += 1
         self._reads[self._last_read_id] = future
-        self._send(local.READ_INDEX, self._last_read_id)
+        self._send(protocol.READ_INDEX, self._last_read_id)
 
     def _on_read_index(self, read_id: int, index: int) -> None:
         future = self._reads.pop(read_id, None)
@@ -277,7 +277,7 @@ class LogClient(asyncio.Protocol):
         self._parser.feed(data)
         try:
             while (content := self._parser.next_frame()) is not None:
-                kind, fields = local.parse(content, SHAPES)
+                kind, fields = protocol.parse(content, SHAPES)
                 _HANDLERS[kind](self, *fields)
         except WireError as error:
             logger.critical("invalid message from the Raft process: %s", error)
@@ -285,10 +285,12 @@ class LogClient(asyncio.Protocol):
                 self._transport.abort()
 
     def _on_hello(self, version: int, incarnation: int, status: dict[str, Any]) -> None:
-        if version != local.VERSION or self._hello.done():
-            raise WireError(f"unexpected hello with local protocol version {version}; expected {local.VERSION}, once")
+        if version != protocol.VERSION or self._hello.done():
+            raise WireError(
+                f"unexpected hello with local protocol version {version}; expected {protocol.VERSION}, once"
+            )
         self._incarnation = incarnation
-        self._status = local.status_from(status)
+        self._status = protocol.status_from(status)
         self._hello.set_result(None)
 
     def _events(self, applied_index: int, topic: str, bodies: list[bytes]) -> None:
@@ -296,7 +298,7 @@ class LogClient(asyncio.Protocol):
             listener(applied_index, bodies)
 
     def _on_status(self, content: dict[str, Any]) -> None:
-        self._status = local.status_from(content)
+        self._status = protocol.status_from(content)
         for listener in self._status_listeners:
             listener(self._status)
 
@@ -331,12 +333,12 @@ def _fail(futures: list[asyncio.Future[Any]], error: Callable[[], Exception]) ->
 
 
 _HANDLERS: Final[dict[str, Callable[..., None]]] = {
-    local.HELLO: LogClient._on_hello,
-    local.REPLY: LogClient._reply,
-    local.REJECTED: LogClient._on_rejected,
-    local.READ_INDEX: LogClient._on_read_index,
-    local.READ_INDEX_REJECTED: LogClient._on_read_rejected,
-    local.MEMBER: LogClient._on_member_response,
-    local.EVENTS: LogClient._events,
-    local.STATUS: LogClient._on_status,
+    protocol.HELLO: LogClient._on_hello,
+    protocol.REPLY: LogClient._reply,
+    protocol.REJECTED: LogClient._on_rejected,
+    protocol.READ_INDEX: LogClient._on_read_index,
+    protocol.READ_INDEX_REJECTED: LogClient._on_read_rejected,
+    protocol.MEMBER: LogClient._on_member_response,
+    protocol.EVENTS: LogClient._events,
+    protocol.STATUS: LogClient._on_status,
 }

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import WireError, pack
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.replica.ready import Ready
 
 logger = logging.getLogger(__name__)
@@ -23,13 +23,13 @@ do the leader's work (expiring sessions, moving buckets), so leadership is trans
 """
 
 SHAPES: Final[dict[str, tuple[type, ...]]] = {
-    local.HELLO: (int,),
-    local.PROPOSE: (int, int, list),
-    local.CANCEL: (int,),
-    local.READ_INDEX: (int,),
-    local.TRANSFER: (str,),
-    local.MEMBER: (str, str),
-    local.SUBSCRIBE: (str,),
+    protocol.HELLO: (int,),
+    protocol.PROPOSE: (int, int, list),
+    protocol.CANCEL: (int,),
+    protocol.READ_INDEX: (int,),
+    protocol.TRANSFER: (str,),
+    protocol.MEMBER: (str, str),
+    protocol.SUBSCRIBE: (str,),
 }
 
 
@@ -73,7 +73,7 @@ class LogService:
         self._status = node.status
         self._status_sent_s = float("-inf")
         self._heard_s = float("-inf")
-        self._led = node.status.role is Role.LEADER
+        self._was_leader = node.status.role is Role.LEADER
 
     def attach(self, writer: FrameWriter) -> None:
         """Attach the only client."""
@@ -85,12 +85,12 @@ class LogService:
             return
         for applied_index, topic, bodies in ready.events:
             if topic in self._topics:
-                self._send(local.EVENTS, applied_index, topic, list(bodies))
+                self._send(protocol.EVENTS, applied_index, topic, list(bodies))
         for incarnation, seq, replies in ready.results:
             if incarnation == self._node.incarnation:
-                self._send(local.REPLY, seq, list(replies))
+                self._send(protocol.REPLY, seq, list(replies))
         for read_id, read_index in ready.read_states:
-            self._send(local.READ_INDEX, read_id, read_index)
+            self._send(protocol.READ_INDEX, read_id, read_index)
         self._notify_status(ready.status, at_once=ready.status_changed)
         self._maybe_transfer_leadership(ready.status)
         self._writer.flush()
@@ -101,10 +101,10 @@ class LogService:
         A hung follower only loses its own session, but a hung leader stops all sessions from expiring. The timer
         restarts on election, because the client may have been blocked until then, waiting for a leader.
         """
-        if status.role is Role.LEADER and not self._led:
+        if status.role is Role.LEADER and not self._was_leader:
             self._heard_s = self._clock()
-        self._led = status.role is Role.LEADER
-        if self._led and self._clock() - self._heard_s >= CLIENT_SILENCE_S:
+        self._was_leader = status.role is Role.LEADER
+        if self._was_leader and self._clock() - self._heard_s >= CLIENT_SILENCE_S:
             logger.warning("no request from the node process for %g s; transferring leadership", CLIENT_SILENCE_S)
             self._heard_s = self._clock()  # retry after the same delay if no member takes over
             self._node.transfer(None)
@@ -113,25 +113,25 @@ class LogService:
         sampled = self._clock() - self._status_sent_s >= STATUS_PERIOD_S and status != self._status
         if at_once or sampled:
             self._status, self._status_sent_s = status, self._clock()
-            self._send(local.STATUS, local.packable(status))
+            self._send(protocol.STATUS, protocol.packable(status))
 
     def _send(self, *message: Any) -> None:
         if self._writer is not None:
             self._writer.write(pack(message))
 
     def frame_received(self, content: bytes) -> None:
-        kind, fields = local.parse(content, SHAPES)
-        if (kind == local.HELLO) == self._greeted:
+        kind, fields = protocol.parse(content, SHAPES)
+        if (kind == protocol.HELLO) == self._greeted:
             raise WireError("a local client must send hello first, and only once")
         self._heard_s = self._clock()
         _HANDLERS[kind](self, *fields)
 
     def _hello(self, version: int) -> None:
-        if version != local.VERSION:
-            raise WireError(f"unsupported local protocol version {version}; expected {local.VERSION}")
+        if version != protocol.VERSION:
+            raise WireError(f"unsupported local protocol version {version}; expected {protocol.VERSION}")
         self._greeted = True
         self._status, self._status_sent_s = self._node.status, self._clock()
-        self._send(local.HELLO, local.VERSION, self._node.incarnation, local.packable(self._status))
+        self._send(protocol.HELLO, protocol.VERSION, self._node.incarnation, protocol.packable(self._status))
         if self._writer is not None:
             self._writer.flush()
 
@@ -148,7 +148,7 @@ class LogService:
         try:
             self._node.propose(proposal)
         except (CommandTooLarge, DiskFull, LogOverloaded) as error:
-            self._send(local.REJECTED, seq, type(error).__name__, str(error))
+            self._send(protocol.REJECTED, seq, type(error).__name__, str(error))
 
     def _cancel(self, seq: int) -> None:
         self._node.cancel(incarnation=self._node.incarnation, seq=seq)
@@ -157,7 +157,7 @@ class LogService:
         try:
             self._node.request_read_index(read_id)
         except LogOverloaded as error:
-            self._send(local.READ_INDEX_REJECTED, read_id, str(error))
+            self._send(protocol.READ_INDEX_REJECTED, read_id, str(error))
 
     def _transfer(self, to: str) -> None:
         self._node.transfer(to or None)
@@ -166,20 +166,20 @@ class LogService:
         try:
             self._node.change_member(node, address or None)
         except (MembershipChangeBusy, MembershipChangeRejected) as error:
-            self._send(local.MEMBER, type(error).__name__, str(error))
+            self._send(protocol.MEMBER, type(error).__name__, str(error))
         else:
-            self._send(local.MEMBER, "", "")
+            self._send(protocol.MEMBER, "", "")
 
     def _subscribe(self, topic: str) -> None:
         self._topics.add(topic)
 
 
 _HANDLERS: Final[dict[str, Callable[..., None]]] = {
-    local.HELLO: LogService._hello,
-    local.PROPOSE: LogService._propose,
-    local.CANCEL: LogService._cancel,
-    local.READ_INDEX: LogService._read_index,
-    local.TRANSFER: LogService._transfer,
-    local.MEMBER: LogService._change_member,
-    local.SUBSCRIBE: LogService._subscribe,
+    protocol.HELLO: LogService._hello,
+    protocol.PROPOSE: LogService._propose,
+    protocol.CANCEL: LogService._cancel,
+    protocol.READ_INDEX: LogService._read_index,
+    protocol.TRANSFER: LogService._transfer,
+    protocol.MEMBER: LogService._change_member,
+    protocol.SUBSCRIBE: LogService._subscribe,
 }

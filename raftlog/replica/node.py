@@ -287,9 +287,9 @@ class RaftNode:
             raise LogFatalError("commit() was called without a step")
         self._stepped = False
         with self._call_guard:
-            began = self._clock()
+            started = self._clock()
             if self._disk.commit():
-                self._commit_seconds = self._core.last_commit_s = self._clock() - began
+                self._commit_seconds = self._core.last_commit_s = self._clock() - started
             self._core.committed()
 
     def next_deadline(self) -> float:

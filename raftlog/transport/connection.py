@@ -55,8 +55,8 @@ class Connection:
         self._owner = owner
         self._clock = clock
         self._remote = remote
-        make = FramedSocket if layer is None else partial(TlsFramedSocket, layer=layer)
-        self._socket = make(
+        socket_factory = FramedSocket if layer is None else partial(TlsFramedSocket, layer=layer)
+        self._socket = socket_factory(
             sock,
             selector,
             self,

@@ -64,9 +64,9 @@ def load_pair(context: ssl.SSLContext, certificate: Path, key: Path, *, settings
     _check_readable(f"{settings}-cert", certificate)
     _check_readable(f"{settings}-key", key)
     trial = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    for one in (trial, context):
+    for target in (trial, context):
         try:
-            one.load_cert_chain(certificate, key, password=_no_password)
+            target.load_cert_chain(certificate, key, password=_no_password)
         except (OSError, ValueError) as error:
             files = f"{settings}-cert {certificate}, {settings}-key {key}"
             raise TlsFilesError(f"{files}: {_reason(error)}") from None

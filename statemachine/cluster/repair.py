@@ -83,7 +83,7 @@ def _enforce(ctx: ApplyContext, item: RepairItem) -> bool:
 
 
 def _revoke(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Revoke the claim as if its session had ended, and tell a live holder to stop."""
+    """Revoke the claim as if its session had ended, and ask a live holder to stop."""
     run = _run_at(ctx, item)
     assert run.node is not None
     ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))

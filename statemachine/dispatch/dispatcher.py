@@ -142,7 +142,7 @@ class _Dispatcher:
             run_id = split_waiting_key(key)[3]
             if ctx.is_quarantined(run_id):
                 return None
-            [placement] = [ctx.topology.place(self._load(one).run_on) for one in ctx.each([run_id])]
+            [placement] = [ctx.topology.place(self._load(subject).run_on) for subject in ctx.each([run_id])]
             nodes = [self._nodes[node] for node in placement.nodes if node in self._nodes]
             is_stale = placement.digest != need[1:]
         capacity = self._capacities[need] = None if is_stale else Capacity(nodes, need[0] & KIND_MASK)

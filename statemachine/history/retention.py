@@ -55,7 +55,7 @@ class ExpiredRecords(NamedTuple):
     """The expired records of one job, if any, and the number of rows scanned."""
 
     item: PruneItem | None
-    looked_at: int
+    scanned: int
 
 
 # Scanning, outside apply
@@ -69,11 +69,11 @@ def find_expired(
         return ExpiredRecords(None, 0)  # keep the history for diagnosis
     needed_ms, latest_ms = _needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
-    looked_at = 0
+    scanned = 0
     for run_id, ended_before_ms in _expiry_candidates(transaction, tables, job.job_id, keep, latest_ms):
-        if len(found) == runs_max or looked_at == PRUNE_SCAN_MAX:
+        if len(found) == runs_max or scanned == PRUNE_SCAN_MAX:
             break
-        looked_at += 1
+        scanned += 1
         run = decode_run(transaction.get(run_id.encode(), db=tables.runs))
         if _is_prunable(run, needed_ms, min(ended_before_ms, latest_ms)):
             found[run_id] = None
@@ -81,7 +81,7 @@ def find_expired(
     backfills = _expired_backfills(transaction, tables, job, now_ms)
     tombstone = _is_tombstone_expired(transaction, tables, job, min(keep.after_ms, latest_ms))
     if not (found or versions or backfills or tombstone):
-        return ExpiredRecords(None, looked_at)
+        return ExpiredRecords(None, scanned)
     item = PruneItem(
         job_id=job.job_id,
         version=job.version,
@@ -90,27 +90,27 @@ def find_expired(
         job=tombstone,
         backfills=tuple(backfills),
     )
-    return ExpiredRecords(item, looked_at + len(backfills))
+    return ExpiredRecords(item, scanned + len(backfills))
 
 
 def _expiry_candidates(
     transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, latest_ms: int
 ) -> Iterator[tuple[str, int]]:
     """Yield runs beyond the age or count limit, each with the time before which it must have ended."""
-    aged = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
+    expired = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
     if keep.runs is None:
-        return aged
+        return expired
     surplus = islice(_newest(transaction, tables, job_id), keep.runs, None)
-    return chain(aged, ((run_id, latest_ms) for run_id in surplus))
+    return chain(expired, ((run_id, latest_ms) for run_id in surplus))
 
 
 def _expired_backfills(transaction: Any, tables: Tables, job: Job, now_ms: int) -> list[str]:
     """Return the ids of the job's oldest expired backfills."""
     before_ms = _backfills_before_ms(transaction, tables, job, now_ms)
     oldest = islice(_backfills_of(transaction, tables, job.job_id), BACKFILLS_SCAN_MAX)
-    return [one.backfill_id for one in oldest if _is_backfill_expired(transaction, tables, one, before_ms)][
-        :PRUNED_BACKFILLS_MAX
-    ]
+    return [
+        backfill.backfill_id for backfill in oldest if _is_backfill_expired(transaction, tables, backfill, before_ms)
+    ][:PRUNED_BACKFILLS_MAX]
 
 
 def _oldest(transaction: Any, tables: Tables, job_id: str, before_ms: int) -> Iterator[str]:
@@ -173,7 +173,7 @@ def _old_versions(transaction: Any, tables: Tables, job: Job) -> Iterator[bytes]
     A version creates runs until it is replaced, at most FIRE_AHEAD_MAX_MS ahead, which bounds their due times.
     """
     archived = list(_archived(transaction, tables, job.job_id))
-    successors = [one for _, one in archived[1:]] + ([job] if job.deleted_ms is None else [])
+    successors = [version for _, version in archived[1:]] + ([job] if job.deleted_ms is None else [])
     oldest_ms = _oldest_due_ms(transaction, tables, job.job_id)
     for (key, _), successor in zip(archived, successors, strict=False):
         if oldest_ms is None or oldest_ms > successor.updated_ms + FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS:
@@ -191,13 +191,13 @@ def _archived(transaction: Any, tables: Tables, job_id: str) -> Iterator[tuple[b
 
 def _oldest_due_ms(transaction: Any, tables: Tables, job_id: str) -> int | None:
     """Return the due time of the job's oldest run, or None if it has no runs."""
-    dues = []
+    due_times = []
     for scheduled in (True, False):
         prefix = row_prefix(job_id, scheduled=scheduled)
         cursor = transaction.cursor(db=tables.job_runs)
         if cursor.set_range(prefix) and cursor.key().startswith(prefix):
-            dues.append(row_due_ms(cursor.key(), prefix))
-    return min(dues, default=None)
+            due_times.append(row_due_ms(cursor.key(), prefix))
+    return min(due_times, default=None)
 
 
 def _backfills_of(transaction: Any, tables: Tables, job_id: str) -> Iterator[Backfill]:

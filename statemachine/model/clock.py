@@ -35,8 +35,14 @@ def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int 
 
 def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: int) -> bool:
     """Return whether a jump lacks a fresh majority while some reading is stale and may have been corrected since."""
-    fresh = [one for one in live if not one.suspect and not is_clock_skewed(one.off_at_ms, last_ms, READING_FRESH_MS)]
-    return len(fresh) < len(live) and 2 * sum(not is_clock_skewed(one.wall_ms, clock_ms) for one in fresh) <= len(live)
+    fresh = [
+        reading
+        for reading in live
+        if not reading.suspect and not is_clock_skewed(reading.off_at_ms, last_ms, READING_FRESH_MS)
+    ]
+    return len(fresh) < len(live) and 2 * sum(
+        not is_clock_skewed(reading.wall_ms, clock_ms) for reading in fresh
+    ) <= len(live)
 
 
 def _must_wait(session: Session) -> bool:

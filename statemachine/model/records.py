@@ -225,7 +225,9 @@ class Run(Record, frozen=True, kw_only=True):
     @property
     def has_started(self) -> bool:
         """Return whether an earlier attempt is known to have started. A lost attempt may not have."""
-        return self.retries > 0 or (bool(self.attempts) and any(one.started_ms is not None for one in self.attempts))
+        return self.retries > 0 or (
+            bool(self.attempts) and any(attempt.started_ms is not None for attempt in self.attempts)
+        )
 
 
 class Session(Record, frozen=True, kw_only=True):

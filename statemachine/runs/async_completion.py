@@ -100,7 +100,7 @@ def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Re
 
 
 def _is_repeat(run: Run, command: Complete) -> bool:
-    return any((one.token, one.outcome) == (command.token, command.outcome) for one in run.attempts)
+    return any((attempt.token, attempt.outcome) == (command.token, command.outcome) for attempt in run.attempts)
 
 
 def _attempt_of(

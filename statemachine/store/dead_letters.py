@@ -22,7 +22,7 @@ def dead_run_ids(
         return iter(())
     teams = _teams(transaction, tables) if team is None else [team]
     end = _AFTER_ALL if before is None else before.encode()
-    found = merge(*(_of_team(transaction, tables, one, end) for one in teams), reverse=True)
+    found = merge(*(_of_team(transaction, tables, name, end) for name in teams), reverse=True)
     return (run_id for run_id in found if job_id is None or run_id[13:].partition("-")[0] == job_id)
 
 

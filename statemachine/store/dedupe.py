@@ -55,7 +55,7 @@ def last_incarnation(transaction: Any, tables: Tables, node: str) -> int:
 def newest_incarnation(transaction: Any, tables: Tables) -> int:
     """Return the highest incarnation of any proposer, or 0."""
     proposers = (decode_proposer(value) for _, value in transaction.cursor(db=tables.proposers))
-    return max((one.incarnation for one in proposers), default=0)
+    return max((proposer.incarnation for proposer in proposers), default=0)
 
 
 def stored_result(transaction: Any, tables: Tables, proposal: Proposal) -> Sequence[bytes] | None:

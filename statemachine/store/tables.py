@@ -16,7 +16,7 @@ from statemachine.model.records import FORMAT_VERSION
 from statemachine.store.keys import U64
 
 MAP_SIZE_BYTES = 64 * 1024**3
-"""The same in every process that opens the environment; the file is sparse and grows as it is used."""
+"""LMDB map size, the same in every process that opens the environment. The file is sparse and grows as it is used."""
 DATABASES_MAX = 128
 """Both sets of state tables, the Raft log's tables, and spare capacity."""
 READERS_MAX = 512

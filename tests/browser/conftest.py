@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from selenium.webdriver import Chrome, ChromeOptions
@@ -14,7 +13,6 @@ from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
 
 FLAGS = ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars")
-SCREENSHOTS = Path(__file__).parent.parent.parent / "build" / "dashboard"
 
 
 @pytest.fixture(scope="session")

@@ -19,7 +19,7 @@ from tests.support.httpapi.threaded import serve_in_thread
 
 
 def requiring_tokens(backend: Backend) -> web.Application:
-    return backend.app(access=Access(asks_tokens=True))
+    return backend.app(access=Access(requires_tokens=True))
 
 
 @web.middleware

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.browser.conftest import SCREENSHOTS
 from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
+from tests.support.paths import SCREENSHOTS
 
 LONG = "a-name-that-is-much-longer-than-any-phone-is-wide-" * 2
 
@@ -27,8 +27,8 @@ def sample(node: NodeProcess) -> Sample:
     failing = {"type": "command", "argv": ["sh", "-c", "echo this is not going well; exit 3"]}
     job = node.create(LONG, team="warehouse", schedule=["*/15 * * * *", "7 4 * * *"], tz="Europe/Berlin")
     flaky = node.create("frail", team="billing", target=failing, max_retries=0)
-    for one in (job, job, flaky):
-        run_id = node.run(one)
+    for item in (job, job, flaky):
+        run_id = node.run(item)
     for name in ("nightly-report", "hourly-import"):
         node.create(name, team="billing", schedule="0 2 * * *" if name.startswith("nightly") else "@hourly")
     node.wait_for_state(run_id, "dead")

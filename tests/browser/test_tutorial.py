@@ -40,7 +40,7 @@ class Block(NamedTuple):
 
 
 def blocks_of(page: str) -> list[Block]:
-    found = [Block(one["script"], (one["shown"] or "").splitlines()) for one in BLOCKS.finditer(page)]
+    found = [Block(item["script"], (item["shown"] or "").splitlines()) for item in BLOCKS.finditer(page)]
     return [block for block in found if NOT_RUN not in block.script]
 
 
@@ -52,7 +52,7 @@ def missing_from(printed: str, shown: Sequence[str]) -> list[str]:
         if line == "…":
             continue
         pattern = re.compile(".*".join(map(re.escape, line.split("…"))))
-        place = next((number for number, one in enumerate(lines) if pattern.fullmatch(one)), None)
+        place = next((number for number, line in enumerate(lines) if pattern.fullmatch(line)), None)
         if place is None:
             missing.append(line)
         else:
@@ -153,7 +153,7 @@ def run_tutorial(user: TutorialUser, screen: Screen) -> None:
         "kill $(cat n1.pid": lambda: assert_no_tick_is_missing(user),
     }
     for block in blocks_of(PAGE):
-        for beginning in [one for one in before if block.script.startswith(one)]:
+        for beginning in [item for item in before if block.script.startswith(item)]:
             before.pop(beginning)()
         user.do(block)
     assert not before, "the page no longer has these blocks"

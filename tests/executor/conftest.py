@@ -9,7 +9,7 @@ import uvloop
 from executor.http.executor import HttpExecutor
 from executor.process.command import CommandExecutor
 from tests.support.executor.commands import started
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
@@ -18,18 +18,18 @@ def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.Abstrac
 
 @pytest.fixture
 async def http() -> AsyncIterator[HttpExecutor]:
-    made = HttpExecutor()
-    yield made
-    await made.close()
+    created = HttpExecutor()
+    yield created
+    await created.close()
 
 
 @pytest.fixture
 async def command() -> AsyncIterator[CommandExecutor]:
-    made = started()
-    yield made
-    await made.close()
+    created = started()
+    yield created
+    await created.close()
 
 
 @pytest.fixture
-def output() -> KeptOutput:
-    return KeptOutput()
+def output() -> RecordedOutput:
+    return RecordedOutput()

@@ -28,12 +28,12 @@ async def test_a_noop_succeeds_with_and_without_a_task() -> None:
 
 async def test_registry_has_an_executor_per_type_and_only_noop_is_instant() -> None:
     executors = build_executors()
-    assert {kind: isinstance(made, InstantExecutor) for kind, made in executors.items()} == {
+    assert {kind: isinstance(created, InstantExecutor) for kind, created in executors.items()} == {
         "http": False,
         "noop": True,
     }
-    for made in executors.values():
-        await made.close()
+    for created in executors.values():
+        await created.close()
 
 
 @pytest.mark.parametrize("allow_link_local", [True, False])

@@ -59,7 +59,7 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "path", "says"),
+    ("target", "path", "expected_text"),
     [
         ({}, "target.type", "must be one of http, container, command, noop"),
         ({"type": "ftp"}, "target.type", "must be one of http, container, command, noop"),
@@ -145,10 +145,10 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
         (http(headers={f"X-{i}": "1" for i in range(HEADERS_MAX + 1)}), "target.headers", f"more than {HEADERS_MAX}"),
     ],
 )
-def test_target_error_names_the_field_and_the_fix(target: dict[str, Any], path: str, says: str) -> None:
+def test_target_error_names_the_field_and_the_fix(target: dict[str, Any], path: str, expected_text: str) -> None:
     [(found_path, message)] = check_target(target)
     assert found_path == path
-    assert says in message
+    assert expected_text in message
 
 
 def test_all_target_errors_are_reported_at_once() -> None:

@@ -37,15 +37,15 @@ def guard(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Gu
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     """Three connected nodes without a leader."""
-    made = Bench(tmp_path)
-    made.connect_all()
-    yield made
-    made.close()
+    created = Bench(tmp_path)
+    created.connect_all()
+    yield created
+    created.close()
 
 
 @pytest.fixture
 def bench_of_five(tmp_path: Path) -> Iterator[Bench]:
-    made = Bench(tmp_path, 5)
-    made.connect_all()
-    yield made
-    made.close()
+    created = Bench(tmp_path, 5)
+    created.connect_all()
+    yield created
+    created.close()

@@ -40,9 +40,9 @@ class MemoryHarness:
 
 @pytest.fixture
 async def harness(tmp_path: Path) -> AsyncIterator[MemoryHarness]:
-    made = MemoryHarness(tmp_path)
-    yield made
-    await made.close()
+    created = MemoryHarness(tmp_path)
+    yield created
+    await created.close()
 
 
 class TestMemoryLog(LogConformance):

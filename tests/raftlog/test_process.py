@@ -19,7 +19,7 @@ from executor.process.process_marks import pidfd_open
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
 from raftlog.child import start_raft_process
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.ipc.client import LogClient
 from raftlog.process import (
     EXIT_DONE,
@@ -91,7 +91,7 @@ class TestStart:
     async def test_files_are_accessible_only_to_their_owner(self, cluster: LogCluster) -> None:
         data_dir = cluster.data_dir("n1")
         assert stat.S_IMODE(data_dir.stat().st_mode) == 0o700
-        assert stat.S_IMODE(local.socket_path(data_dir).stat().st_mode) == 0o600
+        assert stat.S_IMODE(protocol.socket_path(data_dir).stat().st_mode) == 0o600
         assert stat.S_IMODE((data_dir / "lock").stat().st_mode) == 0o600
 
     async def test_locked_data_directory_reports_its_holder(self, cluster: LogCluster) -> None:
@@ -172,7 +172,7 @@ class TestShutdown:
         await client.close()
         with pytest.raises(ProcessLookupError):
             os.kill(client.process_id, 0)
-        assert not local.socket_path(cluster.data_dir("n1")).exists()
+        assert not protocol.socket_path(cluster.data_dir("n1")).exists()
 
     async def test_termination_signals_are_ignored(self, cluster: LogCluster) -> None:
         client = cluster.clients["n1"]

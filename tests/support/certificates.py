@@ -33,21 +33,21 @@ class Authority:
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         limits = x509.BasicConstraints(ca=True, path_length=0)
-        made = _builder(self._name, self._name, self._key).add_extension(limits, critical=True)
-        made = made.add_extension(SIGNS_CERTIFICATES, critical=True)
+        created = _builder(self._name, self._name, self._key).add_extension(limits, critical=True)
+        created = created.add_extension(SIGNS_CERTIFICATES, critical=True)
         self.file = folder / f"{name}.pem"
-        self.file.write_bytes(_pem(made.sign(self._key, hashes.SHA256())))
+        self.file.write_bytes(_pem(created.sign(self._key, hashes.SHA256())))
 
     def issue(self, name: str, address: str = "127.0.0.1", *, good_for: timedelta = GOOD_FOR) -> tuple[Path, Path]:
         """Issue a certificate for `address` and return the certificate and key files."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         known_as = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(address))])
-        made = _builder(subject, self._name, key, good_for).add_extension(known_as, critical=False)
+        created = _builder(subject, self._name, key, good_for).add_extension(known_as, critical=False)
         issuer_key = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-        made = made.add_extension(issuer_key, critical=False)
+        created = created.add_extension(issuer_key, critical=False)
         files = self._folder / f"{name}.pem", self._folder / f"{name}.key"
-        files[0].write_bytes(_pem(made.sign(self._key, hashes.SHA256())))
+        files[0].write_bytes(_pem(created.sign(self._key, hashes.SHA256())))
         files[1].write_bytes(
             key.private_bytes(
                 serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()

@@ -31,7 +31,7 @@ This page is generated from the commands by `make docs`. `horae COMMAND --help` 
 
 def reference(main: click.Group) -> str:
     """Return the text of docs/cli.md."""
-    return HEAD + "\n".join(_overview(main)) + "\n" + "\n".join(line for one in _sections(main, ()) for line in one)
+    return HEAD + "\n".join(_overview(main)) + "\n" + "\n".join(line for item in _sections(main, ()) for line in item)
 
 
 def _overview(main: click.Group) -> Iterator[str]:
@@ -52,7 +52,7 @@ def _sections(group: click.Group, path: tuple[str, ...]) -> Iterator[list[str]]:
 
 
 def _section(command: click.Command, path: tuple[str, ...]) -> Iterator[str]:
-    arguments = [_argument(one) for one in command.params if isinstance(one, click.Argument)]
+    arguments = [_argument(param) for param in command.params if isinstance(param, click.Argument)]
     yield f"\n{'#' * (len(path) + 1)} horae {' '.join(path)}\n"
     description, _, examples = inspect.cleandoc(command.help or "").partition("\b\nExample")
     yield f"`horae {' '.join([*path, *arguments])}`\n"
@@ -66,7 +66,7 @@ def _section(command: click.Command, path: tuple[str, ...]) -> Iterator[str]:
         text = re.sub(r"\n\x08\nExample", "\n# Example", examples.partition("\n")[2])
         yield "```\n" + re.sub(r"^ {2}", "", text.replace("\b\n", ""), flags=re.MULTILINE).strip("\n") + "\n```"
     command.get_params(click.Context(command))  # loads lazily declared options
-    options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
+    options = [param for param in command.params if isinstance(param, click.Option) and not param.hidden]
     if options:
         yield "\n| Option | Description |"
         yield "|---|---|"

@@ -58,7 +58,7 @@ def _fields(name: str, schemas: Mapping[str, Any], *, without: tuple[str, ...] =
 def _kind(schema: Mapping[str, Any]) -> str:
     """Describe a field's type. Null is omitted, because the default column shows it."""
     if "anyOf" in schema:
-        kinds = [_kind(one) for one in schema["anyOf"]]
+        kinds = [_kind(member) for member in schema["anyOf"]]
         return " or ".join(dict.fromkeys(kind for kind in kinds if kind != "null")).replace("target or ", "")
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
@@ -151,7 +151,7 @@ def _labels(name: str, lines: list[str]) -> str:
     if name in LABELS:
         return f"{{{LABELS[name]}}}"
     shown = next((line for line in lines if line.startswith((f"{name}{{", f"{name}_count{{"))), "")
-    names = [one.partition("=")[0] for one in shown.partition("{")[2].partition("}")[0].split(",") if one]
+    names = [item.partition("=")[0] for item in shown.partition("{")[2].partition("}")[0].split(",") if item]
     return f"{{{','.join(names)}}}" if names else ""
 
 

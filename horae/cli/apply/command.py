@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, server_option
+from horae.cli.support.api import CommandFailed, call
+from horae.cli.support.connection import server_option
 from horae.cli.support.options import parse_tags
 from horae.cli.support.output import Json, output_option, sanitize, show, wants_table
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress

@@ -10,7 +10,7 @@ import click
 
 from horae.cli.apply.crontab_parser import Entry, job_name, read_crontab, unique_names
 from horae.cli.apply.importer import Imported, finish_import
-from horae.cli.support.api import server_option
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import output_option
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from horae.cli.support.api import server_option
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import output_option, sanitize
 
 

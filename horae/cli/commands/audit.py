@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from horae.cli.support.api import server_option
 from horae.cli.support.completers import complete_teams
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, output_option, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option

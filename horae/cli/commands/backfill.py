@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, find_job, server_option
+from horae.cli.support.api import CommandFailed, call, find_job
 from horae.cli.support.completers import complete_jobs
+from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, cell, output_option, show, table

@@ -8,7 +8,8 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call, server_option
+from horae.cli.support.api import call
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, output_option, sanitize, wants_table
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 

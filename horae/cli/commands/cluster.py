@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, server_option
+from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.completers import complete_nodes
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, fields, output_option, sanitize, show, table
 from horae.cli.support.watch import show_or_watch, watch_option
 

@@ -10,8 +10,9 @@ import click
 from horae.cli.apply.command import apply
 from horae.cli.commands.backfill import backfill_job
 from horae.cli.commands.batch import batch
-from horae.cli.support.api import call, find_job, server_option
+from horae.cli.support.api import call, find_job
 from horae.cli.support.completers import complete_jobs, complete_teams
+from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import JobCommand, TargetTypeChoice, build_request, parse_json
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, cell, fields, output_option, show, table

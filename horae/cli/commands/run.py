@@ -7,8 +7,9 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, find_job, looks_like_an_id, server_option
+from horae.cli.support.api import CommandFailed, call, find_job, looks_like_an_id
 from horae.cli.support.completers import complete_dead_runs, complete_jobs, complete_runs
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress

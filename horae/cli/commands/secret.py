@@ -7,8 +7,9 @@ from typing import IO, Any
 
 import click
 
-from horae.cli.support.api import call, server_option
+from horae.cli.support.api import call
 from horae.cli.support.completers import complete_secrets
+from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 

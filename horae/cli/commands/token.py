@@ -7,7 +7,8 @@ from typing import Any
 
 import click
 
-from horae.cli.support.api import call, server_option
+from horae.cli.support.api import call
+from horae.cli.support.connection import server_option
 from horae.cli.support.options import setting
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint

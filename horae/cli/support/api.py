@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from horae.cli.support.connection import current_servers, current_tls, current_token, server_option
+from horae.cli.support.connection import DEFAULT_ORIGIN, current_servers, current_tls, current_token
 from horae.cli.support.output import sanitize
 from node.base.ulid import ULID_LENGTH
 
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
-
-__all__ = ["ClusterUnavailable", "CommandFailed", "call", "find_job", "looks_like_an_id", "server_option"]
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
@@ -42,7 +40,7 @@ def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
     """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable."""
     import asyncio
 
-    from httpapi.client.client import BadAddress, BadHeader, Client, ClientError, NoQuorum, Refused
+    from httpapi.client.client import BadAddress, BadHeader, Client, ClientError, NoQuorum, Refused, Unreachable
 
     token, token_origin = current_token()
     tls = current_tls()
@@ -62,7 +60,7 @@ def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
         message = _format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)
         raise CommandFailed(_with_outcome(message, error)) from None
     except ClientError as error:
-        hint = CA_HINT if "certificate" in str(error) else _connection_hint()
+        hint = CA_HINT if isinstance(error, Unreachable) and error.certificate_rejected else _connection_hint()
         raise ClusterUnavailable(_with_outcome(f"Cannot reach the cluster ({error}).\n{hint}", error)) from None
 
 
@@ -89,7 +87,7 @@ def _has_malformed_run_id() -> bool:
 
 def _connection_hint() -> str:
     choice = current_servers()
-    if choice is None or choice.origin == "the default":
+    if choice is None or choice.origin == DEFAULT_ORIGIN:
         return "Start a local node with `horae dev`, or select a cluster with HORAE_URL or `horae context`."
     return f"Check the addresses from {choice.origin}, or start a local node with `horae dev`."
 

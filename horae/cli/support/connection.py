@@ -18,6 +18,7 @@ DEFAULT_SERVER = "http://127.0.0.1:8101"
 TOKEN_VARIABLE = "HORAE_TOKEN"
 TOKEN_BYTES_MAX = 4096
 CA_VARIABLE = "HORAE_CACERT"
+DEFAULT_ORIGIN = "the default"
 _FLAG = "horae.context"
 _CHOICE = "horae.choice"
 
@@ -53,7 +54,7 @@ def _of_context(name: str | None, source: str) -> Servers:
     path = contexts_path()
     contexts = read_contexts(path)
     if name is None and contexts.current is None:
-        return Servers(DEFAULT_SERVER, "the default")
+        return Servers(DEFAULT_SERVER, DEFAULT_ORIGIN)
     chosen = contexts.named(name or contexts.current or "")
     origin = f"context {chosen.name} in {path}" + ("" if name is None else f" (selected by {source})")
     return Servers(",".join(chosen.servers), origin, chosen)

@@ -52,7 +52,7 @@ class Flag(NamedTuple):
     @property
     def kind(self) -> str:
         """Return the field's JSON type, or `secret` (read from a file) or `words` (split as a shell would)."""
-        types = {one.get("type", "string") for one in self.schema.get("anyOf", [self.schema])} - {"null"}
+        types = {member.get("type", "string") for member in self.schema.get("anyOf", [self.schema])} - {"null"}
         if self.path.endswith("_secret"):
             return "secret"
         if "array" in types:
@@ -64,7 +64,7 @@ class Flag(NamedTuple):
         if self.kind == "boolean" and self.schema.get("default"):
             return f"Do not {parts[0][0].lower()}{parts[0][1:]}"
         members = self.schema.get("anyOf", [self.schema.get("items", self.schema)])
-        if self.path != "priority" and (choices := [value for one in members for value in one.get("enum", ())]):
+        if self.path != "priority" and (choices := [value for member in members for value in member.get("enum", ())]):
             parts.append(f"Values: {', '.join(choices)}.")
         if self.kind in ("array", "object"):
             parts.append("Repeatable.")

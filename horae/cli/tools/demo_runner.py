@@ -145,8 +145,8 @@ class Demo:
         chosen = next(
             (node for node in self._nodes.nodes if node.node == leader and not node.exit_status), self._nodes.nodes[0]
         )
-        what = "the leader" if chosen.node == leader else chosen.node
-        return f"kill -9 {chosen.pid}   ({what}; Ctrl-C stops the demo)"
+        subject = "the leader" if chosen.node == leader else chosen.node
+        return f"kill -9 {chosen.pid}   ({subject}; Ctrl-C stops the demo)"
 
     def _note(self, text: str) -> None:
         if self._plain:

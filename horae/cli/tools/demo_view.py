@@ -15,12 +15,12 @@ if TYPE_CHECKING:
 
 Run = Mapping[str, Any]
 
-RUNS_REMEMBERED = 40
+LATEST_RUNS_MAX = 40
 RUNS_SHOWN_MIN = 3
 HEADINGS = 8
 """Screen lines that are not table rows: three headings, three blanks, the hint and the cursor."""
 NOTES_SHOWN = 3
-RUNS_KEPT = 2_000
+SEEN_RUNS_MAX = 2_000
 """Number of runs whose last state is tracked. Older runs have long finished."""
 SHOWN_STATES = frozenset({"running", "retrying", "succeeded", "dead", "skipped", "cancelled"})
 """States that are displayed. `scheduled`, `queued` and `claimed` are brief or concern future runs."""
@@ -52,14 +52,14 @@ class Feed:
         for run in changed:
             self._count(run)
         ids = {run["run_id"] for run in changed}
-        self.latest = ([run for run in self.latest if run["run_id"] not in ids] + changed)[-RUNS_REMEMBERED:]
+        self.latest = ([run for run in self.latest if run["run_id"] not in ids] + changed)[-LATEST_RUNS_MAX:]
         return changed
 
     def _has_changed(self, run: Run) -> bool:
         now = (run["state"], run["attempt"])
         changed = self._seen.pop(run["run_id"], None) != now
         self._seen[run["run_id"]] = now
-        while len(self._seen) > RUNS_KEPT:
+        while len(self._seen) > SEEN_RUNS_MAX:
             del self._seen[next(iter(self._seen))]
         return changed
 

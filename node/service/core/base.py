@@ -33,7 +33,7 @@ class Dependencies:
     reads: Reads
     proposer: Proposer
     clock: Clock
-    make_id: Callable[[], str]
+    new_id: Callable[[], str]
     random: Callable[[], float]
     random_bytes: Callable[[int], bytes]
     allow_link_local: bool

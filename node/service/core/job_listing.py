@@ -66,14 +66,14 @@ async def _by_name(view: ReadView, where: JobFilter, place: str | None, limit: i
     after = None if place is None else tuple(place.split("\0", 1))
     first: list[tuple[str, str]] = []
     scanned = 0
-    async for one in in_turns(view.named_jobs(where.team)):
+    async for entry in in_turns(view.named_jobs(where.team)):
         scanned += 1
         if scanned > NAMES_SCAN_MAX:
             raise Invalid.of_field("sort", f"more than {NAMES_SCAN_MAX} jobs cannot be sorted by name; filter by team")
-        key = (one.name, one.job_id)
+        key = (entry.name, entry.job_id)
         if (after is not None and key <= after) or (len(first) > limit and key >= first[-1]):
             continue
-        job = view.job(one.job_id)
+        job = view.job(entry.job_id)
         assert job is not None, "a listed job must exist"
         if where.fits(job):
             insort(first, key)

@@ -40,12 +40,12 @@ async def test_call_retries_on_another_node() -> None:
 async def test_rejected_request_is_not_retried() -> None:
     requests = 0
 
-    async def refuse(request: web.Request) -> web.Response:
+    async def reject(request: web.Request) -> web.Response:
         nonlocal requests
         requests += 1
         return web.json_response({"title": "no"}, status=422)
 
-    runner, url = await serve(refuse)
+    runner, url = await serve(reject)
     async with Api({"a": url}) as api:
         with pytest.raises(Refused, match=r"422.*no"):
             await api.call("POST", "/v1/jobs", json={})

@@ -16,14 +16,13 @@ from bench.report import Report
 from bench.run import BenchSettings
 from bench.sustained import Sustained, Window, next_window, window_figures
 
-DUE = "2026-11-30T01:00:00.000Z"
 DUE_S = 1796000400.0
 
 
 def run(
     started: float, *, due: float = 0.0, state: str = "succeeded", attempt: int = 1, **fields: object
 ) -> dict[str, object]:
-    """Return a run record whose times are seconds after DUE."""
+    """Return a run record whose times are seconds after DUE_S."""
     return {
         "due_at": at(due),
         "release_at": at(due),

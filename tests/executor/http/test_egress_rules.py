@@ -24,7 +24,7 @@ def test_loopback_is_blocked_when_disabled(address: str) -> None:
 
 def test_allow_list_permits_loopback() -> None:
     rules = EgressRules(allow_loopback=False, allow=parse_networks("127.0.0.0/8, ::1"))
-    assert [rules.block_reason(one) for one in ("127.0.0.1", "::1", "::ffff:127.0.0.1")] == [None, None, None]
+    assert [rules.block_reason(item) for item in ("127.0.0.1", "::1", "::ffff:127.0.0.1")] == [None, None, None]
     assert rules.block_reason("0.0.0.0") is not None
 
 
@@ -57,8 +57,8 @@ def test_invalid_network_is_named_in_the_error(text: str) -> None:
 def test_no_socket_is_created_for_a_blocked_address() -> None:
     with pytest.raises(AddressBlocked, match="link-local"):
         EgressRules().guarded_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("169.254.169.254", 80)))
-    with EgressRules().guarded_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 80))) as made:
-        assert made.family == socket.AF_INET
+    with EgressRules().guarded_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 80))) as created:
+        assert created.family == socket.AF_INET
 
 
 async def test_names_and_redirects_cannot_reach_blocked_loopback() -> None:

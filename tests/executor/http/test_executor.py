@@ -149,11 +149,11 @@ async def test_async_completion_header_gives_accepted(http: HttpExecutor) -> Non
 async def test_accepted_attempt_survives_a_broken_body(
     http: HttpExecutor,
 ) -> None:
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 202 Accepted\r\nHorae-Completion: async\r\nContent-Length: 9\r\n\r\nhalf")
         await writer.drain()
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         outcome = await run(http, assignment(url))
     assert (outcome.kind, outcome.status) == (OutcomeKind.ACCEPTED, 202)
 

@@ -15,7 +15,7 @@ from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
 from executor.http.session import HEAD_BYTES_MAX
 from tests.support.executor.floods import FLOODS, flood
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.servers import assignment, outcome_of, run, self_signed, serving_raw
 
 
@@ -94,7 +94,7 @@ async def test_teams_take_turns_when_the_budget_is_spent(monkeypatch: pytest.Mon
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
 async def test_a_throttled_response_is_complete_although_the_server_has_closed(
-    http: HttpExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch, scheme: str, framing: str
+    http: HttpExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch, scheme: str, framing: str
 ) -> None:
     monkeypatch.setattr(pacing, "QUANTUM_S", 0.0001)
     monkeypatch.setattr(pacing, "BUDGET_S", 0.0001)
@@ -120,7 +120,7 @@ async def test_a_throttled_response_is_complete_although_the_server_has_closed(
     assert output.data == body
 
 
-async def test_a_compression_bomb_is_not_decompressed(http: HttpExecutor, output: KeptOutput) -> None:
+async def test_a_compression_bomb_is_not_decompressed(http: HttpExecutor, output: RecordedOutput) -> None:
     bomb = gzip.compress(bytes(1 << 20))
     await outcome_of(http, web.Response(body=bomb, headers={"Content-Encoding": "gzip"}), output)
     assert output.data == bomb

@@ -35,7 +35,7 @@ async def test_response_body_is_streamed(http: HttpExecutor) -> None:
         response = web.StreamResponse()
         await response.prepare(request)
         await response.write(b"first, ")
-        await asyncio.wait_for(output.came.wait(), 5)
+        await asyncio.wait_for(output.received.wait(), 5)
         assert output.data == b"first, "
         await response.write(b"then the rest")
         return response
@@ -50,7 +50,7 @@ async def test_endless_response_is_truncated(http: HttpExecutor, monkeypatch: py
     monkeypatch.setattr(executor.http.executor, "RESPONSE_BYTES_MAX", 4 * PIECE_BYTES)
     broken = asyncio.Event()
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
         try:
             while True:
@@ -59,7 +59,7 @@ async def test_endless_response_is_truncated(http: HttpExecutor, monkeypatch: py
         except ConnectionError:
             broken.set()
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         outcome = await run(http, assignment(url))
         await asyncio.wait_for(broken.wait(), 5)
     assert outcome.kind == OutcomeKind.SUCCEEDED
@@ -68,22 +68,22 @@ async def test_endless_response_is_truncated(http: HttpExecutor, monkeypatch: py
 async def test_timeout_closes_the_connection(http: HttpExecutor) -> None:
     gone = asyncio.Event()
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()
         gone.set()
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         outcome = await run(http, assignment(url, timeout_s=0.05))
         await asyncio.wait_for(gone.wait(), 5)
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response within 0.05 s")
 
 
 async def test_slow_body_times_out_and_keeps_partial_output(http: HttpExecutor) -> None:
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
         await reader.read()
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         output = Collected()
         outcome = await run(http, assignment(url, timeout_s=0.1), output)
     detail = "the response was not complete within 0.1 s"
@@ -111,12 +111,12 @@ async def test_waiting_for_a_slot_does_not_count_towards_the_timeout(monkeypatch
 async def test_a_cancelled_attempt_is_killed_at_once(http: HttpExecutor) -> None:
     arrived, gone = asyncio.Event(), asyncio.Event()
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         arrived.set()
         await reader.read()
         gone.set()
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         attempt = asyncio.create_task(run(http, assignment(url)))
         await asyncio.wait_for(arrived.wait(), 5)
         attempt.cancel()
@@ -134,11 +134,11 @@ async def test_an_attempt_reaches_its_target_once_even_if_the_connection_breaks(
 ) -> None:
     connections = 0
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         nonlocal connections
         connections += 1
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         outcome = await run(http, assignment(url, method=method))
     assert outcome == Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed without a response")
     assert connections == 1
@@ -159,10 +159,10 @@ async def test_a_refused_connection_is_a_failure_in_one_line(http: HttpExecutor)
     ],
 )
 async def test_broken_response_fails_the_attempt(http: HttpExecutor, response: bytes, detail: str) -> None:
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(response)
 
-    async with serving_raw(talk) as url:
+    async with serving_raw(handle) as url:
         outcome = await run(http, assignment(url))
     assert (outcome.kind, outcome.detail) == (OutcomeKind.FAILED, detail)
 

@@ -189,7 +189,7 @@ async def test_final_response_determines_the_outcome(http: HttpExecutor, here: S
 
 
 @pytest.mark.parametrize(
-    ("location", "says"),
+    ("location", "expected_text"),
     [
         ("http://169.254.169.254/latest", "link-local"),
         ("http://0xa9.0xfe.1/", "link-local"),
@@ -200,10 +200,12 @@ async def test_final_response_determines_the_outcome(http: HttpExecutor, here: S
         ("http://a:99999/", "invalid address"),
     ],
 )
-async def test_every_redirect_location_is_validated(http: HttpExecutor, here: Server, location: str, says: str) -> None:
+async def test_every_redirect_location_is_validated(
+    http: HttpExecutor, here: Server, location: str, expected_text: str
+) -> None:
     outcome = await follow(http, here[0], 307, location)
     assert outcome.kind == OutcomeKind.FAILED
-    assert says in (outcome.detail or "")
+    assert expected_text in (outcome.detail or "")
 
 
 async def test_redirect_to_a_name_with_a_blocked_address_is_rejected(here: Server) -> None:

@@ -61,7 +61,10 @@ async def test_webhook_id_is_the_same_for_every_attempt(http: HttpExecutor) -> N
         await run(http, first)
         await run(http, replace(first, attempt=3, fence_token=9, started_ms=STARTED_MS + 60_000))
     ids, times = zip(
-        *((one.headers["webhook-id"], int(one.headers["webhook-timestamp"])) for one, _ in recorder.requests),
+        *(
+            (request.headers["webhook-id"], int(request.headers["webhook-timestamp"]))
+            for request, _ in recorder.requests
+        ),
         strict=True,
     )
     assert len(set(ids)) == 1
@@ -81,7 +84,7 @@ def test_a_plain_secret_is_the_key_itself() -> None:
 
 
 @pytest.mark.parametrize(
-    ("secret", "says"),
+    ("secret", "expected_text"),
     [
         ("", "must have 16 to 256 characters"),
         ("short", "must have 16 to 256 characters"),
@@ -94,10 +97,10 @@ def test_a_plain_secret_is_the_key_itself() -> None:
         (SECRET_MASK, "send the real secret"),
     ],
 )
-def test_invalid_secret_is_rejected_without_echoing_it(secret: str, says: str) -> None:
+def test_invalid_secret_is_rejected_without_echoing_it(secret: str, expected_text: str) -> None:
     [(path, message)] = check_target({"type": "http", "url": "https://a.example", "signing_secret": secret})
     assert path == "target.signing_secret"
-    assert says in message
+    assert expected_text in message
     assert not secret.removeprefix("whsec_") or secret.removeprefix("whsec_") not in message
 
 

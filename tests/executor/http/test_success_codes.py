@@ -25,7 +25,7 @@ def test_codes_ranges_and_classes_are_parsed(text: str, codes: set[int]) -> None
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "expected_text"),
     [
         ("", "is empty; write codes"),
         ("  ", "is empty"),
@@ -42,8 +42,8 @@ def test_codes_ranges_and_classes_are_parsed(text: str, codes: set[int]) -> None
         ("2xx," * 60, f"longer than {SUCCESS_CODES_CHARS_MAX}"),
     ],
 )
-def test_invalid_list_is_rejected_with_a_suggestion(text: str, says: str) -> None:
-    with pytest.raises(ValueError, match=says.replace("(", r"\(")):
+def test_invalid_list_is_rejected_with_a_suggestion(text: str, expected_text: str) -> None:
+    with pytest.raises(ValueError, match=expected_text.replace("(", r"\(")):
         parse_success_codes(text)
 
 

@@ -13,12 +13,12 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind
 from executor.process.child_process import Child, ProcessPlan, spawn
 from executor.process.command import KILL_GRACE_S, CommandExecutor
 from tests.support.executor.commands import CLUSTER, attempt, is_gone, marked, owner, pids_in, shell, started, until
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 
 # Termination
 
 
-async def test_timeout_sends_sigterm_before_sigkill(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_timeout_sends_sigterm_before_sigkill(command: CommandExecutor, output: RecordedOutput) -> None:
     """After SIGTERM the command has one second to clean up."""
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
     outcome = await command.run(shell(line, timeout_s=0.3), output)
@@ -28,48 +28,52 @@ async def test_timeout_sends_sigterm_before_sigkill(command: CommandExecutor, ou
 
 @pytest.mark.slow
 async def test_command_ignoring_sigterm_is_killed_within_two_seconds(
-    command: CommandExecutor, output: KeptOutput
+    command: CommandExecutor, output: RecordedOutput
 ) -> None:
     line = "trap '' TERM; (trap '' TERM; echo $$; exec sleep 600) & echo $!; wait"
-    began = time.monotonic()
+    started = time.monotonic()
     outcome = await command.run(shell(line, timeout_s=0.2), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
-    assert time.monotonic() - began >= 1.0
+    assert time.monotonic() - started >= 1.0
     await until("the group is gone", lambda: all(map(is_gone, pids_in(output))))
     assert len(pids_in(output)) == 2
 
 
-async def cancelled(command: CommandExecutor, assigned: Assignment, output: KeptOutput, ready: bytes) -> float:
+async def cancelled(command: CommandExecutor, assigned: Assignment, output: RecordedOutput, ready: bytes) -> float:
     """Cancel an attempt once it has printed `ready`, and return the seconds that it took to stop."""
     running = asyncio.create_task(command.run(assigned, output))
     await output.wait_for(ready)
-    began = time.monotonic()
+    started = time.monotonic()
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
-    return time.monotonic() - began
+    return time.monotonic() - started
 
 
-async def test_cancellation_kills_the_process_group(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_cancellation_kills_the_process_group(command: CommandExecutor, output: RecordedOutput) -> None:
     """A node cancels an attempt when its lease expires or the run is cancelled."""
     await cancelled(command, shell("sleep 600 & echo $! $$ up; wait"), output, b"up")
     await until("the group is gone", lambda: all(map(is_gone, pids_in(output))))
     assert len(pids_in(output)) == 2
 
 
-async def test_cancellation_kills_a_command_that_ignores_sigterm(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_cancellation_kills_a_command_that_ignores_sigterm(
+    command: CommandExecutor, output: RecordedOutput
+) -> None:
     line = "trap '' TERM; echo $$ up; while :; do sleep 600; done"
     assert await cancelled(command, shell(line), output, b"up") >= KILL_GRACE_S
     await until("it is gone", lambda: all(map(is_gone, pids_in(output))))
 
 
-async def test_cancellation_kills_processes_that_left_the_group(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_cancellation_kills_processes_that_left_the_group(
+    command: CommandExecutor, output: RecordedOutput
+) -> None:
     """A daemon in its own session inherits the mark."""
     await cancelled(command, shell("setsid setsid sleep 600 & echo $! up; wait"), output, b"up")
     await until("the daemon is gone", lambda: not marked(lambda found: found.get("HORAE_FENCE_TOKEN") == "7"))
 
 
-async def test_cancellation_during_spawn_leaves_no_process(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_cancellation_during_spawn_leaves_no_process(command: CommandExecutor, output: RecordedOutput) -> None:
     running = asyncio.create_task(command.run(attempt("sleep", "600"), output))
     await asyncio.sleep(0)
     running.cancel()
@@ -78,9 +82,9 @@ async def test_cancellation_during_spawn_leaves_no_process(command: CommandExecu
     await until("nothing runs", lambda: not marked(lambda found: True))
 
 
-async def test_reap_spares_running_attempts_and_other_nodes(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_reap_spares_running_attempts_and_other_nodes(command: CommandExecutor, output: RecordedOutput) -> None:
     other = CommandExecutor(owner("n10"))  # "n1" is a prefix of this name
-    theirs = KeptOutput()
+    theirs = RecordedOutput()
     tasks = [
         asyncio.create_task(command.run(shell("echo up; exec sleep 600"), output)),
         asyncio.create_task(other.run(shell("echo up; exec sleep 600"), theirs)),
@@ -94,7 +98,7 @@ async def test_reap_spares_running_attempts_and_other_nodes(command: CommandExec
     await other.close()
 
 
-async def test_restarted_node_kills_orphaned_commands(output: KeptOutput) -> None:
+async def test_restarted_node_kills_orphaned_commands(output: RecordedOutput) -> None:
     """Orphans are found by mark, so a reused pid is never killed (dkron#316)."""
     before = spawn(plan("sleep", "600", mark=owner().mark))
     child = Child(before, output)
@@ -114,14 +118,14 @@ def plan(*argv: str, mark: str) -> ProcessPlan:
 # Resource limits
 
 
-async def test_limits_apply_from_the_first_instruction(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_limits_apply_from_the_first_instruction(command: CommandExecutor, output: RecordedOutput) -> None:
     outcome = await command.run(shell("ulimit -v; ulimit -t; ulimit -n", memory_mb=256, cpu_s=9, open_files=32), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data.split() == [b"262144", b"9", b"32"]
 
 
 @pytest.mark.slow
-def test_exceeded_cpu_limit_is_named(output: KeptOutput) -> None:
+def test_exceeded_cpu_limit_is_named(output: RecordedOutput) -> None:
     async def attempt_once() -> Outcome:
         command = started()
         outcome = await command.run(shell("while :; do :; done", cpu_s=1), output)
@@ -133,7 +137,7 @@ def test_exceeded_cpu_limit_is_named(output: KeptOutput) -> None:
 
 
 async def test_missing_prlimit_is_reported(
-    command: CommandExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
+    command: CommandExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("executor.process.command_plan.LIMITER", "no-prlimit")
     outcome = await command.run(attempt("true", open_files=64), output)

@@ -13,7 +13,7 @@ from executor.base.owner import Owner
 from executor.process.container import ContainerExecutor
 from tests.support.docker_engine import IMAGE, engine_request
 from tests.support.executor.containers import CLUSTER, attempt, containers, executor_on, shell
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
 
@@ -22,16 +22,16 @@ NAME = "horae-0193f2aa0000-01JD-7"
 
 @pytest.fixture
 async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
-    made = executor_on(docker_socket)
-    yield made
-    await made.close()
+    created = executor_on(docker_socket)
+    yield created
+    await created.close()
     assert containers(docker_socket) == {}, "something stayed"
 
 
 # Configuration
 
 
-async def test_container_gets_attempt_variables(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_container_gets_attempt_variables(container: ContainerExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt("env", args=b'{"kind":"daily"}', env={"GREETING": "a=b c"}), output)
     assert outcome == Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
     reported = dict(line.split("=", 1) for line in output.data.decode().splitlines())
@@ -49,12 +49,12 @@ async def test_container_gets_attempt_variables(container: ContainerExecutor, ou
     )
 
 
-async def test_entrypoint_overrides_the_image(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_entrypoint_overrides_the_image(container: ContainerExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt("echo hello $0", "you", entrypoint=["sh", "-c"]), output)
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, b"hello you\n")
 
 
-async def running(container: ContainerExecutor, assigned: Assignment, output: KeptOutput) -> asyncio.Task[Outcome]:
+async def running(container: ContainerExecutor, assigned: Assignment, output: RecordedOutput) -> asyncio.Task[Outcome]:
     """Start an attempt and wait until it has printed `up`."""
     task = asyncio.create_task(container.run(assigned, output))
     await output.wait_for(b"up")
@@ -68,7 +68,7 @@ async def cancelled(task: asyncio.Task[Outcome]) -> None:
 
 
 async def test_container_has_its_name_labels_and_limits(
-    container: ContainerExecutor, output: KeptOutput, docker_socket: str
+    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
 ) -> None:
     task = await running(container, shell("echo up; exec sleep 600", cpu=0.5, memory_mb=64), output)
     found = engine_request(docker_socket, "GET", f"/containers/{NAME}/json")
@@ -87,7 +87,7 @@ async def test_container_has_its_name_labels_and_limits(
     await cancelled(task)
 
 
-async def test_image_command_is_the_default(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_image_command_is_the_default(container: ContainerExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt(), output)
     assert outcome.kind == OutcomeKind.FAILED
     assert outcome.detail == "No command specified"
@@ -104,12 +104,12 @@ async def test_image_command_is_the_default(container: ContainerExecutor, output
     ],
 )
 async def test_the_exit_code_is_the_outcome(
-    container: ContainerExecutor, output: KeptOutput, line: str, outcome: Outcome
+    container: ContainerExecutor, output: RecordedOutput, line: str, outcome: Outcome
 ) -> None:
     assert await container.run(shell(line), output) == outcome
 
 
-async def test_oom_kill_is_reported(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_oom_kill_is_reported(container: ContainerExecutor, output: RecordedOutput) -> None:
     # containerd can miss an OOM kill just after the start, or report it after the exit (containerd#8180, #12714).
     script = "sleep 2; dd if=/dev/zero of=/dev/null bs=64M count=1; code=$?; sleep 2; exit $code"
     outcome = await container.run(shell(script, memory_mb=8), output)
@@ -127,21 +127,21 @@ async def test_oom_kill_is_reported(container: ContainerExecutor, output: KeptOu
     ],
 )
 async def test_start_failure_is_explained(
-    container: ContainerExecutor, output: KeptOutput, fields: dict[str, Any], detail: str
+    container: ContainerExecutor, output: RecordedOutput, fields: dict[str, Any], detail: str
 ) -> None:
     outcome = await container.run(attempt("true", **fields), output)
     assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
     assert detail in (outcome.detail or "")
 
 
-async def test_detail_contains_no_environment_value(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_detail_contains_no_environment_value(container: ContainerExecutor, output: RecordedOutput) -> None:
     """The engine's error message repeats the environment."""
     outcome = await container.run(attempt("s3cret-program", env={"KEY": "s3cret"}), output)
     assert outcome.detail == 'exec: "***-program": executable file not found in $PATH'
 
 
 async def test_host_network_must_be_allowed(
-    container: ContainerExecutor, output: KeptOutput, docker_socket: str
+    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
 ) -> None:
     refused = await container.run(attempt("true", network="host"), output)
     assert "start it with --allow-host-network" in (refused.detail or "")
@@ -153,14 +153,14 @@ async def test_host_network_must_be_allowed(
 # Output
 
 
-async def test_stdout_and_stderr_are_streamed(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_stdout_and_stderr_are_streamed(container: ContainerExecutor, output: RecordedOutput) -> None:
     task = await running(container, shell("echo one; echo two >&2; echo up; exec sleep 600"), output)
     await output.wait_for(b"one\n")
     await output.wait_for(b"two\n")
     await cancelled(task)
 
 
-async def test_long_output_is_copied_completely(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_long_output_is_copied_completely(container: ContainerExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt("seq", "1", "100000"), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data == b"".join(b"%d\n" % number for number in range(1, 100_001))
@@ -169,7 +169,9 @@ async def test_long_output_is_copied_completely(container: ContainerExecutor, ou
 # Clean-up (the fixture also checks after each test that no container is left)
 
 
-async def test_timeout_sends_the_stop_signal_before_sigkill(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_timeout_sends_the_stop_signal_before_sigkill(
+    container: ContainerExecutor, output: RecordedOutput
+) -> None:
     """After SIGTERM the container has one second to clean up."""
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
     outcome = await container.run(shell(line, timeout_s=2.0), output)
@@ -177,24 +179,24 @@ async def test_timeout_sends_the_stop_signal_before_sigkill(container: Container
     assert output.data == b"up\ncleaned up\n"
 
 
-async def test_container_ignoring_sigterm_is_killed(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_container_ignoring_sigterm_is_killed(container: ContainerExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(shell("trap '' TERM; while :; do sleep 600; done", timeout_s=1.0), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
 
 
 async def test_a_cancelled_attempt_is_killed_at_once(
-    container: ContainerExecutor, output: KeptOutput, docker_socket: str
+    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
 ) -> None:
     """A node cancels an attempt when its lease expires or the run is cancelled."""
     task = await running(container, shell("trap '' TERM; echo up; while :; do sleep 600; done"), output)
-    began = time.monotonic()
+    started = time.monotonic()
     await cancelled(task)
-    assert time.monotonic() - began < 10
+    assert time.monotonic() - started < 10
     assert containers(docker_socket) == {}
 
 
 async def test_container_is_removed_after_repeated_cancellation(
-    container: ContainerExecutor, output: KeptOutput
+    container: ContainerExecutor, output: RecordedOutput
 ) -> None:
     task = await running(container, shell("echo up; exec sleep 600"), output)
     task.cancel()
@@ -202,14 +204,14 @@ async def test_container_is_removed_after_repeated_cancellation(
     await cancelled(task)
 
 
-async def test_early_cancellation_leaves_no_container(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_early_cancellation_leaves_no_container(container: ContainerExecutor, output: RecordedOutput) -> None:
     task = asyncio.create_task(container.run(attempt("sleep", "600"), output))
     await asyncio.sleep(0)
     await cancelled(task)
 
 
 async def test_restarted_node_removes_orphaned_containers(
-    container: ContainerExecutor, output: KeptOutput, docker_socket: str
+    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
 ) -> None:
     """Orphans are found by label. Running attempts and other nodes' containers are kept (dkron#316)."""
     for name, node in (("left", "n1"), ("left-too", "n1"), ("others", "n2")):
@@ -238,7 +240,7 @@ def create(socket: str, name: str, labels: dict[str, str]) -> None:
 
 async def test_two_attempts_of_a_run_use_different_containers(container: ContainerExecutor, docker_socket: str) -> None:
     """The name contains the fencing token, so an older claim's container does not block a newer one."""
-    outputs = [KeptOutput(), KeptOutput()]
+    outputs = [RecordedOutput(), RecordedOutput()]
     older = await running(container, shell("echo up; exec sleep 600", token=8), outputs[0])
     newer = await running(container, shell("echo up; exec sleep 600", token=9), outputs[1])
     assert set(containers(docker_socket)) == {NAME[:-1] + "8", NAME[:-1] + "9"}

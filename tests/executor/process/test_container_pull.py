@@ -9,7 +9,7 @@ from executor.process.container import ContainerExecutor
 from tests.support.docker_engine import engine_request
 from tests.support.executor.containers import attempt, executor_on
 from tests.support.executor.image_registry import ImageRegistry, image_registry
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
@@ -17,23 +17,23 @@ SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
 
 @pytest.fixture
 async def registry(docker_socket: str) -> AsyncIterator[ImageRegistry]:
-    async with image_registry() as made:
-        yield made
+    async with image_registry() as created:
+        yield created
         for image in engine_request(docker_socket, "GET", "/images/json"):
             for tag in image["RepoTags"] or ():
-                if tag.startswith(made.host):
+                if tag.startswith(created.host):
                     engine_request(docker_socket, "DELETE", f"/images/{tag}")
 
 
 @pytest.fixture
 async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
-    made = executor_on(docker_socket)
-    yield made
-    await made.close()
+    created = executor_on(docker_socket)
+    yield created
+    await created.close()
 
 
 async def test_a_missing_image_is_pulled_once(
-    container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput
+    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     """Without a command, the image's default command runs."""
     image = f"{registry.host}/report:1"
@@ -45,7 +45,7 @@ async def test_a_missing_image_is_pulled_once(
 
 
 async def test_pull_never_requires_a_local_image(
-    container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput
+    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/report:1", pull="never"), output)
     assert outcome.kind == OutcomeKind.FAILED
@@ -55,7 +55,7 @@ async def test_pull_never_requires_a_local_image(
 
 @pytest.mark.parametrize("image", ["report:2", "nothing:1"])
 async def test_unknown_image_fails_the_attempt(
-    container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput, image: str
+    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput, image: str
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/{image}"), output)
     assert outcome.kind == OutcomeKind.FAILED
@@ -63,7 +63,7 @@ async def test_unknown_image_fails_the_attempt(
 
 
 async def test_pull_is_limited_by_the_attempt_timeout(
-    container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput
+    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/slow:1", timeout_s=1.0), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT

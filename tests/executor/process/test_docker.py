@@ -12,7 +12,7 @@ from executor.process.container import ContainerExecutor
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, chosen_version, split_image
 from tests.support.executor.containers import attempt, executor_on
 from tests.support.executor.fake_engine import FakeEngine, breaking_off, fake_engine, hanging, responding
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
 REMOVED = "DELETE /v1.41/containers/horae-0193f2aa0000-01JD-7"
@@ -20,19 +20,19 @@ REMOVED = "DELETE /v1.41/containers/horae-0193f2aa0000-01JD-7"
 
 @pytest.fixture
 async def engine(tmp_path: Path) -> AsyncIterator[FakeEngine]:
-    async with fake_engine(tmp_path / "engine.sock") as made:
-        yield made
+    async with fake_engine(tmp_path / "engine.sock") as created:
+        yield created
 
 
 @pytest.fixture
 async def container(engine: FakeEngine) -> AsyncIterator[ContainerExecutor]:
-    made = executor_on(engine.path)
-    yield made
-    await made.close()
+    created = executor_on(engine.path)
+    yield created
+    await created.close()
 
 
 async def test_attempt_calls_the_engine_in_order(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     assert await container.run(attempt("true"), output) == SUCCEEDED
     assert output.data == b"hi\n"
@@ -52,7 +52,7 @@ async def test_attempt_calls_the_engine_in_order(
 # Unavailable engine
 
 
-async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: Path, output: KeptOutput) -> None:
+async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: Path, output: RecordedOutput) -> None:
     container = executor_on(str(tmp_path / "none.sock"))
     outcome = await container.run(attempt("true"), output)
     assert outcome.kind == OutcomeKind.FAILED
@@ -64,7 +64,7 @@ async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: P
 
 
 async def test_nothing_starts_before_orphans_are_removed(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     """The engine was unavailable when the node started, so the first attempt that reaches it reaps."""
     engine.handlers["/containers/json"] = responding('{"message": "busy"}', 500)
@@ -78,7 +78,7 @@ async def test_nothing_starts_before_orphans_are_removed(
 
 
 async def test_an_engine_that_restarts_is_waited_for(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With live-restore the containers keep running, and the engine may return as a newer version."""
     monkeypatch.setattr("executor.process.container.RECONNECT_DELAY_S", 0.0)
@@ -94,7 +94,7 @@ async def test_an_engine_that_restarts_is_waited_for(
 
 
 async def test_an_engine_that_does_not_come_back_fails_the_attempt(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("executor.process.container.RECONNECT_DELAY_S", 0.0)
     engine.handlers["/wait"] = breaking_off
@@ -105,7 +105,7 @@ async def test_an_engine_that_does_not_come_back_fails_the_attempt(
 
 
 async def test_failed_removal_is_retried_by_reap(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     name = "horae-0193f2aa0000-01JD-7"
     engine.handlers[name] = breaking_off
@@ -120,7 +120,7 @@ async def test_failed_removal_is_retried_by_reap(
 
 
 async def test_hanging_engine_is_reported(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(DockerClient._call.__kwdefaults__, "timeout_s", 0.05)
     engine.handlers["/create"] = hanging
@@ -128,7 +128,9 @@ async def test_hanging_engine_is_reported(
     assert outcome.detail == f"the container engine at {engine.path} is unavailable: no response within 0.05 s"
 
 
-async def test_timeout_includes_the_pull(container: ContainerExecutor, engine: FakeEngine, output: KeptOutput) -> None:
+async def test_timeout_includes_the_pull(
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+) -> None:
     engine.handlers["/images/create"] = hanging
     outcome = await container.run(attempt("true", pull="always", timeout_s=0.1), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
@@ -136,7 +138,7 @@ async def test_timeout_includes_the_pull(container: ContainerExecutor, engine: F
 
 
 async def test_a_stop_that_fails_is_still_a_timeout(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     engine.handlers["/wait"] = hanging
     engine.handlers["/stop"] = responding('{"message": "cannot"}', 500)
@@ -146,15 +148,15 @@ async def test_a_stop_that_fails_is_still_a_timeout(
 
 
 async def test_removal_survives_a_second_cancellation(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     """close() waits for the removal."""
-    may_answer = asyncio.Event()
+    may_respond = asyncio.Event()
     removing = asyncio.Event()
 
     async def remove(request: web.Request) -> web.StreamResponse:
         removing.set()
-        await may_answer.wait()
+        await may_respond.wait()
         return web.Response(status=204)
 
     engine.handlers["horae-0193f2aa0000-01JD-7"] = remove
@@ -169,7 +171,7 @@ async def test_removal_survives_a_second_cancellation(
     closing = asyncio.create_task(container.close())
     await asyncio.sleep(0)
     assert not closing.done()
-    may_answer.set()
+    may_respond.set()
     await closing
 
 
@@ -177,7 +179,7 @@ async def test_removal_survives_a_second_cancellation(
 
 
 async def test_invalid_frames_are_logged_and_do_not_change_the_outcome(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     engine.wrote = b"plain text"
     assert await container.run(attempt("true"), output) == SUCCEEDED
@@ -189,7 +191,7 @@ async def test_invalid_frames_are_logged_and_do_not_change_the_outcome(
     [('{"message": "out of space"}', "out of space"), ("<html>", "HTTP 500"), ("[]", "HTTP 500")],
 )
 async def test_engine_error_message_is_reported(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, text: str, detail: str
+    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, text: str, detail: str
 ) -> None:
     engine.handlers["/create"] = responding(text, 500)
     assert (await container.run(attempt("true"), output)).detail == detail
@@ -198,30 +200,30 @@ async def test_engine_error_message_is_reported(
 @pytest.mark.parametrize("text", ["no json", '{"half": '])
 async def test_non_json_response_means_unavailable(engine: FakeEngine, text: str) -> None:
     engine.handlers["/wait"] = responding(text)
-    made = DockerClient(engine.path)
+    created = DockerClient(engine.path)
     with pytest.raises(DockerUnavailable):
-        await made.wait("a")
-    await made.close()
+        await created.wait("a")
+    await created.close()
 
 
 async def test_other_server_on_the_socket_means_unavailable(engine: FakeEngine) -> None:
     engine.api_version = "nginx"
-    made = DockerClient(engine.path)
+    created = DockerClient(engine.path)
     with pytest.raises(DockerUnavailable, match="is unavailable"):
-        await made.start("a")
-    await made.close()
+        await created.start("a")
+    await created.close()
 
 
 @pytest.mark.parametrize(("status", "is_fine"), [(204, True), (404, True), (409, True), (500, False)])
 async def test_removing_a_missing_container_succeeds(engine: FakeEngine, status: int, is_fine: bool) -> None:
     engine.handlers["/containers/a"] = responding("", status)
-    made = DockerClient(engine.path)
+    created = DockerClient(engine.path)
     if is_fine:
-        await made.remove("a")
+        await created.remove("a")
     else:
         with pytest.raises(DockerError):
-            await made.remove("a")
-    await made.close()
+            await created.remove("a")
+    await created.close()
 
 
 @pytest.mark.parametrize(

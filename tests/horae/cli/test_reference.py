@@ -17,17 +17,17 @@ PAGE = ROOT / "docs" / "cli.md"
 
 def test_cli_reference_is_up_to_date() -> None:
     assert isinstance(main, click.Group)
-    made = reference(main)
+    created = reference(main)
     if os.environ.get("HORAE_REWRITE"):
-        PAGE.write_text(made)
-    assert PAGE.read_text() == made, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
+        PAGE.write_text(created)
+    assert PAGE.read_text() == created, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
 
 
 def test_config_reference_is_up_to_date() -> None:
-    page, made = PAGE.with_name("config.md"), config_page()
+    page, created = PAGE.with_name("config.md"), config_page()
     if os.environ.get("HORAE_REWRITE"):
-        page.write_text(made)
-    assert page.read_text() == made, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
+        page.write_text(created)
+    assert page.read_text() == created, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
 
 
 def test_every_command_and_option_is_on_the_page() -> None:

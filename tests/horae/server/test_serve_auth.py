@@ -53,11 +53,11 @@ def test_first_token_requires_the_cluster_secret(secured_node: Node, tmp_path: P
     assert [status(f"{url}{path}") for path in ("/healthz", "/v1/jobs", "/metrics")] == [200, 401, 401]
     assert status(f"{url}/v1/jobs", "hor_cluster_9999999999_" + "0" * 64) == 401
     first = horae("token", "bootstrap", "--cluster-secret-file", str(secured_node.directory / "secret"))
-    made = json.loads(horae("token", "create", "root", "--role", "admin", HORAE_TOKEN=first, HORAE_URL=url))
-    assert status(f"{url}/v1/jobs", made["token"]) == 200
-    assert status(f"{url}/metrics", made["token"]) == 200
-    horae("token", "revoke", made["token_id"], HORAE_TOKEN=made["token"], HORAE_URL=url)
-    assert status(f"{url}/v1/jobs", made["token"]) == 401
+    created = json.loads(horae("token", "create", "root", "--role", "admin", HORAE_TOKEN=first, HORAE_URL=url))
+    assert status(f"{url}/v1/jobs", created["token"]) == 200
+    assert status(f"{url}/metrics", created["token"]) == 200
+    horae("token", "revoke", created["token_id"], HORAE_TOKEN=created["token"], HORAE_URL=url)
+    assert status(f"{url}/v1/jobs", created["token"]) == 401
 
 
 async def test_live_chaos_obtains_a_token_with_the_cluster_secret(secured_node: Node) -> None:

@@ -18,17 +18,17 @@ from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRe
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.docker_engine import IMAGE, engine_request
-from tests.support.node.fixtures import LiveNode, made_node
+from tests.support.node.fixtures import LiveNode, open_node
 
 pytestmark = pytest.mark.slow
 
 
 @asynccontextmanager
 async def working_node(directory: Path, executors: dict[str, Executor]) -> AsyncIterator[LiveNode]:
-    async with made_node(directory, executors=executors) as made:
-        working = asyncio.create_task(made.node.runtime.run())
-        yield made
-        made.node.runtime.stop()
+    async with open_node(directory, executors=executors) as created:
+        working = asyncio.create_task(created.node.runtime.run())
+        yield created
+        created.node.runtime.stop()
         await working
 
 
@@ -36,28 +36,28 @@ async def working_node(directory: Path, executors: dict[str, Executor]) -> Async
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
     """A running node that allows commands."""
     owner = Owner(cluster=str(tmp_path), node="n1", incarnation="a")
-    async with working_node(tmp_path, build_executors(allow_commands=True, owner=owner)) as made:
-        yield made
+    async with working_node(tmp_path, build_executors(allow_commands=True, owner=owner)) as created:
+        yield created
 
 
 async def expire_session(node: LiveNode) -> None:
     """Expire the node's session, as the leader does after missed renewals."""
-    with node.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with node.read_view() as view:
+        session = view.session("n1")
     assert session is not None
     renewal = session.renewal + 10
     expired = ExpireSession(now_ms=node.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=renewal)
     node.log.apply([encode_command(expired)])
 
 
-def draft(*argv: str, max_retries: int = 0) -> JobRequest:
+def job_request(*argv: str, max_retries: int = 0) -> JobRequest:
     target = CommandTarget(argv=argv)
     return JobRequest(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0)
 
 
 async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
     created = await node.service.jobs.create(
-        draft("/bin/sh", "-c", "echo $HORAE_FENCE_TOKEN of $HORAE_ATTEMPT; exit 3")
+        job_request("/bin/sh", "-c", "echo $HORAE_FENCE_TOKEN of $HORAE_ATTEMPT; exit 3")
     )
     run = await node.wait_for_run(await node.service.jobs.run_now(created.job_id), RunState.DEAD)
     (attempt,) = run.attempts
@@ -71,12 +71,12 @@ async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -
     pid_pipe = tmp_path / "told"
     os.mkfifo(pid_pipe)
     line = f'[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap "" TERM; echo $$ > {pid_pipe}; while :; do sleep 600; done'
-    created = await node.service.jobs.create(draft("/bin/sh", "-c", line, max_retries=1))
+    created = await node.service.jobs.create(job_request("/bin/sh", "-c", line, max_retries=1))
     run = await node.service.jobs.run_now(created.job_id)
     pid = int(await asyncio.to_thread(pid_pipe.read_text))
     await expire_session(node)
     run = await node.wait_for_run(run, RunState.SUCCEEDED)
-    assert [one.outcome for one in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
+    assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
 
@@ -86,12 +86,12 @@ async def test_cancel_returns_only_after_the_process_is_gone(node: LiveNode, tmp
     pid_pipe = tmp_path / "told"
     os.mkfifo(pid_pipe)
     line = f"trap '' TERM; echo $$ > {pid_pipe}; while :; do sleep 600; done"
-    created = await node.service.jobs.create(draft("/bin/sh", "-c", line))
+    created = await node.service.jobs.create(job_request("/bin/sh", "-c", line))
     run = await node.service.jobs.run_now(created.job_id)
     pid = int(await asyncio.to_thread(pid_pipe.read_text))
     cancelled = await node.service.runs.cancel(run.run_id)
     assert (cancelled.effective, cancelled.run.state) == (True, RunState.CANCELLED)
-    assert [one.outcome for one in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
+    assert [attempt.outcome for attempt in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
 
@@ -106,7 +106,7 @@ async def test_expired_lease_kills_the_container(tmp_path: Path, docker_socket: 
         await until(docker_socket, f"horae-{run.run_id}-1", runs=True)
         await expire_session(node)
         run = await node.wait_for_run(run, RunState.SUCCEEDED)
-        assert [one.outcome for one in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
+        assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
         await until(docker_socket, f"horae-{run.run_id}-1", runs=False)
 
 
@@ -118,7 +118,7 @@ async def until(socket: str, name: str, *, runs: bool) -> None:
 
 
 def is_running(socket: str, name: str) -> bool:
-    return f"/{name}" in [one["Names"][0] for one in engine_request(socket, "GET", "/containers/json")]
+    return f"/{name}" in [item["Names"][0] for item in engine_request(socket, "GET", "/containers/json")]
 
 
 @pytest.mark.parametrize(
@@ -135,6 +135,6 @@ def test_unsupported_target_type_names_the_required_flag(kind: str, detail: str)
 
 async def test_run_stays_queued_until_a_node_supports_its_target_type(live: LiveNode) -> None:
     await live.wait_for_session()
-    created = await live.service.jobs.create(draft("true"))
+    created = await live.service.jobs.create(job_request("true"))
     run = await live.service.jobs.run_now(created.job_id)
     assert (run.state, run.reason) == (RunState.QUEUED, "waiting: no live node runs targets of type command")

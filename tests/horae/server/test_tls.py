@@ -33,11 +33,11 @@ def authority(tmp_path: Path) -> Authority:
 async def node_with(context: ssl.SSLContext) -> AsyncIterator[str]:
     """Serve a stub API over TLS and yield its 'host:port'."""
 
-    async def answer(request: web.Request) -> web.Response:
+    async def handle(request: web.Request) -> web.Response:
         return web.json_response({"scheme": request.scheme, "from": request.headers.get("Horae-Forwarded-By")})
 
     app = web.Application()
-    app.router.add_get("/v1/cluster", answer)
+    app.router.add_get("/v1/cluster", handle)
     listening = socket.create_server(("127.0.0.1", 0))
     port = listening.getsockname()[1]
     async with serving(app, listening, close_s=1.0, tls=context):
@@ -62,18 +62,19 @@ async def test_client_that_trusts_the_ca_connects(authority: Authority, tmp_path
     async with node_with(server_context(*authority.issue("n1"))) as address:
         async with Client(f"https://{address}", tls=client_context(authority.file)) as client:
             assert (await client.cluster())["scheme"] == "https"
-        answer = await Peers("n2", client_context(authority.file)).request(
+        response = await Peers("n2", client_context(authority.file)).request(
             "GET", address, "/v1/cluster", unreachable="?"
         )
-        assert b'"from": "n2"' in (answer.body or b"")  # type: ignore[operator]
+        assert b'"from": "n2"' in (response.body or b"")  # type: ignore[operator]
 
 
 async def test_certificate_from_an_untrusted_ca_is_rejected(authority: Authority, tmp_path: Path) -> None:
     other = Authority(tmp_path, "another")
     async with node_with(server_context(*authority.issue("n1"))) as address:
         async with Client(f"https://{address}", tls=client_context(other.file)) as client:
-            with pytest.raises(Unreachable, match="certificate"):
+            with pytest.raises(Unreachable, match="certificate") as raised:
                 await client.cluster()
+            assert raised.value.certificate_rejected
         with pytest.raises(PeerUnreachable, match=r"certificate.*--tls-ca"):
             await Peers("n2", client_context(other.file)).request(
                 "GET", address, "/v1/cluster", unreachable="no answer."
@@ -90,12 +91,12 @@ async def test_certificate_for_another_address_is_rejected(authority: Authority)
 
 
 async def test_plaintext_server_is_reported(authority: Authority) -> None:
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
         writer.close()
         await writer.wait_closed()
 
-    server = await asyncio.start_server(answer, "127.0.0.1", 0)
+    server = await asyncio.start_server(handle, "127.0.0.1", 0)
     address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
     async with server, Client(f"https://{address}", tls=client_context(authority.file)) as client:
         with pytest.raises(Unreachable, match="TLS handshake"):
@@ -112,11 +113,11 @@ async def test_renewed_certificate_is_used_without_a_restart(authority: Authorit
         assert not watched.reload()
         for new, old in zip(authority.issue("renewed"), (certificate, key), strict=True):
             shutil.copy(new, old)
-        looking = asyncio.create_task(tls.watch_files(every_s=0.01))
+        watcher = asyncio.create_task(tls.watch_files(every_s=0.01))
         async with asyncio.timeout(10):
             while (second := await shown_by(address, authority.file)) == first:
                 pass
-        looking.cancel()
+        watcher.cancel()
 
         certificate.write_text("half written")  # simulate a renewal in progress
         assert not watched.reload()

@@ -14,7 +14,7 @@ from tests.support.httpapi.servers import foreign_server, node_server
 
 async def test_each_spec_gets_a_result(client: Client) -> None:
     verdicts = await client.create_jobs([JOB, b"", b"no json", JOB | {"name": "other"}])
-    assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 400), (4, 201)]
+    assert [(result["line"], result["status"]) for result in verdicts] == [(1, 201), (3, 400), (4, 201)]
     assert (await client.job(verdicts[0]["job_id"]))["name"] == "beat"
     assert verdicts[1]["problem"]["status"] == 400
 
@@ -30,7 +30,7 @@ async def test_batch_fails_over_when_a_node_dies(api: TestClient) -> None:
     async with dying_server() as dying, Client(f"{dying},{api.make_url('/')}") as client:
         [verdict] = await client.create_jobs([JOB])
         assert verdict["status"] == 201
-        assert [one["job_id"] async for one in client.all_jobs()] == [verdict["job_id"]]
+        assert [item["job_id"] async for item in client.all_jobs()] == [verdict["job_id"]]
 
 
 @pytest.mark.parametrize("text", ["<html>", "[1]\n", "7\n"])
@@ -48,7 +48,7 @@ async def test_audit_entries_are_filtered_and_paginated(backend: Backend) -> Non
     for job_id, team in (("A", "red"), ("B", "blue"), ("C", "red")):
         backend.audit_put_job(job_id, team=team)
     async with node_server(backend) as address, Client(address) as client:
-        assert [one["number"] async for one in client.all_audit(team="red")] == [3, 1]
+        assert [item["number"] async for item in client.all_audit(team="red")] == [3, 1]
         page = await client.audit(limit=1, since="2026-11-30T01:00:00Z", until="2026-11-30T01:00:01Z")
-        assert [one["number"] for one in page["items"]] == [3]
+        assert [item["number"] for item in page["items"]] == [3]
         assert page["next_cursor"] is not None

@@ -29,10 +29,10 @@ async def test_job_lifecycle(client: Client) -> None:
     created = await client.create_job(JOB)
     job = await client.job(created["job_id"])
     assert (job["name"], job["version"]) == ("beat", 1)
-    assert [one["job_id"] async for one in client.all_jobs(team="default", q="beat")] == [created["job_id"]]
+    assert [item["job_id"] async for item in client.all_jobs(team="default", q="beat")] == [created["job_id"]]
     run = await client.run_job(created["job_id"], args={"day": 1})
     assert (await client.run(run["run_id"]))["kind"] == "manual"
-    assert [one["run_id"] async for one in client.all_runs(created["job_id"])] == [run["run_id"]]
+    assert [item["run_id"] async for item in client.all_runs(created["job_id"])] == [run["run_id"]]
     assert (await client.cancel_run(run["run_id"], reason="typo"))["reason"] == "cancelled: typo"
     changed = await client.update_job(created["job_id"], JOB | {"args": [1]}, version=1)
     assert (changed["args"], changed["version"], changed["effective"]) == ([1], 2, True)

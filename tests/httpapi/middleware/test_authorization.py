@@ -29,7 +29,7 @@ from tests.support.httpapi.backend import CLUSTER_SECRET, NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.route_roles import ROUTE_ROLES
 
-TOKENS_REQUIRED = Access(asks_tokens=True)
+TOKENS_REQUIRED = Access(requires_tokens=True)
 
 
 @pytest.fixture
@@ -90,7 +90,7 @@ async def test_probes_and_docs_need_no_token_but_metrics_do(api: TestClient, bac
 
 
 async def test_open_probes_are_configurable(backend: Backend) -> None:
-    access = Access(asks_tokens=True, open_probes=("metrics",))
+    access = Access(requires_tokens=True, open_probes=("metrics",))
     async with serve(backend, access=access) as api:
         statuses = [(await api.get(f"/{name}")).status for name in ("metrics", "healthz", "readyz")]
     assert statuses == [200, 401, 401]

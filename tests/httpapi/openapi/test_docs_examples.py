@@ -105,7 +105,7 @@ def test_example_is_valid(example: Example) -> None:
 
 
 def test_docs_have_json_yaml_and_python_examples() -> None:
-    assert {"json", "yaml", "python"} <= {one.kind for one in EXAMPLES}
+    assert {"json", "yaml", "python"} <= {item.kind for item in EXAMPLES}
 
 
 @pytest.mark.parametrize(

@@ -37,11 +37,11 @@ async def test_team_token_sees_only_its_teams_entries(backend: Backend) -> None:
     backend.audit_put_job("A", team="red")
     backend.audit_put_job("B", team="blue")
     backend.audit(commands.NoteAction(now_ms=NOW_MS, verb="backup"))
-    async with serve(backend, access=Access(asks_tokens=True)) as api:
+    async with serve(backend, access=Access(requires_tokens=True)) as api:
         seen = {}
         for team in ("blue", None):
             response = await api.get("/v1/audit", headers=await backend.auth("admin", team))
-            seen[team] = [one["number"] for one in (await response.json())["items"]]
+            seen[team] = [item["number"] for item in (await response.json())["items"]]
         assert seen == {"blue": [2], None: [3, 2, 1]}
         assert (await api.get("/v1/audit", headers=await backend.auth("editor"))).status == 403
 

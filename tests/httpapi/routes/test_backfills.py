@@ -53,7 +53,7 @@ async def test_backfill_is_started_listed_and_cancelled(api: TestClient) -> None
     assert (first["overlap_policy"], second["overlap_policy"]) == (None, "replace")
     page = await (await api.get(f"/v1/jobs/{job_id}/backfills?limit=1")).json()
     rest = await (await api.get(f"/v1/jobs/{job_id}/backfills", params={"cursor": page["next_cursor"]})).json()
-    assert {one["backfill_id"] for one in (*page["items"], *rest["items"])} == {
+    assert {item["backfill_id"] for item in (*page["items"], *rest["items"])} == {
         first["backfill_id"],
         second["backfill_id"],
     }

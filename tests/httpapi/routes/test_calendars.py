@@ -42,9 +42,9 @@ async def test_calendars_are_paginated(api: TestClient) -> None:
     for name in "bca":
         await put(api, name)
     first = await (await api.get("/v1/calendars?limit=2")).json()
-    assert [one["name"] for one in first["items"]] == ["a", "b"]
+    assert [item["name"] for item in first["items"]] == ["a", "b"]
     rest = await (await api.get("/v1/calendars", params={"cursor": first["next_cursor"]})).json()
-    assert [one["name"] for one in rest["items"]] == ["c"] and rest["next_cursor"] is None
+    assert [item["name"] for item in rest["items"]] == ["c"] and rest["next_cursor"] is None
 
 
 async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -> None:
@@ -83,7 +83,7 @@ async def test_client_manages_calendars(api: TestClient) -> None:
     async with Client(str(api.make_url("/"))) as client:
         created = await client.put_calendar("x", ["2026-12-25"], tz="UTC", version=0)
         assert await client.calendar("x") == created
-        assert [one["name"] async for one in client.all_calendars()] == ["x"]
+        assert [item["name"] async for item in client.all_calendars()] == ["x"]
         with pytest.raises(Refused):
             await client.delete_calendar("x", version=9)
         await client.delete_calendar("x", version=1)

@@ -55,7 +55,7 @@ async def test_secrets_are_paginated_by_team_and_name(api: TestClient) -> None:
         found, cursor = [], ""
         while True:
             page = await (await api.get(f"/v1/secrets?limit=1{where}{cursor}")).json()
-            found += [f"{one['team']}/{one['name']}" for one in page["items"]]
+            found += [f"{item['team']}/{item['name']}" for item in page["items"]]
             if page["next_cursor"] is None:
                 return found
             cursor = f"&cursor={page['next_cursor']}"

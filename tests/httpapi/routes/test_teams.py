@@ -71,9 +71,9 @@ async def test_teams_are_paginated(api: TestClient) -> None:
     for team in ("analytics", "zoo"):
         await put(api, {}, team=team)
     first = await (await api.get("/v1/teams?limit=2")).json()
-    assert [one["team"] for one in first["items"]] == ["analytics", "billing"]
+    assert [item["team"] for item in first["items"]] == ["analytics", "billing"]
     rest = await (await api.get(f"/v1/teams?limit=2&cursor={first['next_cursor']}")).json()
-    assert ([one["team"] for one in rest["items"]], rest["next_cursor"]) == (["zoo"], None)
+    assert ([item["team"] for item in rest["items"]], rest["next_cursor"]) == (["zoo"], None)
     assert (await api.get("/v1/teams?cursor=x")).status == 400
     assert (await api.get("/v1/teams?team=a")).status == 400
 
@@ -129,7 +129,7 @@ async def test_client_manages_teams(api: TestClient) -> None:
         assert (await client.put_team("red", {"weight": 2}, version=0))["version"] == 1
         await client.put_team("blue", {})
         assert (await client.team("red", consistency="local"))["weight"] == 2
-        assert [one["team"] async for one in client.all_teams()] == ["blue", "red"]
+        assert [item["team"] async for item in client.all_teams()] == ["blue", "red"]
         await client.delete_team("red", version=1)
         with pytest.raises(Refused) as rejected:
             await client.team("red")

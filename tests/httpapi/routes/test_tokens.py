@@ -42,7 +42,7 @@ async def test_tokens_are_paginated_and_filtered_by_team(api: TestClient) -> Non
     names, query = [], "limit=1&team=red"
     while True:
         page = await (await api.get(f"/v1/tokens?{query}")).json()
-        names += [one["name"] for one in page["items"]]
+        names += [item["name"] for item in page["items"]]
         if page["next_cursor"] is None:
             break
         query = f"limit=1&team=red&cursor={page['next_cursor']}"

@@ -104,6 +104,6 @@ def test_assets_are_package_data() -> None:
 
 
 async def test_root_redirects_to_the_dashboard_without_a_token(backend: Backend) -> None:
-    async with serve(backend, access=Access(asks_tokens=True)) as api:
+    async with serve(backend, access=Access(requires_tokens=True)) as api:
         response = await api.get("/")
         assert (response.status, response.url.path) == (200, "/ui")

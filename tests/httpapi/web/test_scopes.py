@@ -91,13 +91,15 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /readyz", "", None, 200),
 ]
 HANDLERS = {
-    f"{one.method} {one.path.replace(':[^/:]+', '')}": one.handler for module in ROUTE_MODULES for one in module.route
+    f"{route.method} {route.path.replace(':[^/:]+', '')}": route.handler
+    for module in ROUTE_MODULES
+    for route in module.route
 }
 
 
 @pytest.fixture
 async def api(backend: Backend) -> AsyncIterator[TestClient]:
-    async with serve(backend, access=Access(asks_tokens=True, open_probes=())) as client:
+    async with serve(backend, access=Access(requires_tokens=True, open_probes=())) as client:
         yield client
 
 

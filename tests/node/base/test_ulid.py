@@ -18,9 +18,9 @@ def test_encoding_matches_the_specification() -> None:
 def test_ulids_increase_when_the_clock_stops_or_steps_back(times: list[int], same: bytes) -> None:
     clock = iter(times)
     source = UlidSource(wall_ms=lambda: next(clock), random_bytes=lambda count: same)
-    made = [source() for _ in times]
-    assert made == sorted(set(made))
-    assert all(len(one) == ULID_LENGTH and set(one) <= set(ALPHABET) for one in made)
+    created = [source() for _ in times]
+    assert created == sorted(set(created))
+    assert all(len(item) == ULID_LENGTH and set(item) <= set(ALPHABET) for item in created)
 
 
 def test_random_part_overflows_into_the_next_millisecond() -> None:

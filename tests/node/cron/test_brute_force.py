@@ -113,12 +113,12 @@ def check_change(rng: random.Random, tz: str, change_s: int, samples: int) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("tz", "year", "why"), UNUSUAL_CHANGES, ids=lambda value: str(value).replace("/", "-"))
-def test_ticks_match_brute_force_around_unusual_changes(tz: str, year: int, why: str) -> None:
+@pytest.mark.parametrize(("tz", "year", "description"), UNUSUAL_CHANGES, ids=lambda value: str(value).replace("/", "-"))
+def test_ticks_match_brute_force_around_unusual_changes(tz: str, year: int, description: str) -> None:
     """Covers nomad#5410 and celery#6438."""
     rng = random.Random(f"{tz} {year}")
     changes = changes_of(ZoneInfo(tz), year, year + 1)
-    assert changes, why
+    assert changes, description
     for change_s in changes:
         check_change(rng, tz, change_s, samples=3)
 

@@ -20,8 +20,8 @@ from tests.support.node.leader import loop_of, open_session, run_step
 async def test_leader_assigns_every_bucket(idle: LiveNode) -> None:
     idle.log.apply([open_session("n1"), open_session("n2")])
     await run_step(loop_of(idle))
-    with idle.read_view() as snapshot:
-        assert Counter(owner.node for owner in snapshot.buckets()) == {"n1": 512, "n2": 512}
+    with idle.read_view() as view:
+        assert Counter(owner.node for owner in view.buckets()) == {"n1": 512, "n2": 512}
 
 
 async def test_follower_proposes_nothing(idle: LiveNode) -> None:
@@ -39,12 +39,12 @@ async def test_all_claims_of_an_ended_session_are_requeued_in_one_step(idle: Liv
     runs = [encode_command(RunNow(now_ms=1000, job_id="A", nonce=str(number))) for number in range(count)]
     idle.log.apply([open_session("n2"), encode_command(PutJob(now_ms=1000, job=job)), *runs])
     idle.log.apply([open_session("n2", incarnation=2, slots=0)])
-    with idle.read_view() as snapshot:
-        assert snapshot.ended_sessions() == [("n2", 1)]
+    with idle.read_view() as view:
+        assert view.ended_sessions() == [("n2", 1)]
     await run_step(loop_of(idle))
-    with idle.read_view() as snapshot:
-        assert snapshot.ended_sessions() == []
-        assert snapshot.queue_depth()[5] == count
+    with idle.read_view() as view:
+        assert view.ended_sessions() == []
+        assert view.queue_depth()[5] == count
 
 
 async def test_action_without_a_response_is_retried(idle: LiveNode) -> None:
@@ -54,8 +54,8 @@ async def test_action_without_a_response_is_retried(idle: LiveNode) -> None:
     await run_step(loop)
     idle.log.cut = None
     await run_step(loop)
-    with idle.read_view() as snapshot:
-        assert {owner.node for owner in snapshot.buckets()} == {"n1"}
+    with idle.read_view() as view:
+        assert {owner.node for owner in view.buckets()} == {"n1"}
 
 
 async def test_actions_are_logged_with_the_affected_nodes(idle: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
@@ -78,8 +78,8 @@ async def test_suspect_node_gets_no_runs_until_it_renews(idle: LiveNode) -> None
         idle.log.apply([encode_command(command)])
 
     def suspects() -> set[str]:
-        with idle.read_view() as snapshot:
-            return {session.node for session in snapshot.sessions() if session.suspect}
+        with idle.read_view() as view:
+            return {session.node for session in view.sessions() if session.suspect}
 
     def holders(nonce: str) -> dict[str, int]:
         runs = [
@@ -87,8 +87,8 @@ async def test_suspect_node_gets_no_runs_until_it_renews(idle: LiveNode) -> None
             for number in range(8)
         ]
         idle.log.apply(runs)
-        with idle.read_view() as snapshot:
-            return {node: len(list(snapshot.claims_of(node, 1))) for node in ("n1", "n2")}
+        with idle.read_view() as view:
+            return {node: len(list(view.claims_of(node, 1))) for node in ("n1", "n2")}
 
     idle.clock.stop()
     job = Job(job_id="A", name="a", team="t", target=NoopTarget(), created_ms=1, updated_ms=1)

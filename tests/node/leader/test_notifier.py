@@ -22,7 +22,7 @@ from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.records import Notification
-from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.node.leader import URL, create_dead_runs
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
@@ -37,12 +37,12 @@ class Receiver:
         self.error: str | None = None
         self.open = asyncio.Event()
         self.open.set()
-        self.came = asyncio.Event()
+        self.received = asyncio.Event()
 
     async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
         self.messages.append((url, msgspec.json.decode(body), headers))
         self.raw.append((url, body))
-        self.came.set()
+        self.received.set()
         await self.open.wait()
         return self.error
 
@@ -87,8 +87,8 @@ async def test_notification_is_unsigned_without_a_signing_secret(idle: LiveNode)
 
 
 def outbox(idle: LiveNode) -> list[Notification]:
-    with idle.read_view() as snapshot:
-        return list(snapshot.notifications_until(2**47 - 1))
+    with idle.read_view() as view:
+        return list(view.notifications_until(2**47 - 1))
 
 
 async def test_dead_run_is_notified_once_and_leaves_the_outbox(idle: LiveNode) -> None:
@@ -187,7 +187,7 @@ async def test_delivery_interrupted_by_shutdown_stays_in_the_outbox(idle: LiveNo
     loop = loop_of(idle, receiver)
     create_dead_runs(idle, "A")
     work = asyncio.create_task(loop.run())
-    await receiver.came.wait()
+    await receiver.received.wait()
     work.cancel()
     await asyncio.wait([work])
     await loop.wait_idle()
@@ -206,14 +206,14 @@ async def test_no_notification_is_lost_across_crashes_and_lost_responses(idle: L
         seen = len(receiver.messages)
         receiver.error = rng.choice((None, "HTTP 503"))
         idle.log.cut = rng.choice((None, None, NoQuorum()))
-        idle.log.lose_answers = rng.choice((None, OutcomeUnknown()))
+        idle.log.error_after_apply = rng.choice((None, OutcomeUnknown()))
         idle.clock.ahead_s += rng.choice((0.0, 1.0, 3600.0))
         await run_step(loop)
         if receiver.error is None:
             taken.update(receiver.ids()[seen:])
         if rng.random() < 0.3:
             loop = loop_of(idle, receiver)  # A new leader takes over.
-    idle.log.cut = idle.log.lose_answers = receiver.error = None
+    idle.log.cut = idle.log.error_after_apply = receiver.error = None
     idle.clock.ahead_s += 7200.0
     while outbox(idle):
         seen = len(receiver.messages)
@@ -242,7 +242,7 @@ async def test_internal_error_affects_only_one_notification(idle: LiveNode, monk
     create_dead_runs(idle, "A", url="http://u:p[@[::1]:9/")
     create_dead_runs(idle, "B")
     await run_step(loop_of(idle, Buggy()))
-    assert [(one.job_id, one.tries) for one in outbox(idle)] == [("A", 1)]
+    assert [(notification.job_id, notification.tries) for notification in outbox(idle)] == [("A", 1)]
     assert error_counts["notification"] == 1
 
 
@@ -252,8 +252,8 @@ VALUE = "hunter2/and more"
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    async with made_node(tmp_path, WITH_CLUSTER_SECRET) as made:
-        yield made
+    async with open_node(tmp_path, WITH_CLUSTER_SECRET) as created:
+        yield created
 
 
 async def test_url_and_signing_secret_are_resolved_from_team_secrets(node: LiveNode) -> None:

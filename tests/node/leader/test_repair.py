@@ -174,8 +174,8 @@ async def lead_for(loop: LeaderLoop, idle: LiveNode, seconds: float, *, draining
 
 
 def renew(idle: LiveNode, *, draining: bool = False) -> None:
-    with idle.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with idle.read_view() as view:
+        session = view.session("n1")
     assert session is not None
     idle.log.apply(
         [
@@ -193,8 +193,8 @@ def renew(idle: LiveNode, *, draining: bool = False) -> None:
 
 
 def state_of(idle: LiveNode, run_id: str) -> RunState:
-    with idle.read_view() as snapshot:
-        run = snapshot.run(run_id)
+    with idle.read_view() as view:
+        run = view.run(run_id)
     assert run is not None
     return run.state
 
@@ -213,8 +213,8 @@ async def failed_run(idle: LiveNode) -> str:
             encode_command(RunNow(now_ms=now_ms, job_id="A", nonce="x")),
         ]
     )
-    with idle.read_view() as snapshot:
-        [(run_id, token)] = snapshot.claims_of("n1", 1)
+    with idle.read_view() as view:
+        [(run_id, token)] = view.claims_of("n1", 1)
     idle.log.apply(
         [
             encode_command(
@@ -305,4 +305,4 @@ async def test_healthy_cluster_needs_no_repair(idle: LiveNode) -> None:
     await run_step(loop)
     idle.log.commands.clear()
     await lead_for(loop, idle, START_DELAY_S + 60)
-    assert {type(one) for one in map(decode_command, idle.log.commands)} == {RenewSession}
+    assert {type(command) for command in map(decode_command, idle.log.commands)} == {RenewSession}

@@ -27,13 +27,13 @@ def job(job_id: str, **fields: object) -> Job:
 
 @dataclass
 class FakeView:
-    """A fake RetentionView. `runs` counts each job's expired runs, and `asked` records the queries."""
+    """A fake RetentionView. `runs` counts each job's expired runs, and `queries` records the queries."""
 
     live: list[Job]
     deleted: list[Job] = field(default_factory=list)
     runs: dict[str, int] = field(default_factory=dict)
     teams: dict[str, Team] = field(default_factory=dict)
-    asked: list[tuple[str, RetentionRule]] = field(default_factory=list)
+    queries: list[tuple[str, RetentionRule]] = field(default_factory=list)
     now_ms: int | None = NOW_MS
 
     def clock_ms(self) -> int | None:
@@ -49,7 +49,7 @@ class FakeView:
         return [job for job in self.deleted if job.job_id > after_id][:limit]
 
     def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords:
-        self.asked.append((job.job_id, keep))
+        self.queries.append((job.job_id, keep))
         count = min(self.runs.get(job.job_id, 0), runs_max)
         if not count:
             return ExpiredRecords(None, 0)
@@ -68,7 +68,7 @@ def steps_of(scan: RetentionScan, view: FakeView) -> list[dict[str, int]]:
 def test_scan_visits_every_live_and_deleted_job_once() -> None:
     view = FakeView([job(f"J{number:03d}") for number in range(130)], deleted=[job("D1"), job("D2")])
     steps_of(RetentionScan(keep_days=90), view)
-    assert [job_id for job_id, _ in view.asked] == [*(f"J{number:03d}" for number in range(130)), "D1", "D2"]
+    assert [job_id for job_id, _ in view.queries] == [*(f"J{number:03d}" for number in range(130)), "D1", "D2"]
 
 
 def test_long_history_is_pruned_in_several_commands() -> None:
@@ -80,14 +80,14 @@ def test_long_history_is_pruned_in_several_commands() -> None:
 def test_step_is_bounded_even_if_nothing_has_expired() -> None:
     view = FakeView([job(f"J{number:03d}") for number in range(130)])
     RetentionScan(keep_days=90).step(view)
-    assert len(view.asked) == STEP_COST_MAX // JOB_COST
+    assert len(view.queries) == STEP_COST_MAX // JOB_COST
 
 
 def test_retention_falls_back_from_job_to_team_to_cluster() -> None:
     jobs = [job("A"), job("B", team="u"), job("C", team="u", keep_days=2.5, keep_runs=7), job("D", keep_runs=9)]
     view = FakeView(jobs, teams={"u": Team(team="u", keep_days=30, keep_runs=100), "t": Team(team="t")})
     steps_of(RetentionScan(keep_days=90), view)
-    assert [keep for _, keep in view.asked] == [
+    assert [keep for _, keep in view.queries] == [
         RetentionRule(after_ms=NOW_MS - 90 * DAY_MS, runs=None),
         RetentionRule(after_ms=NOW_MS - 30 * DAY_MS, runs=100),
         RetentionRule(after_ms=NOW_MS - 5 * DAY_MS // 2, runs=7),
@@ -98,7 +98,7 @@ def test_retention_falls_back_from_job_to_team_to_cluster() -> None:
 def test_nothing_is_pruned_without_a_cluster_clock() -> None:
     view = FakeView([job("A")], runs={"A": 1}, now_ms=None)
     assert RetentionScan(keep_days=90).step(view) == []
-    assert view.asked == []
+    assert view.queries == []
 
 
 def loop_of(idle: LiveNode) -> RetentionLoop:
@@ -126,13 +126,13 @@ async def test_deleted_job_loses_its_history_and_then_its_definition(idle: LiveN
     create_dead_runs(idle, "A")
     delete_and_wait(idle, "A")
     await scan_all(loop)
-    with idle.read_view() as snapshot:
-        assert snapshot.runs_of_job("A").items == []
-        assert snapshot.job("A") is not None
+    with idle.read_view() as view:
+        assert view.runs_of_job("A").items == []
+        assert view.job("A") is not None
     await scan_all(loop)
-    with idle.read_view() as snapshot:
-        assert snapshot.job("A") is None
-        assert snapshot.counters().runs_pruned == 1
+    with idle.read_view() as view:
+        assert view.job("A") is None
+        assert view.counters().runs_pruned == 1
 
 
 async def test_follower_prunes_nothing(idle: LiveNode) -> None:
@@ -141,8 +141,8 @@ async def test_follower_prunes_nothing(idle: LiveNode) -> None:
     delete_and_wait(idle, "A")
     idle.log.role = Role.FOLLOWER
     assert await loop.step() is False
-    with idle.read_view() as snapshot:
-        assert len(snapshot.runs_of_job("A").items) == 1
+    with idle.read_view() as view:
+        assert len(view.runs_of_job("A").items) == 1
 
 
 async def test_failed_prune_is_retried_by_the_next_scan(idle: LiveNode) -> None:
@@ -153,5 +153,5 @@ async def test_failed_prune_is_retried_by_the_next_scan(idle: LiveNode) -> None:
     await scan_all(loop)
     idle.log.cut = None
     await scan_all(loop)
-    with idle.read_view() as snapshot:
-        assert snapshot.runs_of_job("A").items == []
+    with idle.read_view() as view:
+        assert view.runs_of_job("A").items == []

@@ -18,7 +18,7 @@ from node.runlogs.store import RunLogs
 from node.runlogs.truncated import TruncatedLog, encode_log
 from statemachine.protocol.codec import encode_event
 from statemachine.protocol.events import RunsPruned
-from tests.support.node.fixtures import made_node
+from tests.support.node.fixtures import open_node
 from tests.support.node.object_stores import MemoryStore
 
 ONE = TruncatedLog(head=b"one")
@@ -152,7 +152,7 @@ async def test_archived_log_is_deleted_only_if_in_store_is_set(tmp_path: Path, s
 
 
 async def test_only_the_node_that_pruned_a_run_deletes_its_archived_log(tmp_path: Path, store: MemoryStore) -> None:
-    async with made_node(tmp_path, log_store=store) as idle:
+    async with open_node(tmp_path, log_store=store) as idle:
         for node, left in (("n2", [key(1)]), ("n1", [])):
             store.objects[key(1)] = encode_log(ONE)
             idle.node.runtime._on_events(1, [encode_event(RunsPruned(runs=((run_id(1), 1),), by=node))])

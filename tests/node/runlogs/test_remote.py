@@ -60,14 +60,14 @@ async def test_prefixes_isolate_stores_in_one_bucket(endpoint: str, credentials:
     assert (await others.get("k"), await open_store(f"s3://{BUCKET}", endpoint).get("ones/k")) == (None, b"x")
 
 
-@pytest.mark.parametrize("trouble", ["wrong secret", "no such bucket", "unreachable"])
+@pytest.mark.parametrize("problem", ["wrong secret", "no such bucket", "unreachable"])
 async def test_store_error_is_one_line_without_secrets(
-    endpoint: str, credentials: None, monkeypatch: pytest.MonkeyPatch, trouble: str
+    endpoint: str, credentials: None, monkeypatch: pytest.MonkeyPatch, problem: str
 ) -> None:
-    if trouble == "wrong secret":
+    if problem == "wrong secret":
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY + "x")
-    bucket = "another-bucket" if trouble == "no such bucket" else BUCKET
-    store = open_store(f"s3://{bucket}", "http://127.0.0.1:1" if trouble == "unreachable" else endpoint)
+    bucket = "another-bucket" if problem == "no such bucket" else BUCKET
+    store = open_store(f"s3://{bucket}", "http://127.0.0.1:1" if problem == "unreachable" else endpoint)
     with pytest.raises(StoreError) as error:
         await store.put("k", b"x")
     message = str(error.value)

@@ -14,7 +14,7 @@ from aiohttp.test_utils import TestServer
 
 from node.interface import HttpTarget, JobRequest, RunState
 from node.runlogs.s3 import open_store
-from tests.support.node.fixtures import LiveNode, made_node
+from tests.support.node.fixtures import LiveNode, open_node
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
 
 OUTPUT = b"rows: 3\n" * 20_000
@@ -30,7 +30,7 @@ def endpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 
 @pytest.fixture
 async def archiving(tmp_path: Path, endpoint: str) -> AsyncIterator[LiveNode]:
-    async with made_node(tmp_path, log_store=open_store(f"s3://{BUCKET}/prod", endpoint)) as node:
+    async with open_node(tmp_path, log_store=open_store(f"s3://{BUCKET}/prod", endpoint)) as node:
         task = asyncio.create_task(node.node.runtime.run())
         yield node
         node.node.runtime.stop()

@@ -142,7 +142,7 @@ class SegmentsModel(RuleBasedStateMachine):
         self._expected.clear()
 
     @invariant()
-    def holds_what_was_appended_and_not_removed(self) -> None:
+    def contents_match_the_model(self) -> None:
         found = {name(number): self._segments.read(FOLDER, name(number)) for number in range(13)}
         assert {key: data for key, data in found.items() if data is not None} == self._expected
 

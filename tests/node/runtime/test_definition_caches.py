@@ -13,24 +13,24 @@ from node.state_view import NodeReadView
 from node.worker import assignment
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 ARGS_BYTES = 60_000
 
 
 async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 3 * ARGS_BYTES)
-    drafts = [draft(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(20)]
-    job_ids = [(await idle.service.jobs.create(one)).job_id for one in drafts]
+    requests = [job_request(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(20)]
+    job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
     works, plans = assignment.AttemptBuilder(""), PlanCache(make_plan)
     tracemalloc.start()
     try:
-        with idle.read_view() as snapshot:
-            view = NodeReadView(snapshot)
+        with idle.read_view() as read_view:
+            view = NodeReadView(read_view)
             for job_id in job_ids:
-                run = snapshot.runs_of_job(job_id).items[0]
+                run = read_view.runs_of_job(job_id).items[0]
                 assert works.build(view, claim_event(replace(run, session=1))) is not None
                 assert plans.plan(view, job_id, 1) is not None
         retained_bytes, _ = tracemalloc.get_traced_memory()

@@ -37,7 +37,7 @@ class JobSettings:
     every_s: int
     takes_ms: int
 
-    def draft(self, name: str) -> JobRequest:
+    def job_request(self, name: str) -> JobRequest:
         return JobRequest(
             name=name,
             schedule=f"@every {self.every_s}s",
@@ -106,10 +106,10 @@ class Scenario:
         self.pauses: list[tuple[str, float, float]] = []
         """(job id, time at which the pause was confirmed effective, time of the resume request)."""
         for number, kind in enumerate(kinds):
-            draft = kind.draft(f"job-{number}")
-            made = self._must_call(lambda one, draft=draft: one.jobs.create(draft))
-            assert made.next_run_ms is not None
-            self.first_ms[made.job_id] = made.next_run_ms
+            request = kind.job_request(f"job-{number}")
+            created = self._must_call(lambda one, request=request: one.jobs.create(request))
+            assert created.next_run_ms is not None
+            self.first_ms[created.job_id] = created.next_run_ms
         self.job_ids = list(self.first_ms)
 
     def play(self, steps: Sequence[Step]) -> None:
@@ -165,7 +165,7 @@ class Scenario:
         return response
 
     def runs(self, job_id: str) -> list[Run]:
-        return self.cluster.look(lambda snapshot: runs_of(snapshot, job_id))
+        return self.cluster.read(lambda view: runs_of(view, job_id))
 
     def attempts(self, job_id: str) -> list[Attempt]:
         """Return the job's attempts in start order."""
@@ -201,7 +201,7 @@ def check_in_order(attempts: Sequence[Attempt], runs: Sequence[Run]) -> None:
 
 def check_each_tick_once(scenario: Scenario, job_id: str) -> None:
     """Check that each tick before the job's next tick has one record. Later records must be skips from a pause."""
-    job = scenario.cluster.look(lambda snapshot: snapshot.job(job_id))
+    job = scenario.cluster.read(lambda view: view.job(job_id))
     assert job is not None and job.first_due_ms is not None
     every_ms = 1000 * scenario.kinds[scenario.job_ids.index(job_id)].every_s
     first_ms, runs = scenario.first_ms[job_id], scenario.runs(job_id)
@@ -229,8 +229,8 @@ def check_pauses(scenario: Scenario, job_id: str, attempts: Sequence[Attempt]) -
     """Check that no run starts while its job is paused. Retries may continue."""
     for paused_id, from_s, to_s in scenario.pauses:
         if paused_id == job_id:
-            begun = [one for one in attempts if one.number == 1 and from_s < one.begun_s < to_s]
-            assert begun == []
+            started = [attempt for attempt in attempts if attempt.number == 1 and from_s < attempt.begun_s < to_s]
+            assert started == []
 
 
 def run_scenario(kinds: Sequence[JobSettings], steps: Sequence[Step]) -> Scenario:

@@ -36,17 +36,17 @@ def two_jobs(root: Path, **fields: object) -> Iterator[tuple[MemoryCluster, str]
 
     def create(name: str, takes_ms: int, **fields: object) -> str:
         target = HttpTarget(url=f"http://t.example/{takes_ms}")
-        draft = JobRequest(name=name, schedule="@every 2s", target=target, backoff_base_s=0.1, **fields)
-        return cluster.call(lambda service: service.jobs.create(draft)).job_id
+        request = JobRequest(name=name, schedule="@every 2s", target=target, backoff_base_s=0.1, **fields)
+        return cluster.call(lambda service: service.jobs.create(request)).job_id
 
     with closing(MemoryCluster(root)) as cluster:
         cluster.run(2)
         healthy = create("healthy", 10)
         yield cluster, create("broken", 2500, **fields)
-        history = cluster.look(lambda state: state.runs_of_job(healthy, to_ms=cluster.now_ms - 1500).items)
+        history = cluster.read(lambda state: state.runs_of_job(healthy, to_ms=cluster.now_ms - 1500).items)
         assert len(history) >= (cluster.now_s - 4) // 2, root.name
         assert {run.state for run in history} == {RunState.SUCCEEDED}, root.name
-        assert cluster.look(lambda state: state.job(healthy).quarantine) is None, root.name
+        assert cluster.read(lambda state: state.job(healthy).quarantine) is None, root.name
 
 
 def exercise(cluster: MemoryCluster, job_id: str) -> None:
@@ -93,7 +93,7 @@ def test_a_bug_anywhere_in_apply_affects_only_its_job(tmp_path: Path) -> None:
         with pytest.MonkeyPatch.context() as patch, two_jobs(tmp_path / name, overlap_policy=policy) as (cluster, job):
             plant_bug(patch, name, job)
             exercise(cluster, job)
-            assert cluster.look(lambda state: state.counters()).commands_failed > 0, name
+            assert cluster.read(lambda state: state.counters()).commands_failed > 0, name
 
 
 @pytest.mark.parametrize("name", EXECUTION_PATH)
@@ -104,7 +104,7 @@ def test_a_bug_in_the_worker_fails_only_that_attempt(
     with two_jobs(tmp_path, max_retries=0) as (cluster, job_id):
         plant_bug(monkeypatch, name, job_id)
         cluster.run(10)
-        assert cluster.look(lambda state: state.job_stats(job_id)).dead > 0
+        assert cluster.read(lambda state: state.job_stats(job_id)).dead > 0
     assert error_counts["attempt"] > before
     assert SECRET not in caplog.text
 

@@ -30,26 +30,26 @@ def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
         yield started
 
 
-def draft(takes_ms: int = 10, **fields: Any) -> JobRequest:
+def job_request(takes_ms: int = 10, **fields: Any) -> JobRequest:
     defaults = {"name": "job", "schedule": "@every 2s", "max_retries": 0, "timeout_s": 3600}
     return JobRequest(target=HttpTarget(url=f"http://target/{takes_ms}"), **(defaults | fields))
 
 
 def create(cluster: MemoryCluster, takes_ms: int = 10, **fields: Any) -> str:
-    created = cluster.call(lambda service: service.jobs.create(draft(takes_ms, **fields)))
+    created = cluster.call(lambda service: service.jobs.create(job_request(takes_ms, **fields)))
     assert created is not None
     return created.job_id
 
 
 def runs(cluster: MemoryCluster, job_id: str) -> list[Run]:
-    return cluster.look(lambda snapshot: snapshot.runs_of_job(job_id).items)[::-1]
+    return cluster.read(lambda view: view.runs_of_job(job_id).items)[::-1]
 
 
 def test_max_runs_ignores_ticks_skipped_for_overlap(cluster: MemoryCluster) -> None:
     job_id = create(cluster, 7000, max_runs=3, overlap_policy="skip", after_completion="delete")
     cluster.run(40)
-    assert [round(one.begun_s - cluster.attempts[0].begun_s, 1) for one in cluster.attempts] == [0, 8, 16]
-    job = cluster.look(lambda snapshot: snapshot.job(job_id))
+    assert [round(attempt.begun_s - cluster.attempts[0].begun_s, 1) for attempt in cluster.attempts] == [0, 8, 16]
+    job = cluster.read(lambda view: view.job(job_id))
     assert job is not None and job.deleted_ms is not None
 
 
@@ -64,7 +64,7 @@ def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryClu
         cluster.run(10)
         assert cluster.call(lambda service: service.jobs.resume(job_id))
     elif event == "reschedule":
-        assert cluster.call(lambda service: service.jobs.update(job_id, draft(schedule="@every 3s", **fields)))
+        assert cluster.call(lambda service: service.jobs.update(job_id, job_request(schedule="@every 3s", **fields)))
     else:
         cluster.crash(cluster.attempts[0].node, downtime_s=60)
     cluster.run(25)
@@ -78,16 +78,16 @@ def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
         assert node is not None
         node.runtime.worker.on_session_event(SetDraining(on=True))
     cluster.run(2)
-    innocent = [create(cluster, 20_000, name=f"innocent-{number}", max_runs=1) for number in range(3)]
-    culprit = create(cluster, 20_000, name="culprit", max_runs=1)
+    bystanders = [create(cluster, 20_000, name=f"innocent-{number}", max_runs=1) for number in range(3)]
+    crashing = create(cluster, 20_000, name="culprit", max_runs=1)
     for _ in range(200):
         cluster.run(1)
-        for one in cluster.attempts:
-            if one.job_id == culprit and one.ended_s == float("inf"):
-                cluster.crash(one.node, downtime_s=1)
-    [run] = runs(cluster, culprit)
+        for attempt in cluster.attempts:
+            if attempt.job_id == crashing and attempt.ended_s == float("inf"):
+                cluster.crash(attempt.node, downtime_s=1)
+    [run] = runs(cluster, crashing)
     assert (run.state, run.reason, len(run.attempts)) == ("dead", "lost", LOSSES_MAX)
-    for job_id in innocent:
+    for job_id in bystanders:
         [run] = runs(cluster, job_id)
         assert (run.state, run.losses) == ("succeeded", ISOLATE_AFTER_LOSSES)
 
@@ -127,7 +127,7 @@ def test_an_indefinite_start_is_repeated_and_runs_once(cluster: MemoryCluster, m
     cluster.run(3)
     assert first.run_id is not None and not cluster.attempts
     cluster.run(5)
-    assert [one.token for one in cluster.attempts] == [1]
+    assert [attempt.token for attempt in cluster.attempts] == [1]
 
 
 def test_a_start_granted_after_the_lease_lapsed_is_redelivered(
@@ -152,7 +152,7 @@ def test_a_pause_or_cancel_overtakes_a_committed_start(
     reply = cluster.call(lambda api: api.jobs.pause(job_id) if state == "skipped" else api.runs.cancel(run_id))
     assert reply is not None and reply.effective
     cluster.run(6)
-    assert run_id not in {one.run_id for one in cluster.attempts}
+    assert run_id not in {attempt.run_id for attempt in cluster.attempts}
     assert runs(cluster, job_id)[0].state == state
 
 

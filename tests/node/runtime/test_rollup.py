@@ -18,8 +18,8 @@ async def test_job_stats_include_finished_runs(live: LiveNode) -> None:
     run = await live.service.jobs.run_now(job_id)
 
     def settled() -> JobStats | None:
-        with live.read_view() as snapshot:
-            return stats if (stats := snapshot.job_stats(job_id)).last_run_id is not None else None
+        with live.read_view() as read_view:
+            return stats if (stats := read_view.job_stats(job_id)).last_run_id is not None else None
 
     await live.wait_until(settled)
     for view in ((await live.service.jobs.get(job_id))[0], (await live.service.jobs.list()).items[0]):
@@ -27,13 +27,13 @@ async def test_job_stats_include_finished_runs(live: LiveNode) -> None:
 
 
 async def test_auto_deleted_one_off_keeps_its_history(live: LiveNode) -> None:
-    draft = JobRequest(name="once", run_at="2026-01-01T00:00:00Z", target=NoopTarget(), after_completion="delete")
-    draft = msgspec.structs.replace(draft, misfire_grace_s=GRACE_S, misfire_policy="run_once")
-    job_id = (await live.service.jobs.create(draft)).job_id
+    request = JobRequest(name="once", run_at="2026-01-01T00:00:00Z", target=NoopTarget(), after_completion="delete")
+    request = msgspec.structs.replace(request, misfire_grace_s=GRACE_S, misfire_policy="run_once")
+    job_id = (await live.service.jobs.create(request)).job_id
 
     def gone() -> Job | None:
-        with live.read_view() as snapshot:
-            job = snapshot.job(job_id)
+        with live.read_view() as view:
+            job = view.job(job_id)
         return job if job is not None and job.deleted_ms is not None else None
 
     await live.wait_until(gone)
@@ -41,4 +41,4 @@ async def test_auto_deleted_one_off_keeps_its_history(live: LiveNode) -> None:
         await live.service.jobs.get(job_id)
     [run] = (await live.service.runs.list(job_id)).items
     assert run.state is RunState.SUCCEEDED
-    await live.service.jobs.create(draft)
+    await live.service.jobs.create(request)

@@ -34,7 +34,7 @@ async def test_every_second_job_runs_at_each_tick(live: LiveNode) -> None:
 
 
 async def test_target_receives_the_headers_for_deduplication(live: LiveNode, sink: Sink) -> None:
-    created = await live.service.jobs.create(sink.draft(args={"a": 1}))
+    created = await live.service.jobs.create(sink.job_request(args={"a": 1}))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id, args={"a": 2}), RunState.SUCCEEDED)
     (headers,) = sink.seen
     assert headers["Horae-Run-Id"] == headers["Idempotency-Key"] == run.run_id
@@ -50,12 +50,14 @@ async def test_target_receives_the_headers_for_deduplication(live: LiveNode, sin
 
 async def test_failed_attempt_is_retried_with_backoff_until_retries_are_exhausted(live: LiveNode, sink: Sink) -> None:
     sink.status = 500
-    created = await live.service.jobs.create(sink.draft(max_retries=2, backoff_base_s=0.1, backoff_multiplier=1.0))
+    created = await live.service.jobs.create(
+        sink.job_request(max_retries=2, backoff_base_s=0.1, backoff_multiplier=1.0)
+    )
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD)
-    assert [(one.attempt, one.outcome, one.status) for one in run.attempts] == [
+    assert [(attempt.attempt, attempt.outcome, attempt.status) for attempt in run.attempts] == [
         (number, AttemptOutcome.FAILED, 500) for number in (1, 2, 3)
     ]
-    starts = [one.started_ms for one in run.attempts]
+    starts = [attempt.started_ms for attempt in run.attempts]
     assert all(later - earlier >= 100 for earlier, later in pairwise(starts))
     assert [headers["Horae-Fence-Token"] for headers in sink.seen] == ["1", "2", "3"]
     assert [headers.get("Connection") for headers in sink.seen] == [None, None, "close"], (
@@ -65,14 +67,14 @@ async def test_failed_attempt_is_retried_with_backoff_until_retries_are_exhauste
 
 async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink: Sink) -> None:
     sink.status = 500
-    created = await live.service.jobs.create(sink.draft(max_retries=0))
+    created = await live.service.jobs.create(sink.job_request(max_retries=0))
     runs = [await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD) for _ in range(3)]
     listed = (await live.service.runs.list_dead(team="default", limit=2)).items
     assert [run.run_id for run in listed] == [run.run_id for run in reversed(runs)][:2]
     assert 'horae_dead_runs_total{team="default"} 3.0' in live.service.cluster.metrics_text()[0].decode()
     sink.status = 200
     again = await live.wait_for_run(await live.service.runs.redrive(runs[0].run_id), RunState.SUCCEEDED)
-    assert [(one.attempt, one.outcome) for one in again.attempts] == [
+    assert [(attempt.attempt, attempt.outcome) for attempt in again.attempts] == [
         (1, AttemptOutcome.FAILED),
         (2, AttemptOutcome.SUCCEEDED),
     ]
@@ -91,7 +93,7 @@ async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink:
 
 async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:
     sink.status, sink.headers = 503, {"Retry-After": "1"}
-    created = await live.service.jobs.create(sink.draft(backoff_base_s=0.0))
+    created = await live.service.jobs.create(sink.job_request(backoff_base_s=0.0))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RETRYING)
     sink.status = 200
     run = await live.wait_for_run(run, RunState.SUCCEEDED)
@@ -101,8 +103,8 @@ async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:
 
 async def test_run_timeout_kills_the_run_despite_remaining_retries(live: LiveNode, sink: Sink) -> None:
     """The attempt timeout is cut to the run's remaining time."""
-    sink.may_answer.clear()
-    created = await live.service.jobs.create(sink.draft(timeout_s=60.0, run_timeout_s=0.5))
+    sink.may_respond.clear()
+    created = await live.service.jobs.create(sink.job_request(timeout_s=60.0, run_timeout_s=0.5))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD)
     assert (run.reason, len(run.attempts), run.attempts_max) == ("run_timeout", 1, 4)
     assert len(live.node.runtime.worker.attempts) == 0
@@ -110,13 +112,13 @@ async def test_run_timeout_kills_the_run_despite_remaining_retries(live: LiveNod
 
 async def test_run_that_misses_its_start_deadline_is_skipped(live: LiveNode, sink: Sink) -> None:
     """Another run of the job blocks it until the bucket owner enforces the deadline."""
-    created = await live.service.jobs.create(sink.draft(overlap_policy="queue_all", start_deadline_s=0.5))
-    sink.may_answer.clear()
+    created = await live.service.jobs.create(sink.job_request(overlap_policy="queue_all", start_deadline_s=0.5))
+    sink.may_respond.clear()
     first = await live.service.jobs.run_now(created.job_id)
     await live.wait_for_run(first, RunState.CLAIMED, RunState.RUNNING)
     parked = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.SKIPPED)
     assert (parked.reason, parked.parked) == ("deadline", False)
-    sink.may_answer.set()
+    sink.may_respond.set()
     await live.wait_for_run(first, RunState.SUCCEEDED)
 
 
@@ -125,22 +127,22 @@ async def test_cancelled_run_is_killed_within_two_seconds_and_not_retried(
     live: LiveNode, sink: Sink, events_lost: bool
 ) -> None:
     """If the event is lost, reconciliation finds the stop request."""
-    sink.may_answer.clear()
-    created = await live.service.jobs.create(sink.draft())
+    sink.may_respond.clear()
+    created = await live.service.jobs.create(sink.job_request())
     run = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
     live.log.events_lost = events_lost
-    began_s = live.clock.monotonic()
+    started_s = live.clock.monotonic()
     cancelled = await live.service.runs.cancel(run.run_id, reason="enough")
-    assert cancelled.effective and live.clock.monotonic() - began_s < 2.0
+    assert cancelled.effective and live.clock.monotonic() - started_s < 2.0
     assert (cancelled.run.state, cancelled.run.reason) == (RunState.CANCELLED, "cancelled: enough")
-    assert [one.outcome for one in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
+    assert [attempt.outcome for attempt in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
     assert (await live.service.runs.cancel(run.run_id)).run == cancelled.run
     assert len(live.node.runtime.worker.attempts) == 0
 
 
 async def test_run_cancelled_before_it_is_due_is_withdrawn(live: LiveNode, sink: Sink) -> None:
-    created = await live.service.jobs.create(sink.draft(schedule="@every 1s"))
+    created = await live.service.jobs.create(sink.job_request(schedule="@every 1s"))
     run = (await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3))[0]
     cancelled = await live.service.runs.cancel(run.run_id)
     assert (cancelled.run.state, cancelled.run.token, cancelled.run.attempts) == (RunState.CANCELLED, 1, ())
@@ -148,8 +150,8 @@ async def test_run_cancelled_before_it_is_due_is_withdrawn(live: LiveNode, sink:
 
 
 async def test_long_attempt_is_shown_as_running_and_killed_on_timeout(live: LiveNode, sink: Sink) -> None:
-    sink.may_answer.clear()
-    created = await live.service.jobs.create(sink.draft(timeout_s=1.5, max_retries=0))
+    sink.may_respond.clear()
+    created = await live.service.jobs.create(sink.job_request(timeout_s=1.5, max_retries=0))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RUNNING)
     assert run.started_ms is not None
     run = await live.wait_for_run(run, RunState.DEAD)
@@ -157,7 +159,7 @@ async def test_long_attempt_is_shown_as_running_and_killed_on_timeout(live: Live
 
 
 async def test_no_run_starts_after_its_job_is_deleted(live: LiveNode, sink: Sink) -> None:
-    created = await live.service.jobs.create(sink.draft(schedule="@every 1s"))
+    created = await live.service.jobs.create(sink.job_request(schedule="@every 1s"))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
     await live.service.jobs.delete(created.job_id)
     seen = len(sink.seen)
@@ -170,12 +172,12 @@ async def test_no_run_starts_after_its_job_is_deleted(live: LiveNode, sink: Sink
 
 
 async def test_overlap_skip_records_the_overlapping_tick(live: LiveNode, sink: Sink) -> None:
-    sink.may_answer.clear()
-    created = await live.service.jobs.create(sink.draft(schedule="@every 1s", overlap_policy="skip"))
+    sink.may_respond.clear()
+    created = await live.service.jobs.create(sink.job_request(schedule="@every 1s", overlap_policy="skip"))
     (skipped, *_) = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
     assert skipped.reason is not None and skipped.reason.startswith("overlap: ")
     assert len(sink.seen) == 1
-    sink.may_answer.set()
+    sink.may_respond.set()
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 2)
 
 
@@ -190,12 +192,12 @@ async def test_late_one_off_within_its_grace_runs_immediately(live: LiveNode) ->
 async def test_paused_node_opens_a_new_session_and_its_stale_result_is_fenced(live: LiveNode, sink: Sink) -> None:
     """The session expires and the target responds while the node is paused."""
     await live.wait_for_session()
-    sink.may_answer.clear()
-    created = await live.service.jobs.create(sink.draft())
+    sink.may_respond.clear()
+    created = await live.service.jobs.create(sink.job_request())
     run = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
-    with live.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with live.read_view() as view:
+        session = view.session("n1")
     assert session is not None
     # Simulate a 30 s pause: the leader expires the session and this node misses the event.
     expired = ExpireSession(
@@ -205,12 +207,12 @@ async def test_paused_node_opens_a_new_session_and_its_stale_result_is_fenced(li
     live.log.apply([encode_command(expired)])
     live.log.events_lost = False
     live.clock.ahead_s = 30.0
-    sink.may_answer.set()
+    sink.may_respond.set()
     run = await live.wait_for_run(run, RunState.SUCCEEDED)
-    assert [one.outcome for one in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
+    assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
     assert run.token == 2
-    with live.read_view() as snapshot:
-        assert snapshot.counters().fenced_writes == 1
+    with live.read_view() as view:
+        assert view.counters().fenced_writes == 1
 
 
 async def test_claims_are_reconciled_when_their_events_are_lost(live: LiveNode) -> None:
@@ -225,12 +227,12 @@ async def test_leader_rebalances_on_a_buckets_moved_event(monkeypatch: pytest.Mo
     monkeypatch.setattr(coordinator, "BALANCE_CHECK_EVERY_S", 1e9)
 
     def given() -> bool | None:
-        with live.read_view() as snapshot:
-            return {owner.node for owner in snapshot.buckets()} == {"n1"} or None
+        with live.read_view() as view:
+            return {owner.node for owner in view.buckets()} == {"n1"} or None
 
     def renewed() -> bool | None:
-        with live.read_view() as snapshot:
-            session = snapshot.session("n1")
+        with live.read_view() as view:
+            session = view.session("n1")
         return (session is not None and session.renewal > 0) or None
 
     await live.wait_until(given)
@@ -244,9 +246,9 @@ async def test_leader_rebalances_on_a_buckets_moved_event(monkeypatch: pytest.Mo
 async def test_lost_responses_create_no_duplicate_runs(live: LiveNode) -> None:
     await live.wait_for_session()
     created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
-    live.log.lose_answers = OutcomeUnknown("lost")
+    live.log.error_after_apply = OutcomeUnknown("lost")
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 2)
-    live.log.lose_answers = None
+    live.log.error_after_apply = None
     runs = await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 4)
     assert all(len(run.attempts) == 1 for run in runs)
     assert len({run.due_ms for run in runs}) == len(runs)
@@ -256,14 +258,14 @@ async def test_burst_of_noops_starts_within_a_second(live: LiveNode) -> None:
     """See dkron#1177."""
     await live.wait_for_session()
     at_ms = live.clock.wall_ms() + 1500
-    drafts = [JobRequest(name=f"j{number}", run_at=rfc3339(at_ms), target=NoopTarget()) for number in range(100)]
+    requests = [JobRequest(name=f"j{number}", run_at=rfc3339(at_ms), target=NoopTarget()) for number in range(100)]
     now_ms = live.clock.wall_ms()
-    jobs = [admit(draft, job_id=f"J{number}", now_ms=now_ms) for number, draft in enumerate(drafts)]
+    jobs = [admit(request, job_id=f"J{number}", now_ms=now_ms) for number, request in enumerate(requests)]
     live.log.apply([encode_command(PutJob(now_ms=now_ms, job=job)) for job in jobs])
 
     def all_done() -> bool | None:
-        with live.read_view() as snapshot:
-            return True if snapshot.counters().runs_succeeded == 100 else None
+        with live.read_view() as view:
+            return True if view.counters().runs_succeeded == 100 else None
 
     await live.wait_until(all_done)
     fires = [command for command in map(decode_command, live.log.commands) if isinstance(command, Fire)]
@@ -275,26 +277,26 @@ async def test_burst_of_noops_starts_within_a_second(live: LiveNode) -> None:
 
 async def test_shutdown_requeues_claims_and_ends_the_session(live: LiveNode, sink: Sink) -> None:
     await live.wait_for_session()
-    sink.may_answer.clear()
+    sink.may_respond.clear()
     ahead = await live.service.jobs.create(JobRequest(name="b", schedule="@every 3s", target=NoopTarget()))
-    created = await live.service.jobs.create(sink.draft())
+    created = await live.service.jobs.create(sink.job_request())
     held = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
     await live.wait_for_runs(ahead.job_id, (RunState.CLAIMED,), 1)
     live.node.runtime.stop()
     assert "shutting down" in (live.service.cluster.ready() or "")
-    asyncio.get_running_loop().call_later(0.3, sink.may_answer.set)
+    asyncio.get_running_loop().call_later(0.3, sink.may_respond.set)
     run = await live.wait_for_run(held, *FINAL_STATES)
     assert run.state is RunState.SUCCEEDED, "running attempts may finish"
 
     def ended() -> bool | None:
-        with live.read_view() as snapshot:
-            session = snapshot.session("n1")
+        with live.read_view() as view:
+            session = view.session("n1")
         return True if session is not None and not session.live else None
 
     await live.wait_until(ended)
-    with live.read_view() as snapshot:
-        states = {run.state for run in snapshot.runs_of_job(ahead.job_id, limit=100).items}
+    with live.read_view() as view:
+        states = {run.state for run in view.runs_of_job(ahead.job_id, limit=100).items}
     assert RunState.CLAIMED not in states and RunState.QUEUED in states
     renewals = [command for command in map(decode_command, live.log.commands) if isinstance(command, RenewSession)]
     assert renewals[-1].draining
@@ -308,8 +310,8 @@ async def test_shutdown_transfers_leadership_last(idle: LiveNode) -> None:
     idle.node.runtime.stop()
     await work
     assert idle.log.transfers == [idle.log.index]
-    with idle.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with idle.read_view() as view:
+        session = view.session("n1")
     assert session is not None and not session.live
 
 

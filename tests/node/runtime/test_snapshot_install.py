@@ -12,7 +12,7 @@ import pytest
 from node.interface import JobRequest, NoopTarget, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
-from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,7 @@ NO_RESCAN = replace(CONFIG, reconcile_every_s=1000.0, rescan_every_s=1000.0)
 
 @pytest.fixture
 async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    async with made_node(tmp_path, NO_RESCAN) as node:
+    async with open_node(tmp_path, NO_RESCAN) as node:
         task = asyncio.create_task(node.node.runtime.run())
         await node.wait_for_session()
         node.log.events_lost = True
@@ -52,8 +52,8 @@ async def test_ticks_in_a_snapshot_are_fired(live: LiveNode) -> None:
 
 async def test_session_that_ended_in_a_snapshot_lapses_immediately(live: LiveNode) -> None:
     worker = live.node.runtime.worker
-    with live.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with live.read_view() as view:
+        session = view.session("n1")
     assert session is not None and session.incarnation == worker.session
     expired = ExpireSession(
         now_ms=live.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=session.renewal

@@ -24,8 +24,8 @@ def put(job_id: str, due_ms: int) -> bytes:
 
 async def test_due_ticks_are_ordered_and_resume_after_a_cursor(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS + number % 3) for number in range(30)])
-    with idle.read_view() as snapshot:
-        view = NodeReadView(snapshot)
+    with idle.read_view() as read_view:
+        view = NodeReadView(read_view)
         ticks = list(view.due_ticks(None, DUE_MS + 1))
         assert ticks == sorted(ticks) and len(ticks) == 20
         assert all(tick.bucket == bucket_of(tick.job_id) and tick.version == 1 for tick in ticks)
@@ -37,8 +37,8 @@ async def test_due_ticks_are_ordered_and_resume_after_a_cursor(idle: LiveNode) -
 async def test_burst_size_is_estimated_from_a_sample_of_buckets(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS) for number in range(6000)])
     idle.log.apply([put("later", DUE_MS + 1500), put("too-late".replace("-", ""), DUE_MS + 10_000)])
-    with idle.read_view() as snapshot:
-        view = NodeReadView(snapshot)
+    with idle.read_view() as read_view:
+        view = NodeReadView(read_view)
         counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
         assert set(counts) == {DUE_MS, DUE_MS + 1000}
         assert 3000 < counts[DUE_MS] < 12_000
@@ -51,6 +51,6 @@ async def test_partly_fired_burst_is_still_detected(idle: LiveNode) -> None:
     """Ticks fire in bucket order, and the first half of this burst has already fired."""
     names = [f"J{number}" for number in range(6000)]
     idle.log.apply([put(name, DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
-    with idle.read_view() as snapshot:
-        counts = NodeReadView(snapshot).due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
+    with idle.read_view() as view:
+        counts = NodeReadView(view).due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
         assert counts[DUE_MS] > 3000

@@ -27,7 +27,7 @@ class View:
 
 
 def ids(proposed: list[Deadline]) -> list[str]:
-    return [one.run_id for one in proposed]
+    return [item.run_id for item in proposed]
 
 
 def test_expired_deadlines_in_owned_buckets_are_proposed() -> None:

@@ -64,10 +64,10 @@ def apply_fires(state: State, step: TickerStep) -> list[FireResult]:
 @pytest.fixture
 def state() -> State:
     """An every-second job and an hourly job, both due at BEGIN_MS."""
-    made = State()
-    made.add(job_of("a", "@every 1s"), BEGIN_MS)
-    made.add(job_of("b", "@every 1h"), BEGIN_MS)
-    return made
+    created = State()
+    created.add(job_of("a", "@every 1s"), BEGIN_MS)
+    created.add(job_of("b", "@every 1h"), BEGIN_MS)
+    return created
 
 
 OWNED = {0: 1}
@@ -283,13 +283,13 @@ class Outages(RuleBasedStateMachine):
         step = self.tickers[which].step(self.now_ms, self.state, OWNED)
         self.in_flight += [(which, fire) for fire in step.fires]
 
-    @rule(data=st.data(), fate=st.sampled_from(("resolved", "applied and lost", "lost")))
-    def resolve(self, data: st.DataObject, fate: str) -> None:
+    @rule(data=st.data(), disposition=st.sampled_from(("resolved", "applied and lost", "lost")))
+    def resolve(self, data: st.DataObject, disposition: str) -> None:
         if not self.in_flight:
             return
         which, fire = self.in_flight.pop(data.draw(st.integers(0, len(self.in_flight) - 1)))
-        codes = self.state.apply(fire) if fate != "lost" else None
-        fired = FireResult(fire=fire, codes=codes if fate == "resolved" else None)
+        codes = self.state.apply(fire) if disposition != "lost" else None
+        fired = FireResult(fire=fire, codes=codes if disposition == "resolved" else None)
         step = self.tickers[which].step(self.now_ms, self.state, OWNED, [fired])
         self.in_flight += [(which, fire) for fire in step.fires]
 
@@ -311,11 +311,11 @@ class Outages(RuleBasedStateMachine):
         """Check that every job catches up once the faults stop."""
         for _ in range(100):
             self.now_ms += 100
-            for which, one in enumerate(self.tickers):
+            for which, item in enumerate(self.tickers):
                 fires = [fire for owner, fire in self.in_flight if owner == which]
                 fired = [FireResult(fire=fire, codes=self.state.apply(fire)) for fire in fires]
                 self.in_flight = [(owner, fire) for owner, fire in self.in_flight if owner != which]
-                self.in_flight += [(which, fire) for fire in one.step(self.now_ms, self.state, OWNED, fired).fires]
+                self.in_flight += [(which, fire) for fire in item.step(self.now_ms, self.state, OWNED, fired).fires]
         assert min(tick.due_ms for tick in self.state.due.values()) > self.now_ms + AHEAD_MS - 200
 
 
@@ -409,15 +409,15 @@ def test_rejected_release_holds_back_only_later_runs_of_its_job() -> None:
 
 def test_catch_up_fire_holds_back_the_existing_runs_of_its_job() -> None:
     """A job is resumed while runs that were created ahead of time are still unreleased."""
-    made, other = run_id_of(A, BEGIN_MS + 1000), run_id_of(B, BEGIN_MS + 1000)
+    created, other = run_id_of(A, BEGIN_MS + 1000), run_id_of(B, BEGIN_MS + 1000)
     state = State()
     state.add(msgspec.structs.replace(job_of(A, "@every 1s", grace_s=1.0), misfire_policy="catch_up"), BEGIN_MS)
-    state.timers = [TimerDue(BEGIN_MS + 1000, 0, made, 0), TimerDue(BEGIN_MS + 1000, 0, other, 0)]
+    state.timers = [TimerDue(BEGIN_MS + 1000, 0, created, 0), TimerDue(BEGIN_MS + 1000, 0, other, 0)]
     one = ticker()
     step = one.step(BEGIN_MS + 5000, state, OWNED)
     assert step.fires[0].items[0].runs[0].catch_up
     assert released(step) == [other]
-    assert released(one.step(BEGIN_MS + 5001, state, OWNED, apply_fires(state, step))) == [made]
+    assert released(one.step(BEGIN_MS + 5001, state, OWNED, apply_fires(state, step))) == [created]
 
 
 def released(step: TickerStep) -> list[str]:

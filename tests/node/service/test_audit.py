@@ -9,7 +9,7 @@ import pytest
 from node.interface import CALLER, AuditFilter, Caller, Malformed, PreconditionFailed, TeamRequest, TokenRequest
 from node.service import audit
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 
 @pytest.fixture
@@ -22,20 +22,20 @@ def caller() -> Iterator[Caller]:
 
 async def test_entry_records_the_caller_and_versions(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
-    made = await idle.service.jobs.create(draft(team="red"))
-    await idle.service.jobs.pause(made.job_id)
+    created = await idle.service.jobs.create(job_request(team="red"))
+    await idle.service.jobs.pause(created.job_id)
     page = await idle.service.audit.list()
-    assert [(one.verb, one.about, one.version_before, one.version_after) for one in page.items] == [
-        ("pause_job", made.job_id, 1, 2),
-        ("put_job", made.job_id, None, 1),
+    assert [(item.verb, item.about, item.version_before, item.version_after) for item in page.items] == [
+        ("pause_job", created.job_id, 1, 2),
+        ("put_job", created.job_id, None, 1),
     ]
-    assert {(one.caller_id, one.caller, one.address, one.team, one.code) for one in page.items} == {
+    assert {(item.caller_id, item.caller, item.address, item.team, item.code) for item in page.items} == {
         ("T1", "ci", "10.0.0.9", "red", "ok")
     }
 
 
 async def test_change_without_a_caller_is_not_audited(idle: LiveNode) -> None:
-    await idle.service.jobs.create(draft())
+    await idle.service.jobs.create(job_request())
     assert list((await idle.service.audit.list()).items) == []
 
 
@@ -51,15 +51,15 @@ async def test_backup_is_audited(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
     async for _ in idle.service.cluster.backup():
         pass
-    assert [one.verb for one in (await idle.service.audit.list()).items] == ["backup"]
+    assert [item.verb for item in (await idle.service.audit.list()).items] == ["backup"]
 
 
 async def test_entry_does_not_contain_the_token_value(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
-    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
+    created = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
     [entry] = (await idle.service.audit.list()).items
-    assert (entry.about, entry.name) == (made.token.token_id, "ci")
-    assert made.text not in repr(entry)
+    assert (entry.about, entry.name) == (created.token.token_id, "ci")
+    assert created.text not in repr(entry)
 
 
 async def test_filtered_entries_are_paginated(idle: LiveNode, caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -70,7 +70,7 @@ async def test_filtered_entries_are_paginated(idle: LiveNode, caller: Caller, mo
     found, cursor = [], None
     while True:
         page = await idle.service.audit.list(where=AuditFilter(team="a"), limit=1, cursor=cursor)
-        found += [one.version_after for one in page.items]
+        found += [item.version_after for item in page.items]
         cursor = page.next_cursor
         if cursor is None:
             break
@@ -86,5 +86,5 @@ async def test_each_filter_field_is_applied(idle: LiveNode, caller: Caller) -> N
     fits = [{"team": "a"}, {"caller_id": "T1"}, {"verb": "put_team"}, {"about": "a"}, {"from_ms": entry.at_ms}]
     fits_not = [{"team": "b"}, {"caller_id": "T2"}, {"verb": "x"}, {"about": "b"}, {"from_ms": entry.at_ms + 1}]
     fits_not.append({"to_ms": entry.at_ms})
-    assert all(AuditFilter(**one).fits(entry) for one in fits)  # type: ignore[arg-type]
-    assert not any(AuditFilter(**one).fits(entry) for one in fits_not)  # type: ignore[arg-type]
+    assert all(AuditFilter(**item).fits(entry) for item in fits)  # type: ignore[arg-type]
+    assert not any(AuditFilter(**item).fits(entry) for item in fits_not)  # type: ignore[arg-type]

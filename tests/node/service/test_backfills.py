@@ -13,7 +13,7 @@ from node.worker.assignment import AttemptBuilder
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import Backfill
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 HOUR_MS = 3_600_000
 
@@ -22,7 +22,7 @@ async def test_each_tick_of_the_range_gets_one_run(live: LiveNode) -> None:
     """The range is half-open and is processed in several steps."""
     to_ms = live.clock.wall_ms() // 60_000 * 60_000
     from_ms = to_ms - 150 * 60_000
-    job_id = (await live.service.jobs.create(draft(schedule="@every 1m", args={"a": 1}))).job_id
+    job_id = (await live.service.jobs.create(job_request(schedule="@every 1m", args={"a": 1}))).job_id
     plan = await live.service.backfills.plan(job_id, from_ms=from_ms, to_ms=to_ms)
     assert (plan.count, plan.first_ms, plan.last_ms) == (150, from_ms, to_ms - 60_000)
     started = await live.service.backfills.start(job_id, from_ms=from_ms, to_ms=to_ms, args={"b": 2})
@@ -50,7 +50,7 @@ async def test_dry_run_does_not_count_excluded_days(idle: LiveNode) -> None:
     day = datetime.date(2026, 1, 10)
     for name, days in (("x", ["2026-01-02", "2026-01-05/2026-01-06"]), ("y", ["2026-01-06/2026-01-08", "2025-12-31"])):
         await idle.service.calendars.put(name, CalendarRequest(days=days, tz="UTC"))
-    job_id = (await idle.service.jobs.create(draft(schedule="@every 1s", exclude_calendars=["x", "y"]))).job_id
+    job_id = (await idle.service.jobs.create(job_request(schedule="@every 1s", exclude_calendars=["x", "y"]))).job_id
     from_ms = round(datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC).timestamp() * 1000)
     to_ms = round(datetime.datetime.combine(day, datetime.time(), datetime.UTC).timestamp() * 1000)
     plan = await idle.service.backfills.plan(job_id, from_ms=from_ms, to_ms=to_ms)
@@ -61,7 +61,7 @@ async def test_dry_run_does_not_count_excluded_days(idle: LiveNode) -> None:
 
 
 async def test_future_or_empty_range_is_rejected(idle: LiveNode) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
     now_ms = idle.clock.wall_ms()
     for from_ms, to_ms in ((now_ms - 5, now_ms + 60_000), (now_ms - 5, now_ms - 5)):
         with pytest.raises(Invalid):
@@ -70,7 +70,7 @@ async def test_future_or_empty_range_is_rejected(idle: LiveNode) -> None:
 
 async def test_number_of_active_backfills_is_limited(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.jobs.backfills.BACKFILLS_ACTIVE_MAX", 1)
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
     first = await idle.service.backfills.start(job_id, from_ms=0, to_ms=HOUR_MS)
     with pytest.raises(Conflict):
         await idle.service.backfills.start(job_id, from_ms=0, to_ms=HOUR_MS)

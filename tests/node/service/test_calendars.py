@@ -19,7 +19,7 @@ from node.service.calendars import calendar_of
 from statemachine.model.records import Calendar, Job, SkipReason
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 
 def ms(text: str) -> int:
@@ -117,14 +117,14 @@ def test_instant_is_excluded_exactly_if_its_day_is(
 
 async def test_calendar_put_get_list_and_delete(idle: LiveNode) -> None:
     service = idle.service
-    made = await service.calendars.put("x", CalendarRequest(days=["2026-12-25"]))
-    assert (made.version, (await service.calendars.get("x"))[0]) == (1, made)
+    created = await service.calendars.put("x", CalendarRequest(days=["2026-12-25"]))
+    assert (created.version, (await service.calendars.get("x"))[0]) == (1, created)
     with pytest.raises(PreconditionFailed):
         await service.calendars.put("x", CalendarRequest(days=[]), expected_version=0)
     await service.calendars.put("y", CalendarRequest(days=[]), expected_version=0)
     first = await service.calendars.list(limit=1)
     rest = await service.calendars.list(limit=1, cursor=first.next_cursor)
-    assert [one.name for one in (*first.items, *rest.items)] == ["x", "y"] and rest.next_cursor is None
+    assert [item.name for item in (*first.items, *rest.items)] == ["x", "y"] and rest.next_cursor is None
     with pytest.raises(PreconditionFailed):
         await service.calendars.delete("x", expected_version=9)
     await service.calendars.delete("x", expected_version=1)
@@ -134,18 +134,18 @@ async def test_calendar_put_get_list_and_delete(idle: LiveNode) -> None:
 
 
 async def test_job_needs_existing_calendars_and_blocks_their_deletion(idle: LiveNode) -> None:
-    body = draft(exclude_calendars=["x"])
+    body = job_request(exclude_calendars=["x"])
     for names in (["x"], ["x", "x"], list("abcdefghi")):
         with pytest.raises(Invalid) as rejected:
-            await idle.service.jobs.create(draft(exclude_calendars=names))
+            await idle.service.jobs.create(job_request(exclude_calendars=names))
         assert [error.path for error in rejected.value.errors] == ["exclude_calendars"]
     await idle.service.calendars.put("x", CalendarRequest(days=["2020-01-01"]))
     job_id = (await idle.service.jobs.create(body)).job_id
     with pytest.raises(Conflict, match=job_id):
         await idle.service.calendars.delete("x")
     with pytest.raises(Invalid):
-        await idle.service.jobs.update(job_id, draft(exclude_calendars=["z"]))
-    await idle.service.jobs.update(job_id, draft())
+        await idle.service.jobs.update(job_id, job_request(exclude_calendars=["z"]))
+    await idle.service.jobs.update(job_id, job_request())
     await idle.service.calendars.delete("x")
 
 
@@ -154,7 +154,7 @@ async def test_next_run_time_skips_excluded_days(idle: LiveNode) -> None:
     today = datetime.datetime.fromtimestamp(idle.clock.wall_ms() / 1000, datetime.UTC).date()
     week = f"{today.isoformat()}/{(today + datetime.timedelta(days=6)).isoformat()}"
     await idle.service.calendars.put("x", CalendarRequest(days=[week]))
-    created = await idle.service.jobs.create(draft(exclude_calendars=["x"]))
+    created = await idle.service.jobs.create(job_request(exclude_calendars=["x"]))
     opens_ms = ms(f"{(today + datetime.timedelta(days=7)).isoformat()}T00:00:00+00:00")
     assert created.next_run_ms == opens_ms
     assert (await idle.service.jobs.get(created.job_id))[0].next_run_ms == opens_ms
@@ -171,7 +171,7 @@ async def test_calendar_change_applies_to_the_next_tick(live: LiveNode) -> None:
     today = datetime.datetime.fromtimestamp(live.clock.wall_ms() / 1000, datetime.UTC).date()
     span = f"{today.isoformat()}/{(today + datetime.timedelta(days=1)).isoformat()}"
     await live.service.calendars.put("x", CalendarRequest(days=[span]))
-    created = await live.service.jobs.create(draft(schedule="@every 1s", exclude_calendars=["x"]))
+    created = await live.service.jobs.create(job_request(schedule="@every 1s", exclude_calendars=["x"]))
     skipped = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
     assert skipped[0].reason == SkipReason.CALENDAR
     await live.service.calendars.put("x", CalendarRequest(days=[]))
@@ -182,10 +182,10 @@ def test_plan_is_cached_until_a_calendar_changes() -> None:
     class Source:
         def __init__(self) -> None:
             self.calendars = {"x": Calendar(name="x", version=1)}
-            self.asked = 0
+            self.lookups = 0
 
         def job(self, job_id: str) -> Job | None:
-            self.asked += 1
+            self.lookups += 1
             return Job(
                 job_id=job_id,
                 name="a",
@@ -206,4 +206,4 @@ def test_plan_is_cached_until_a_calendar_changes() -> None:
     source.calendars = {"x": Calendar(name="x", version=2, spans=((1, 2),))}
     second = plans.plan(source, "A", 1)
     assert second is not None and second.excluded is not first.excluded and second.ticks is first.ticks
-    assert source.asked == 1
+    assert source.lookups == 1

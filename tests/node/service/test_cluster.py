@@ -12,7 +12,7 @@ from node.interface import (
 )
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 
 async def test_only_node_cannot_be_drained(live: LiveNode) -> None:
@@ -36,7 +36,7 @@ async def test_waiting_claims_are_exported(idle: LiveNode, monkeypatch: pytest.M
 
 
 async def test_metrics_have_their_documented_names(idle: LiveNode) -> None:
-    await idle.service.jobs.create(draft())
+    await idle.service.jobs.create(job_request())
     body, content_type = idle.service.cluster.metrics_text()
     assert content_type.startswith("text/plain")
     text = body.decode()
@@ -84,17 +84,17 @@ async def test_leadership_transfer_reports_each_failure(idle: LiveNode) -> None:
 
 
 async def test_low_disk_rejects_writes_except_deletes(idle: LiveNode) -> None:
-    kept = (await idle.service.jobs.create(draft("kept"))).job_id
+    kept = (await idle.service.jobs.create(job_request("kept"))).job_id
     idle.log.disk_low = True
     with pytest.raises(DiskFull):
-        await idle.service.jobs.create(draft("new"))
+        await idle.service.jobs.create(job_request("new"))
     with pytest.raises(DiskFull):
         await idle.service.jobs.run_now(kept)
     await idle.service.jobs.delete(kept)
     assert (await idle.service.cluster.status()).nodes[0].disk_low
     assert b"horae_disk_low 1.0" in idle.service.cluster.metrics_text()[0]
     idle.log.disk_low = False
-    await idle.service.jobs.create(draft("new"))
+    await idle.service.jobs.create(job_request("new"))
     assert not (await idle.service.cluster.status()).nodes[0].disk_low
     text = idle.service.cluster.metrics_text()[0]
     assert b"horae_disk_low 0.0" in text

@@ -45,7 +45,7 @@ async def taken(live: LiveNode, sink: Sink) -> AsyncIterator[Sink]:
 
 async def detached(live: LiveNode, sink: Sink, **fields: object) -> str:
     """Return the ID of a run that its target has accepted."""
-    created = await live.service.jobs.create(sink.draft(**fields))
+    created = await live.service.jobs.create(sink.job_request(**fields))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RUNNING)
     await live.wait_until(lambda: True if not live.node.runtime.worker.attempts else None)
     return run.run_id
@@ -87,8 +87,8 @@ async def test_reported_output_becomes_the_attempt_log(live: LiveNode, taken: Si
 
 
 async def test_log_stays_on_the_node_that_received_the_first_report(idle: LiveNode) -> None:
-    made = await idle.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
-    run_id = (await idle.service.jobs.run_now(made.job_id)).run_id
+    created = await idle.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
+    run_id = (await idle.service.jobs.run_now(created.job_id)).run_id
     session = OpenSession(
         now_ms=idle.clock.wall_ms(),
         node="n2",
@@ -101,7 +101,7 @@ async def test_log_stays_on_the_node_that_received_the_first_report(idle: LiveNo
         tzdata="",
     )
     await idle.log.propose(encode_command(session))
-    handed = Complete(
+    command = Complete(
         now_ms=idle.clock.wall_ms(),
         run_id=run_id,
         token=1,
@@ -109,7 +109,7 @@ async def test_log_stays_on_the_node_that_received_the_first_report(idle: LiveNo
         log_node="n3",
         log_bytes=7,
     )
-    await idle.log.propose(encode_command(handed))
+    await idle.log.propose(encode_command(command))
     with pytest.raises(LogElsewhere) as elsewhere:
         await idle.service.logs.read(run_id)
     assert elsewhere.value.node == "n3"
@@ -122,11 +122,11 @@ async def test_log_stays_on_the_node_that_received_the_first_report(idle: LiveNo
 async def test_completion_succeeds_when_the_log_disk_is_full(
     live: LiveNode, taken: Sink, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(*_: object, **__: object) -> int:
+    def fail(*_: object, **__: object) -> int:
         raise OSError(28, "No space left on device")
 
     run_id = await detached(live, taken)
-    monkeypatch.setattr(LogFolder, "write", refuse)
+    monkeypatch.setattr(LogFolder, "write", fail)
     done = Completion(outcome="succeeded", output=b"312 rows")
     assert (await live.service.runs.complete(run_id, token=1, completion=done)).state is RunState.SUCCEEDED
 
@@ -162,7 +162,7 @@ async def test_silent_target_times_out(live: LiveNode, taken: Sink) -> None:
     taken.status, taken.headers = 200, {}
     run = (await live.service.runs.get(run_id))[0]
     run = await live.wait_for_run(run, RunState.SUCCEEDED)
-    assert [(one.attempt, one.outcome) for one in run.attempts] == [
+    assert [(attempt.attempt, attempt.outcome) for attempt in run.attempts] == [
         (1, AttemptOutcome.TIMED_OUT),
         (2, AttemptOutcome.SUCCEEDED),
     ]
@@ -174,13 +174,13 @@ async def test_silent_target_times_out(live: LiveNode, taken: Sink) -> None:
 async def test_completion_may_arrive_before_the_202_response(live: LiveNode, sink: Sink) -> None:
     """The reported result is kept, and the late 202 changes nothing."""
     sink.status, sink.headers = 202, {"Horae-Completion": "async"}
-    sink.may_answer.clear()
-    created = await live.service.jobs.create(sink.draft())
+    sink.may_respond.clear()
+    created = await live.service.jobs.create(sink.job_request())
     run = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
     assert (await live.service.runs.heartbeat(run.run_id, token=1)).until_ms is None
     done = await live.service.runs.complete(run.run_id, token=1, completion=DONE)
-    sink.may_answer.set()
+    sink.may_respond.set()
     await live.wait_until(lambda: True if not live.node.runtime.worker.attempts else None)
     assert done.state is RunState.SUCCEEDED
     assert (await live.service.runs.get(run.run_id))[0].attempts == done.attempts
@@ -223,8 +223,8 @@ async def test_callback_url_accepts_a_completion(live: LiveNode, taken: Sink) ->
     path = taken.seen[0]["Horae-Callback-Url"].removeprefix("http://127.0.0.1:8101")
     async with TestServer(build_app(live.service, node="n1")) as server, ClientSession() as session:
         body = {"fence_token": 1, "outcome": "succeeded"}
-        async with session.post(server.make_url(f"{path}:complete"), json=body) as answer:
-            assert (answer.status, (await answer.json())["run_id"]) == (200, run_id)
+        async with session.post(server.make_url(f"{path}:complete"), json=body) as response:
+            assert (response.status, (await response.json())["run_id"]) == (200, run_id)
 
 
 @pytest.mark.parametrize("url", ["https://horae.example", "http://10.0.0.1:8101/horae", "http://[::1]:8101"])

@@ -35,7 +35,7 @@ from statemachine.protocol.commands import (
     Withdraw,
 )
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft, session_of
+from tests.support.node.jobs import job_request, session_of
 
 HOUR_MS = 3_600_000
 
@@ -51,7 +51,7 @@ async def skips_of(idle: LiveNode, job_id: str) -> list[tuple[str | None, int]]:
 
 
 async def test_paused_job_has_a_reason_and_no_next_run(idle: LiveNode) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
     changed = await idle.service.jobs.pause(job_id, reason="flood")
     assert changed.effective
     job = changed.view.job
@@ -67,7 +67,7 @@ async def test_paused_job_has_a_reason_and_no_next_run(idle: LiveNode) -> None:
 
 async def test_resume_from_now_records_the_pause_as_one_skip(idle: LiveNode) -> None:
     """Resuming a per-second job after a year is fast and writes one record (kubernetes#42649)."""
-    job_id = (await idle.service.jobs.create(draft(schedule="@every 1s"))).job_id
+    job_id = (await idle.service.jobs.create(job_request(schedule="@every 1s"))).job_id
     await idle.service.jobs.pause(job_id)
     advance_clock(idle, 365 * 24 * 3600)
     async with asyncio.timeout(2):
@@ -82,7 +82,7 @@ async def test_resume_from_now_records_the_pause_as_one_skip(idle: LiveNode) -> 
 
 
 async def test_resume_from_paused_at_leaves_missed_ticks_to_the_misfire_policy(idle: LiveNode) -> None:
-    created = await idle.service.jobs.create(draft(schedule="@every 1h"))
+    created = await idle.service.jobs.create(job_request(schedule="@every 1h"))
     await idle.service.jobs.pause(created.job_id)
     advance_clock(idle, 10 * 3600)
     changed = await idle.service.jobs.resume(created.job_id, since="paused_at")
@@ -92,7 +92,7 @@ async def test_resume_from_paused_at_leaves_missed_ticks_to_the_misfire_policy(i
 
 async def test_resume_keeps_a_future_tick_that_was_fired_ahead(idle: LiveNode) -> None:
     """The run that the pause withdrew is created again."""
-    created = await idle.service.jobs.create(draft(schedule="@every 1h"))
+    created = await idle.service.jobs.create(job_request(schedule="@every 1h"))
     due_ms = created.next_run_ms
     assert due_ms is not None
     fire_ahead(idle, created.job_id, due_ms)
@@ -162,7 +162,7 @@ async def test_change_reports_when_it_is_not_effective_in_time(
         assert (await idle.service.jobs.pause(job_id)).effective is False
         assert (await idle.service.jobs.pause(job_id)).effective is False, "a retry is not effective either"
     else:
-        assert (await idle.service.jobs.update(job_id, draft(args=1))).effective is False
+        assert (await idle.service.jobs.update(job_id, job_request(args=1))).effective is False
 
 
 async def test_change_ignores_claims_of_other_jobs_and_the_new_version(
@@ -170,7 +170,7 @@ async def test_change_ignores_claims_of_other_jobs_and_the_new_version(
 ) -> None:
     monkeypatch.setattr("node.service.jobs.EFFECTIVE_TIMEOUT_S", 0.05)
     await held_elsewhere(idle)
-    job_id = (await idle.service.jobs.create(draft("b"))).job_id
+    job_id = (await idle.service.jobs.create(job_request("b"))).job_id
     await idle.service.jobs.pause(job_id)
     await idle.service.jobs.run_now(job_id)
     assert (await idle.service.jobs.pause(job_id)).effective
@@ -179,7 +179,7 @@ async def test_change_ignores_claims_of_other_jobs_and_the_new_version(
 async def held_elsewhere(idle: LiveNode) -> Any:
     """Return a run that is claimed by a node that never responds."""
     idle.log.apply([encode_command(OpenSession(**{**as_fields(session_of("n2", idle.clock.wall_ms())), "slots": 3}))])
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
     run = await idle.service.jobs.run_now(job_id)
     found = (await idle.service.runs.get(run.run_id))[0]
     assert found.state is RunState.CLAIMED
@@ -191,69 +191,69 @@ def as_fields(command: OpenSession) -> dict[str, Any]:
 
 
 async def test_update_replaces_the_definition_and_keeps_server_fields(idle: LiveNode) -> None:
-    created = await idle.service.jobs.create(draft(args=1, labels={"a": "b"}))
+    created = await idle.service.jobs.create(job_request(args=1, labels={"a": "b"}))
     before = (await idle.service.jobs.get(created.job_id))[0].job
-    changed = await idle.service.jobs.update(created.job_id, draft(schedule="@every 2h", args=2))
+    changed = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 2h", args=2))
     job = changed.view.job
     assert changed.effective
     assert (job.version, job.expressions, job.args, job.labels) == (2, ("@every 2h",), b"2", {})
     assert (job.created_ms, job.job_id) == (before.created_ms, before.job_id)
     assert job.updated_ms >= before.updated_ms
-    same = await idle.service.jobs.update(created.job_id, draft(schedule="@every 2h", args=2))
+    same = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 2h", args=2))
     assert same.view.job == job, "the same definition is no change"
 
 
 async def test_update_with_expected_version_is_conditional(idle: LiveNode) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
-    await idle.service.jobs.update(job_id, draft(args=1), expected_version=1)
+    job_id = (await idle.service.jobs.create(job_request())).job_id
+    await idle.service.jobs.update(job_id, job_request(args=1), expected_version=1)
     with pytest.raises(PreconditionFailed):
-        await idle.service.jobs.update(job_id, draft(args=2), expected_version=1)
+        await idle.service.jobs.update(job_id, job_request(args=2), expected_version=1)
     with pytest.raises(PreconditionFailed):
         await idle.service.jobs.resume(job_id, expected_version=1)
 
 
 async def test_update_is_validated_like_a_create(idle: LiveNode) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
-    await idle.service.jobs.create(draft("b"))
+    job_id = (await idle.service.jobs.create(job_request())).job_id
+    await idle.service.jobs.create(job_request("b"))
     for body, path in (
-        (draft(schedule="0 25 * * *", tz="UTC"), "schedule"),
-        (draft(priority=11), "priority"),
-        (draft(team="red"), "team"),
-        (draft(idempotency_key="k"), "idempotency_key"),
-        (draft(schedule=None, run_at="2020-01-01T00:00:00Z"), "run_at"),
+        (job_request(schedule="0 25 * * *", tz="UTC"), "schedule"),
+        (job_request(priority=11), "priority"),
+        (job_request(team="red"), "team"),
+        (job_request(idempotency_key="k"), "idempotency_key"),
+        (job_request(schedule=None, run_at="2020-01-01T00:00:00Z"), "run_at"),
     ):
         with pytest.raises(Invalid) as caught:
             await idle.service.jobs.update(job_id, body)
         assert [error.path for error in caught.value.errors] == [path]
     with pytest.raises(Conflict):
-        await idle.service.jobs.update(job_id, draft("b"))
+        await idle.service.jobs.update(job_id, job_request("b"))
     with pytest.raises(NotFound):
-        await idle.service.jobs.update("nothing", draft())
+        await idle.service.jobs.update("nothing", job_request())
 
 
 async def test_changed_job_continues_after_ticks_that_were_skipped_ahead(idle: LiveNode) -> None:
     """A calendar already skipped two future ticks, and a tick must never get a second record."""
-    created = await idle.service.jobs.create(draft(schedule="@every 10s"))
+    created = await idle.service.jobs.create(job_request(schedule="@every 10s"))
     due_ms = created.next_run_ms
     assert due_ms is not None
     closed = FireSkip(from_ms=due_ms, until_ms=due_ms + 10_000, count=2, reason=SkipReason.CALENDAR)
     fire_ahead(idle, created.job_id, due_ms, closed)
-    changed = await idle.service.jobs.update(created.job_id, draft(schedule="@every 10s", labels={"a": "b"}))
+    changed = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 10s", labels={"a": "b"}))
     assert changed.view.next_run_ms == due_ms + 20_000
     for since in ("now", "paused_at"):
         await idle.service.jobs.pause(created.job_id)
         changed = await idle.service.jobs.resume(created.job_id, since=since)
         assert changed.view.next_run_ms == due_ms + 20_000
-    changed = await idle.service.jobs.update(created.job_id, draft(schedule="@every 1s"))
+    changed = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 1s"))
     assert changed.view.next_run_ms == due_ms + 11_000
 
 
 async def test_one_off_cannot_be_moved_before_its_skipped_tick(idle: LiveNode) -> None:
-    created = await idle.service.jobs.create(draft(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + HOUR_MS)))
+    created = await idle.service.jobs.create(job_request(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + HOUR_MS)))
     due_ms = created.next_run_ms
     assert due_ms is not None
     fire_ahead(idle, created.job_id, due_ms, FireSkip(from_ms=due_ms, until_ms=due_ms, count=1, reason="paused"))
-    elsewhere = draft(schedule=None, run_at=rfc3339(due_ms - 1))
+    elsewhere = job_request(schedule=None, run_at=rfc3339(due_ms - 1))
     with pytest.raises(Invalid) as rejected:
         await idle.service.jobs.update(created.job_id, elsewhere)
     assert [error.path for error in rejected.value.errors] == ["run_at"]
@@ -261,17 +261,17 @@ async def test_one_off_cannot_be_moved_before_its_skipped_tick(idle: LiveNode) -
 
 async def test_update_keeps_or_records_unfired_past_ticks(idle: LiveNode) -> None:
     """No ticks are fired here. A label change keeps the overdue tick; a schedule change records one skip."""
-    created = await idle.service.jobs.create(draft(schedule="@every 1m"))
+    created = await idle.service.jobs.create(job_request(schedule="@every 1m"))
     advance_clock(idle, 300)
-    kept = await idle.service.jobs.update(created.job_id, draft(schedule="@every 1m", labels={"a": "b"}))
+    kept = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 1m", labels={"a": "b"}))
     assert kept.view.next_run_ms == created.next_run_ms
-    moved = await idle.service.jobs.update(created.job_id, draft(schedule="@every 1h"))
+    moved = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 1h"))
     assert moved.view.next_run_ms is not None and moved.view.next_run_ms > idle.clock.wall_ms()
     assert await skips_of(idle, created.job_id) == [(SkipReason.SUPERSEDED, 5)]
 
 
 async def test_overdue_one_off_can_be_updated(idle: LiveNode) -> None:
-    once: JobRequest = draft(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + 60_000))
+    once: JobRequest = job_request(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + 60_000))
     created = await idle.service.jobs.create(once)
     advance_clock(idle, 3600)
     changed = await idle.service.jobs.update(
@@ -281,10 +281,10 @@ async def test_overdue_one_off_can_be_updated(idle: LiveNode) -> None:
 
 
 async def test_update_keeps_a_job_paused(idle: LiveNode) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
     await idle.service.jobs.pause(job_id, reason="x")
     advance_clock(idle, 3 * 3600)
-    changed = await idle.service.jobs.update(job_id, draft(schedule="@every 30m"))
+    changed = await idle.service.jobs.update(job_id, job_request(schedule="@every 30m"))
     assert (changed.view.job.pause_reason, changed.view.next_run_ms) == ("x", None)
     await idle.service.jobs.resume(job_id)
     ((reason, count),) = await skips_of(idle, job_id)
@@ -292,7 +292,7 @@ async def test_update_keeps_a_job_paused(idle: LiveNode) -> None:
 
 
 async def test_pause_with_the_same_key_applies_once(idle: LiveNode) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
     await idle.service.jobs.pause(job_id, idempotency_key="k")
     await idle.service.jobs.resume(job_id, idempotency_key="l")
     again = await idle.service.jobs.pause(job_id, idempotency_key="k")
@@ -302,16 +302,16 @@ async def test_pause_with_the_same_key_applies_once(idle: LiveNode) -> None:
 
 
 async def test_change_gives_up_after_repeated_conflicts(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    job_id = (await idle.service.jobs.create(draft())).job_id
-    await idle.service.jobs.create(draft("b"))
+    job_id = (await idle.service.jobs.create(job_request())).job_id
+    await idle.service.jobs.create(job_request("b"))
     monkeypatch.setattr("node.service.jobs.RETRY_CODES", ("name_taken",))
     with pytest.raises(Unavailable):
-        await idle.service.jobs.update(job_id, draft("b"))
+        await idle.service.jobs.update(job_id, job_request("b"))
 
 
 async def test_pause_withdraws_runs_created_ahead(live: LiveNode) -> None:
     """The next few seconds' ticks already have runs, and none of them may start after the pause."""
-    job_id = (await live.service.jobs.create(draft(schedule="@every 1s"))).job_id
+    job_id = (await live.service.jobs.create(job_request(schedule="@every 1s"))).job_id
     await live.wait_for_runs(job_id, (RunState.SUCCEEDED,), 1)
     changed = await live.service.jobs.pause(job_id)
     assert changed.effective

@@ -20,25 +20,25 @@ from node.runlogs.local import LogFolder
 from node.runlogs.truncated import TruncatedLog
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 
 async def test_log_read_uses_a_read_index(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another node may have returned a run that this node has not applied yet."""
-    barrier, asked_s = idle.log.read_index, []
+    barrier, timeouts_s = idle.log.read_index, []
 
     async def noted(*, timeout_s: float = 5.0) -> int:
-        asked_s.append(timeout_s)
+        timeouts_s.append(timeout_s)
         return await barrier(timeout_s=timeout_s)
 
     monkeypatch.setattr(idle.log, "read_index", noted)
     with pytest.raises(NotFound):
         await idle.service.logs.read("000000000000-01JDAAAAAAAAAAAAAAAAAAAAAA")
-    assert len(asked_s) == 1
+    assert len(timeouts_s) == 1
 
 
 async def test_log_is_readable_without_a_quorum(idle: LiveNode, tmp_path: Path) -> None:
-    created = await idle.service.jobs.create(draft())
+    created = await idle.service.jobs.create(job_request())
     run = await idle.service.jobs.run_now(created.job_id)
     LogFolder(tmp_path / "logs", bytes_max=10**9).write(run.run_id, 1, TruncatedLog(head=b"hello"))
     idle.log.cut = log_errors.OutcomeUnknown()
@@ -46,7 +46,7 @@ async def test_log_is_readable_without_a_quorum(idle: LiveNode, tmp_path: Path) 
 
 
 async def test_missing_log_is_empty_elsewhere_or_not_found(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    created = await idle.service.jobs.create(draft())
+    created = await idle.service.jobs.create(job_request())
     run = await idle.service.jobs.run_now(created.job_id)
     with pytest.raises(NotFound, match="no attempt 1"):
         await idle.service.logs.read(run.run_id)
@@ -60,9 +60,9 @@ async def test_missing_log_is_empty_elsewhere_or_not_found(idle: LiveNode, monke
     monkeypatch.setattr("node.service.logs.read_run", known)
     for attempt in (2, 4):
         assert await idle.service.logs.read(run.run_id, attempt=attempt) == RunLog(attempt=attempt, output=b"")
-    for asked in (None, 3):
+    for requested in (None, 3):
         with pytest.raises(LogElsewhere, match="attempt 3") as elsewhere:
-            await idle.service.logs.read(run.run_id, attempt=asked)
+            await idle.service.logs.read(run.run_id, attempt=requested)
         assert elsewhere.value.node == "n2"
     with pytest.raises(NotFound, match="no attempt 1"):
         await idle.service.logs.read(run.run_id, attempt=1)

@@ -19,7 +19,7 @@ from statemachine.model.records import Secret
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutSecret
 from statemachine.reader import StateReader
-from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 
 CLUSTER_SECRET = b"s" * 32
 VALUE = "hunter2-and-more"
@@ -27,8 +27,8 @@ VALUE = "hunter2-and-more"
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    async with made_node(tmp_path, replace(CONFIG, cluster_secret=CLUSTER_SECRET)) as made:
-        yield made
+    async with open_node(tmp_path, replace(CONFIG, cluster_secret=CLUSTER_SECRET)) as created:
+        yield created
 
 
 def opened(node: LiveNode, team: str = "default") -> str:
@@ -105,7 +105,7 @@ async def test_put_without_a_cluster_secret_is_unavailable(idle: LiveNode) -> No
 
 
 async def test_lost_response_is_an_unknown_outcome(node: LiveNode) -> None:
-    node.log.lose_answers = log_errors.OutcomeUnknown()
+    node.log.error_after_apply = log_errors.OutcomeUnknown()
     with pytest.raises(OutcomeUnknown):
         await node.service.secrets.put("key", SecretRequest(value=VALUE))
     assert opened(node) == VALUE

@@ -7,15 +7,15 @@ import pytest
 from node.interface import Conflict, NotFound, PreconditionFailed, TeamRequest
 from node.service import teams
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 
 async def test_team_reports_its_jobs_and_claims(live: LiveNode) -> None:
     await live.wait_for_session()
-    made = await live.service.jobs.create(draft(team="red"))
+    created = await live.service.jobs.create(job_request(team="red"))
     view, _ = await live.service.teams.get("red")
     assert (view.jobs, view.held, view.team.version) == (1, 0, 0)
-    await live.service.jobs.delete(made.job_id)
+    await live.service.jobs.delete(created.job_id)
     with pytest.raises(NotFound):
         await live.service.teams.get("red")
 

@@ -16,40 +16,55 @@ from tests.support.statemachine.driver import open_session
 
 
 async def test_token_authenticates_with_its_role_and_team(idle: LiveNode) -> None:
-    made = await idle.service.tokens.create(TokenRequest(name="ci", role="operator", team="red"))
-    caller = await idle.service.tokens.authenticate(made.text)
-    assert (caller.caller_id, caller.name, caller.role, caller.team) == (made.token.token_id, "ci", "operator", "red")
+    created = await idle.service.tokens.create(TokenRequest(name="ci", role="operator", team="red"))
+    caller = await idle.service.tokens.authenticate(created.text)
+    assert (caller.caller_id, caller.name, caller.role, caller.team) == (
+        created.token.token_id,
+        "ci",
+        "operator",
+        "red",
+    )
 
 
 async def test_only_the_token_digest_is_stored(idle: LiveNode) -> None:
-    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
+    created = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
     page = await idle.service.tokens.list()
-    assert page.items[0].digest == token_digest(made.text)
-    assert made.text not in repr(made)
+    assert page.items[0].digest == token_digest(created.text)
+    assert created.text not in repr(created)
 
 
 async def test_token_with_a_wrong_secret_is_rejected(idle: LiveNode) -> None:
-    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
-    for text in (made.text[:-1], made.text + "x", f"hor_{made.token.token_id}_x", "hor_nobody_x", "", "hor__", "ä" * 9):
+    created = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
+    for text in (
+        created.text[:-1],
+        created.text + "x",
+        f"hor_{created.token.token_id}_x",
+        "hor_nobody_x",
+        "",
+        "hor__",
+        "ä" * 9,
+    ):
         with pytest.raises(Unauthorized):
             await idle.service.tokens.authenticate(text)
 
 
 async def test_revoked_token_is_rejected(idle: LiveNode) -> None:
-    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
-    await idle.service.tokens.revoke(made.token.token_id)
+    created = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
+    await idle.service.tokens.revoke(created.token.token_id)
     with pytest.raises(Unauthorized, match="revoked"):
-        await idle.service.tokens.authenticate(made.text)
+        await idle.service.tokens.authenticate(created.text)
     with pytest.raises(NotFound):
-        await idle.service.tokens.revoke(made.token.token_id)
+        await idle.service.tokens.revoke(created.token.token_id)
 
 
 async def test_expired_token_is_rejected(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer", expires_at="2100-01-01T00:00:00Z"))
-    assert (await idle.service.tokens.authenticate(made.text)).name == "ci"
-    monkeypatch.setattr(idle.service.tokens._clock, "wall_ms", lambda: made.token.expires_ms)
+    created = await idle.service.tokens.create(
+        TokenRequest(name="ci", role="viewer", expires_at="2100-01-01T00:00:00Z")
+    )
+    assert (await idle.service.tokens.authenticate(created.text)).name == "ci"
+    monkeypatch.setattr(idle.service.tokens._clock, "wall_ms", lambda: created.token.expires_ms)
     with pytest.raises(Unauthorized, match="expired"):
-        await idle.service.tokens.authenticate(made.text)
+        await idle.service.tokens.authenticate(created.text)
 
 
 async def test_all_token_request_errors_are_reported(idle: LiveNode) -> None:

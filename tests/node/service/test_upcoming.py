@@ -14,8 +14,8 @@ HOUR_S = 3600
 
 
 async def make(idle: LiveNode, name: str, schedule: str = "@every 10m", **fields: object) -> str:
-    draft = JobRequest(name=name, schedule=schedule, tz="UTC", target=NoopTarget(), **fields)  # type: ignore[arg-type]
-    return (await idle.service.jobs.create(draft)).job_id
+    request = JobRequest(name=name, schedule=schedule, tz="UTC", target=NoopTarget(), **fields)  # type: ignore[arg-type]
+    return (await idle.service.jobs.create(request)).job_id
 
 
 async def listed(idle: LiveNode, *, within_s: int = HOUR_S, team: str | None = None, limit: int = 50) -> list[Upcoming]:

@@ -217,8 +217,8 @@ def test_correct_clock_is_not_reported_when_time_passes_between_readings(caplog:
 async def test_cluster_status_reports_skew_and_applied_index(live: LiveNode) -> None:
 
     def renewed() -> int | None:
-        with live.read_view() as snapshot:
-            session = snapshot.session("n1")
+        with live.read_view() as view:
+            session = view.session("n1")
         return session.applied_index if session is not None and session.applied_index > 0 else None
 
     assert await live.wait_until(renewed) > 0
@@ -228,13 +228,13 @@ async def test_cluster_status_reports_skew_and_applied_index(live: LiveNode) -> 
 
 
 async def test_claim_that_is_not_due_does_not_count_as_running(live: LiveNode) -> None:
-    draft = JobRequest(name="later", schedule="@every 1s", target=NoopTarget())
-    job_id = (await live.service.jobs.create(draft)).job_id
+    request = JobRequest(name="later", schedule="@every 1s", target=NoopTarget())
+    job_id = (await live.service.jobs.create(request)).job_id
     await live.wait_for_runs(job_id, (RunState.SUCCEEDED,), 1)
 
     def held_and_renewed() -> tuple[int, int] | None:
-        with live.read_view() as snapshot:
-            session = snapshot.session("n1")
+        with live.read_view() as view:
+            session = view.session("n1")
         if session is None or session.renewal == 0 or session.held_ahead == 0:
             return None
         return session.running, session.held_ahead

@@ -188,7 +188,7 @@ def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain
     for number, (wait_s, what) in enumerate(turns):
         now_s += wait_s
         incarnation = keeper.incarnation or 0
-        happened = {
+        events_by_name = {
             "open ok": [Opened(opening=opening, incarnation=number + 1, code="ok")],
             "open refused": [Opened(opening=opening, incarnation=number + 1, code="stale_incarnation")],
             "open failed": [OpenFailed(opening=opening)],
@@ -196,7 +196,9 @@ def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain
             "renew failed": [RenewFailed(incarnation=incarnation, renewal=keeper.renewal)],
             "ended": [Ended(incarnation=incarnation)],
         }
-        for action in keeper.step(now_s, [*happened.get(what, []), *([Shutdown()] if number == drain_at else [])]):
+        for action in keeper.step(
+            now_s, [*events_by_name.get(what, []), *([Shutdown()] if number == drain_at else [])]
+        ):
             opening = action.opening if isinstance(action, Open) else opening
         assert keeper.next_step_s(now_s) > now_s
 

@@ -65,10 +65,10 @@ def test_renewed_certificate_is_exported_once_it_is_loaded(
     tls, name = tls_of(tmp_path, **files), f"{settings.replace('_', '-')}-cert"
     new_certificate, new_key = authority.issue("renewed", good_for=2 * YEAR)
     shutil.copy(new_certificate, certificate)
-    assert not any(one.reload() for one in tls.watched), "the new key is still missing"
+    assert not any(item.reload() for item in tls.watched), "the new key is still missing"
     assert exported(tls.expiry)[name] == YEAR
     shutil.copy(new_key, key)
-    assert any(one.reload() for one in tls.watched)
+    assert any(item.reload() for item in tls.watched)
     assert exported(tls.expiry)[name] == 2 * YEAR
     logged = [record.levelname for record in caplog.records if record.name == "raftlog.transport.tls_files"]
     assert logged.count("ERROR") == (settings == "tls"), "the Raft process logs errors for its own certificates"

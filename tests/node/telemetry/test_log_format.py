@@ -76,9 +76,9 @@ def _logs_a_run(node: ast.AST) -> bool:
         return False
     if not isinstance(node.func.value, ast.Name) or not node.func.value.id.endswith("logger"):
         return False
-    inside = [one for argument in node.args for one in ast.walk(argument)]
-    names = {one.attr for one in inside if isinstance(one, ast.Attribute)}
-    return bool((names | {one.id for one in inside if isinstance(one, ast.Name)}) & {"run_id", "run_ids"})
+    inside = [item for argument in node.args for item in ast.walk(argument)]
+    names = {item.attr for item in inside if isinstance(item, ast.Attribute)}
+    return bool((names | {item.id for item in inside if isinstance(item, ast.Name)}) & {"run_id", "run_ids"})
 
 
 @pytest.mark.slow
@@ -90,8 +90,8 @@ async def test_attempt_start_and_finish_are_logged(live: LiveNode, caplog: pytes
         run = await live.service.jobs.run_now(job.job_id)
         run_ids.append(run.run_id)
         await live.wait_for_run(run, RunState.SUCCEEDED if name == "a" else RunState.DEAD)
-    lines = [vars(one) for one in caplog.records if one.name == "node.worker.worker" and hasattr(one, "run_id")]
-    logged = [(one["run_id"], one["attempt"], one.get("outcome")) for one in lines]
+    lines = [vars(item) for item in caplog.records if item.name == "node.worker.worker" and hasattr(item, "run_id")]
+    logged = [(line["run_id"], line["attempt"], line.get("outcome")) for line in lines]
     succeeded, dead = run_ids
     expected = [(succeeded, 1, None), (succeeded, 1, "succeeded"), (dead, 1, None), (dead, 1, "failed")]
-    assert [one for one in logged if one[0] in run_ids] == expected
+    assert [item for item in logged if item[0] in run_ids] == expected

@@ -112,7 +112,7 @@ async def test_nothing_starts_while_fenced(harness: Harness) -> None:
 
 
 async def test_lease_is_rechecked_during_a_burst() -> None:
-    answers = iter([True, True, False, False])
+    responses = iter([True, True, False, False])
     sink = RecordingSink()
     attempts = Attempts(
         slots=1,
@@ -120,7 +120,7 @@ async def test_lease_is_rechecked_during_a_burst() -> None:
         clock=Clock(),
         executors={"noop": NoopExecutor()},
         sink=sink,
-        may_start=lambda: next(answers),
+        may_start=lambda: next(responses),
         secrets=NO_SECRETS,
     )
     attempts.take([claimed(f"n{number}", NoopTarget()) for number in range(1000)])
@@ -200,7 +200,7 @@ async def test_waiting_attempts_can_be_removed(harness: Harness) -> None:
     harness.holds[0] = False
     harness.attempts.take([claimed("a"), claimed("b", session=2), claimed("n", NoopTarget())])
     taken = harness.attempts.remove_waiting(lambda one: one.claim.session == 1)
-    assert {one.claim.run_id for one in taken} == {"a", "n"}
+    assert {item.claim.run_id for item in taken} == {"a", "n"}
     assert harness.attempts.waiting == 1
 
 
@@ -221,7 +221,7 @@ async def test_stop_cancels_running_attempts_and_returns_waiting_ones(
     harness.attempts.step()
     await settle()
     keys = {claimed(name).key for name in ("a", "c", "unknown")}
-    assert [one.claim.run_id for one in harness.attempts.stop(keys)] == ["c"]
+    assert [attempt.claim.run_id for attempt in harness.attempts.stop(keys)] == ["c"]
     assert harness.attempts.stop(keys) == []
     await settle()
     assert (harness.gate.killed, harness.sink.finished) == (["a"], [("a", OutcomeKind.CANCELLED)])
@@ -256,22 +256,22 @@ async def test_attempt_that_finishes_while_stopping_reports_its_own_outcome(harn
     await settle()
     assert attempts.kill(1) == 0, "it is already stopping"
     assert sink.finished == []
-    stubborn.tidy.set()
+    stubborn.cleaned_up.set()
     await settle()
     assert sink.finished == [("a", OutcomeKind.FAILED)]
 
 
 @dataclass
 class SlowCleanupExecutor:
-    """An executor that catches cancellation, waits for `tidy` and then returns an outcome."""
+    """An executor that catches cancellation, waits for `cleaned_up` and then returns an outcome."""
 
-    tidy: asyncio.Event = field(default_factory=asyncio.Event)
+    cleaned_up: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
             await asyncio.Event().wait()
         except asyncio.CancelledError:
-            await self.tidy.wait()
+            await self.cleaned_up.wait()
         return Outcome(kind=OutcomeKind.FAILED)
 
     async def close(self) -> None:
@@ -280,7 +280,9 @@ class SlowCleanupExecutor:
 
 async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harness) -> None:
     attempts = [claimed("a"), claimed("b", NoopTarget()), claimed("c")]
-    harness.attempts.take(replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in attempts)
+    harness.attempts.take(
+        replace(attempt, claim=msgspec.structs.replace(attempt.claim, commit_start=True)) for attempt in attempts
+    )
     harness.attempts.step()
     harness.holds[0] = False
     harness.attempts.grant_start(attempts[1].key)

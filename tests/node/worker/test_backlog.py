@@ -82,7 +82,7 @@ def test_freed_slots_converge_on_weighted_shares() -> None:
     for _ in range(100):
         slots.count(running.popleft(), -1)
         running += start_all(backlog, slots)
-    assert Counter(one.definition.job.team for one in running) == pytest.approx({"first": 7.5, "late": 22.5}, abs=0.5)
+    assert Counter(item.definition.job.team for item in running) == pytest.approx({"first": 7.5, "late": 22.5}, abs=0.5)
 
 
 def test_target_type_without_free_slots_is_skipped() -> None:
@@ -92,7 +92,7 @@ def test_target_type_without_free_slots_is_skipped() -> None:
         backlog.push(claimed(run_id, ContainerTarget(image="x"), priority=9))
     backlog.push(claimed("h"))
     started = start_all(backlog, slots)
-    assert [one.claim.run_id for one in started] == ["c1", "h"]
+    assert [item.claim.run_id for item in started] == ["c1", "h"]
     slots.count(started[0], -1)
     assert order(backlog) == ["c2"]
 

@@ -13,7 +13,7 @@ from executor.base.interface import Assignment, Executor, Outcome, OutputSink, U
 from executor.noop import SUCCEEDED, NoopExecutor
 from node.interface import ContainerTarget, JobRequest, RunState
 from node.worker.orphans import Reaper
-from tests.support.node.fixtures import CONFIG, made_node
+from tests.support.node.fixtures import CONFIG, open_node
 
 
 class DockerClient:
@@ -114,12 +114,12 @@ async def test_runs_wait_while_their_executor_is_unavailable(
     """The node stops offering the target type within one reaper pass and one renewal."""
     monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.01)
     config = replace(CONFIG, cluster=replace(CONFIG.cluster, renew_every_s=0.05))
-    async with made_node(tmp_path, config, executors={"container": engine}) as live:
+    async with open_node(tmp_path, config, executors={"container": engine}) as live:
         running = asyncio.create_task(live.node.runtime.run())
 
         def down() -> tuple[str, ...] | None:
-            with live.read_view() as snapshot:
-                session = snapshot.session("n1")
+            with live.read_view() as view:
+                session = view.session("n1")
             return None if session is None else session.down
 
         await live.wait_for_session()
@@ -139,13 +139,13 @@ async def test_runs_wait_while_their_executor_is_unavailable(
 async def test_session_opens_only_after_orphans_are_reaped(engine: DockerClient, tmp_path: Path) -> None:
     """A new session requeues the old session's runs, so their processes must be gone."""
     engine.hangs = True
-    async with made_node(tmp_path, executors={"container": engine}) as live:
+    async with open_node(tmp_path, executors={"container": engine}) as live:
         running = asyncio.create_task(live.node.runtime.run())
         await engine.called.wait()
         for _ in range(20):
             await asyncio.sleep(0)
-        with live.read_view() as snapshot:
-            assert snapshot.sessions() == []
+        with live.read_view() as view:
+            assert view.sessions() == []
         engine.may_go_on.set()
         assert await live.wait_for_session() == 1
         live.node.runtime.stop()

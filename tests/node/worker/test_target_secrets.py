@@ -32,7 +32,7 @@ from node.interface import (
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.records import Secret
 from tests.support.node.fake_secrets import FakeSecrets
-from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 
 CLUSTER_SECRET = b"s" * 32
 CIPHER = SecretCipher(CLUSTER_SECRET)
@@ -44,7 +44,10 @@ def stored(*places: tuple[str, str]) -> FakeSecrets:
     secrets = [Secret(team=team, name=name, sealed=b"") for team, name in places]
     nonce = b"n" * 12
     return FakeSecrets(
-        *(msgspec.structs.replace(one, sealed=CIPHER.encrypt(one, VALUE, lambda size: nonce)) for one in secrets)
+        *(
+            msgspec.structs.replace(secret, sealed=CIPHER.encrypt(secret, VALUE, lambda size: nonce))
+            for secret in secrets
+        )
     )
 
 
@@ -90,38 +93,38 @@ async def test_outcome_detail_is_masked() -> None:
 
 
 class Sink:
-    """An HTTP target that records requests and responds with `answer`."""
+    """An HTTP target that records requests and responds with `response_args`."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[web.Request, bytes]] = []
-        self.answer: dict[str, Any] = {"status": 200}
+        self.response_args: dict[str, Any] = {"status": 200}
         self.url = ""
 
     async def handle(self, request: web.Request) -> web.Response:
         self.seen.append((request, await request.read()))
-        return web.Response(**self.answer)
+        return web.Response(**self.response_args)
 
 
 @asynccontextmanager
 async def serving_sink() -> AsyncIterator[Sink]:
-    made = Sink()
+    created = Sink()
     app = web.Application()
-    app.router.add_route("*", "/{path:.*}", made.handle)
+    app.router.add_route("*", "/{path:.*}", created.handle)
     async with TestServer(app) as server:
-        made.url = str(server.make_url("/"))
-        yield made
+        created.url = str(server.make_url("/"))
+        yield created
 
 
 @pytest.fixture
 async def sink() -> AsyncIterator[Sink]:
-    async with serving_sink() as made:
-        yield made
+    async with serving_sink() as created:
+        yield created
 
 
 @pytest.fixture
 async def other_host() -> AsyncIterator[Sink]:
-    async with serving_sink() as made:
-        yield made
+    async with serving_sink() as created:
+        yield created
 
 
 class Broken:
@@ -138,16 +141,16 @@ class Broken:
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
     config = replace(CONFIG, cluster_secret=CLUSTER_SECRET)
     executors = build_executors(allow_commands=True) | {"container": Broken()}
-    async with made_node(tmp_path, config, executors) as made:
-        task = asyncio.create_task(made.node.runtime.run())
-        yield made
-        made.node.runtime.stop()
+    async with open_node(tmp_path, config, executors) as created:
+        task = asyncio.create_task(created.node.runtime.run())
+        yield created
+        created.node.runtime.stop()
         await task
 
 
 async def start_run(node: LiveNode, target: Target, **fields: Any) -> Run:
-    draft = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=0, **fields)
-    created = await node.service.jobs.create(draft)
+    request = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=0, **fields)
+    created = await node.service.jobs.create(request)
     return await node.service.jobs.run_now(created.job_id)
 
 
@@ -198,7 +201,7 @@ async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response_args",
     [
         {"status": 302, "headers": {"Location": "next"}},
         {"status": 302, "headers": {"Location": f"/{VALUE}"}},
@@ -206,9 +209,9 @@ async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -
     ],
     ids=["relative redirect", "redirect", "reason"],
 )
-async def test_http_failure_detail_is_masked(node: LiveNode, sink: Sink, answer: dict[str, Any]) -> None:
+async def test_http_failure_detail_is_masked(node: LiveNode, sink: Sink, response_args: dict[str, Any]) -> None:
     await node.service.secrets.put("key", SecretRequest(value=VALUE))
-    sink.answer = answer
+    sink.response_args = response_args
     run = await node.wait_for_run(await start_run(node, HttpTarget(url=sink.url + "${secret:key}/x")), RunState.DEAD)
     detail = run.attempts[0].detail or ""
     assert "***" in detail and "hunter2" not in detail
@@ -228,7 +231,7 @@ async def test_secret_in_body_is_not_redirected_to_another_host(
     node: LiveNode, sink: Sink, other_host: Sink, sent: dict[str, Any], status: int
 ) -> None:
     await node.service.secrets.put("key", SecretRequest(value="hunter2-hunter2"))
-    sink.answer = {"status": status, "headers": {"Location": other_host.url}}
+    sink.response_args = {"status": status, "headers": {"Location": other_host.url}}
     run = await node.wait_for_run(
         await start_run(node, HttpTarget(url=sink.url, follow_redirects=True, **sent)), RunState.DEAD
     )
@@ -248,7 +251,7 @@ async def test_redirect_that_carries_no_secret_is_followed(
     node: LiveNode, sink: Sink, other_host: Sink, status: int, body: str, then: bytes
 ) -> None:
     await node.service.secrets.put("key", SecretRequest(value=VALUE))
-    sink.answer = {"status": status, "headers": {"Location": other_host.url}}
+    sink.response_args = {"status": status, "headers": {"Location": other_host.url}}
     target = HttpTarget(url=sink.url, body=body, headers={"X-Key": "${secret:key}"}, follow_redirects=True)
     await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
     [(request, received)] = other_host.seen
@@ -278,7 +281,7 @@ async def test_internal_error_is_logged_without_the_value(node: LiveNode, caplog
 
 async def test_reports_of_an_async_target_are_masked(node: LiveNode, sink: Sink) -> None:
     await node.service.secrets.put("key", SecretRequest(value=VALUE))
-    sink.answer = {"status": 202, "headers": {"Horae-Completion": "async"}}
+    sink.response_args = {"status": 202, "headers": {"Horae-Completion": "async"}}
     run = await node.wait_for_run(
         await start_run(node, HttpTarget(url=sink.url, body="${secret:key}")), RunState.RUNNING
     )

@@ -12,9 +12,9 @@ from node.worker.timers import (
     ClaimKey,
     Due,
     Finished,
-    Lapsed,
     Reconciled,
     ReleaseTimers,
+    SessionLost,
     ShuttingDown,
     Stopped,
     Superseded,
@@ -24,9 +24,9 @@ from tests.support.node.worker import claim
 
 
 def timers() -> ReleaseTimers:
-    made = ReleaseTimers()
-    made.open(1)
-    return made
+    created = ReleaseTimers()
+    created.open(1)
+    return created
 
 
 def key(of: RunClaimed) -> ClaimKey:
@@ -44,19 +44,19 @@ def test_claim_starts_once_at_its_release_time() -> None:
 
 def test_due_claims_start_by_priority_then_by_release_time() -> None:
     low, high, older = claim("a", priority=2), claim("b", priority=8), claim("c", priority=2, release_ms=500)
-    events = [Claimed(index=1, claim=one) for one in (low, high, older)]
+    events = [Claimed(index=1, claim=item) for item in (low, high, older)]
     assert timers().step(1000, events).start == [high, older, low]
 
 
 def test_burst_is_released_in_batches_by_priority() -> None:
     held = timers()
     claims = [claim(f"r{number:04}", priority=number % 3) for number in range(2 * DUE_MAX)]
-    first = held.step(1000, [Claimed(index=1, claim=one) for one in claims])
+    first = held.step(1000, [Claimed(index=1, claim=claim) for claim in claims])
     assert held.next_release_ms() == 1000, "more claims are due"
     second = held.step(1000)
     assert (len(first.start), len(second.start), len(held.step(1000).start)) == (DUE_MAX, DUE_MAX, 0)
-    assert [one.priority for one in (*first.start, *second.start)] == sorted(
-        (one.priority for one in claims), reverse=True
+    assert [item.priority for item in (*first.start, *second.start)] == sorted(
+        (claim.priority for claim in claims), reverse=True
     )
 
 
@@ -67,8 +67,8 @@ def test_claim_of_another_session_is_ignored() -> None:
 def test_stop_withdraws_only_unstarted_claims_and_only_once() -> None:
     held = timers()
     first, later = claim("a"), claim("b", release_ms=5000)
-    assert held.step(1000, [Claimed(index=1, claim=one) for one in (first, later)]).start == [first]
-    stops = [Stopped(key=key(one)) for one in (first, later, claim("unknown"))]
+    assert held.step(1000, [Claimed(index=1, claim=item) for item in (first, later)]).start == [first]
+    stops = [Stopped(key=key(item)) for item in (first, later, claim("unknown"))]
     assert held.step(2000, stops).stopped == [later]
     assert held.step(5000, stops) == Due(start=[], superseded=(), stopped=[], returned=())
 
@@ -76,7 +76,7 @@ def test_stop_withdraws_only_unstarted_claims_and_only_once() -> None:
 def test_no_claim_starts_after_the_session_lapses() -> None:
     held = timers()
     held.step(0, [Claimed(index=1, claim=claim())])
-    assert held.step(1000, [Lapsed(incarnation=1)]).start == []
+    assert held.step(1000, [SessionLost(incarnation=1)]).start == []
     assert held.session is None and len(held) == 0
 
 
@@ -84,13 +84,13 @@ def test_lapse_of_an_older_session_is_ignored() -> None:
     held = timers()
     held.open(2)
     one = claim(session=2)
-    assert held.step(1000, [Lapsed(incarnation=1), Claimed(index=1, claim=one)]).start == [one]
+    assert held.step(1000, [SessionLost(incarnation=1), Claimed(index=1, claim=one)]).start == [one]
 
 
 def test_deleting_a_job_withdraws_only_its_unstarted_claims() -> None:
     held = timers()
     started, waiting, other = claim("a"), claim("b", release_ms=5000), claim("c", release_ms=5000, job_id="k")
-    held.step(1000, [Claimed(index=1, claim=one) for one in (started, waiting, other)])
+    held.step(1000, [Claimed(index=1, claim=item) for item in (started, waiting, other)])
     step = held.step(1001, [Superseded(job_id="j", version=2**53)])
     assert step.superseded == [waiting]
     assert held.step(6000).start == [other]
@@ -99,7 +99,7 @@ def test_deleting_a_job_withdraws_only_its_unstarted_claims() -> None:
 def test_updating_a_job_withdraws_only_claims_of_older_versions() -> None:
     held = timers()
     old, new = claim("a", version=1, release_ms=5000), claim("b", version=2, release_ms=5000)
-    held.step(0, [Claimed(index=1, claim=one) for one in (old, new)])
+    held.step(0, [Claimed(index=1, claim=item) for item in (old, new)])
     assert held.step(1, [Superseded(job_id="j", version=2)]).superseded == [old]
     assert held.step(5000).start == [new]
 
@@ -140,9 +140,9 @@ def test_lagging_read_does_not_restart_a_finished_claim() -> None:
     held.step(1001, [Finished(key=key(one))])
     # Reads from before the claim, from between claim and finish, and from after it.
     for index, shown in ((4, set()), (5, {key(one)}), (6, {key(one)}), (7, set())):
-        unknown = [one] if shown and not held.knows(key(one)) else []
+        unknown = [one] if shown and not held.contains(key(one)) else []
         assert held.step(1002, [Reconciled(index=index, shown=shown, unknown=unknown)]).start == []
-    assert not held.knows(key(one))
+    assert not held.contains(key(one))
 
 
 def test_out_of_order_reconciliation_is_ignored() -> None:
@@ -174,21 +174,21 @@ class Claims(RuleBasedStateMachine):
         self.history.append(dict(self.state))
 
     def collect(self, *events: Claimed | Finished | Reconciled) -> None:
-        for one in self.held.step(self.now_ms, list(events)).start:
-            assert one.release_ms <= self.now_ms
-            self.started.append(key(one))
-            self.unfinished.add(key(one))
+        for item in self.held.step(self.now_ms, list(events)).start:
+            assert item.release_ms <= self.now_ms
+            self.started.append(key(item))
+            self.unfinished.add(key(item))
 
     @rule(run=st.sampled_from("abc"), in_ms=st.integers(-5, 50), delivered=st.booleans())
     def assign(self, run: str, in_ms: int, delivered: bool) -> None:
         if any(held.run_id == run for held in self.state):
             return
         self.tokens[run] = self.tokens.get(run, 0) + 1
-        made = claim(run, token=self.tokens[run], release_ms=self.now_ms + in_ms)
-        self.state[key(made)] = made
+        created = claim(run, token=self.tokens[run], release_ms=self.now_ms + in_ms)
+        self.state[key(created)] = created
         self.advance()
         if delivered:
-            self.undelivered.append(Claimed(index=self.index, claim=made))
+            self.undelivered.append(Claimed(index=self.index, claim=created))
 
     @precondition(lambda self: self.undelivered)
     @rule(again=st.booleans())
@@ -222,7 +222,7 @@ class Claims(RuleBasedStateMachine):
         """Reconcile with a replica that may lag but never goes back."""
         self.read_index = data.draw(st.integers(self.read_index, self.index))
         view = self.history[self.read_index]
-        unknown = [one for one_key, one in view.items() if not self.held.knows(one_key)]
+        unknown = [item for one_key, item in view.items() if not self.held.contains(one_key)]
         self.collect(Reconciled(index=self.read_index, shown=view.keys(), unknown=unknown))
 
     @invariant()
@@ -233,7 +233,7 @@ class Claims(RuleBasedStateMachine):
         """Check that every remaining claim starts after an up-to-date read."""
         self.read_index = self.index
         view = self.history[-1]
-        unknown = [one for one_key, one in view.items() if not self.held.knows(one_key)]
+        unknown = [item for one_key, item in view.items() if not self.held.contains(one_key)]
         self.collect(Reconciled(index=self.index, shown=view.keys(), unknown=unknown))
         self.now_ms += 1000
         self.collect()
@@ -245,11 +245,11 @@ TestClaims.settings = settings(max_examples=100, stateful_step_count=30, deadlin
 
 
 def test_another_team_overtakes_a_burst_and_nothing_starts_early() -> None:
-    made = timers()
+    created = timers()
     burst = [claim(f"r{number}", priority=9) for number in range(3 * DUE_MAX)]
     other = claim("other", release_ms=1001, priority=0, team="other")
-    assert other in made.step(1001, [Claimed(index=1, claim=one) for one in (*burst, other)]).start
-    assert made.next_release_ms() in (1000, 1001)
-    assert not made.step(0).start
-    assert not made.step(999).start
-    assert [len(made.step(1000).start) for _ in range(4)] == [DUE_MAX, DUE_MAX, 1, 0]
+    assert other in created.step(1001, [Claimed(index=1, claim=item) for item in (*burst, other)]).start
+    assert created.next_release_ms() in (1000, 1001)
+    assert not created.step(0).start
+    assert not created.step(999).start
+    assert [len(created.step(1000).start) for _ in range(4)] == [DUE_MAX, DUE_MAX, 1, 0]

@@ -28,11 +28,10 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
-from statemachine.model.targets import NoopTarget as KeptNoopTarget
-from tests.support.node.fixtures import LiveNode, made_node
+from tests.support.node.fixtures import LiveNode, open_node
 from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 
-NOBODY_LISTENS = "http://127.0.0.1:1"
+CLOSED_ENDPOINT = "http://127.0.0.1:1"
 
 
 @dataclass
@@ -66,13 +65,13 @@ class Collector:
 
 @pytest.fixture
 async def collector() -> AsyncIterator[Collector]:
-    made = Collector()
+    created = Collector()
     app = web.Application()
-    app.router.add_post("/v1/traces", made.take)
-    app.router.add_post("/work", made.work)
+    app.router.add_post("/v1/traces", created.take)
+    app.router.add_post("/work", created.work)
     async with TestServer(app) as server:
-        made.url = str(server.make_url("/"))
-        yield made
+        created.url = str(server.make_url("/"))
+        yield created
 
 
 async def ran(live: LiveNode, name: str, state: RunState, **fields: Any) -> Run:
@@ -81,8 +80,8 @@ async def ran(live: LiveNode, name: str, state: RunState, **fields: Any) -> Run:
 
 
 def values_of(attributes: Any) -> dict[str, Any]:
-    kinds = {one.key: one.value.WhichOneof("value") for one in attributes}
-    return {one.key: getattr(one.value, kinds[one.key]) for one in attributes}
+    kinds = {attribute.key: attribute.value.WhichOneof("value") for attribute in attributes}
+    return {attribute.key: getattr(attribute.value, kinds[attribute.key]) for attribute in attributes}
 
 
 @pytest.mark.slow
@@ -91,7 +90,7 @@ async def test_each_attempt_exports_a_span_and_propagates_it_to_the_target(
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "api-key=abc")
     tracer = open_tracer(collector.url, node="n1", version="9.9")
-    async with made_node(tmp_path, tracer=tracer) as live:
+    async with open_node(tmp_path, tracer=tracer) as live:
         task = asyncio.create_task(live.node.runtime.run())
         good = await ran(live, "good", RunState.SUCCEEDED, target=HttpTarget(url=f"{collector.url}work"))
         bad = await ran(live, "bad", RunState.DEAD, target=HttpTarget(url=f"{collector.url}work?status=500"))
@@ -128,7 +127,7 @@ async def test_each_attempt_exports_a_span_and_propagates_it_to_the_target(
         failed = span.status.code == Status.STATUS_CODE_ERROR
         assert (failed, "500" in span.status.message) == (run is bad, run is bad)
     ids = [(span.trace_id.hex(), span.span_id.hex()) for span in (spans[good.run_id], spans[bad.run_id])]
-    assert [headers["traceparent"] for headers in collector.called] == [f"00-{one[0]}-{one[1]}-01" for one in ids]
+    assert [headers["traceparent"] for headers in collector.called] == [f"00-{item[0]}-{item[1]}-01" for item in ids]
 
 
 @pytest.mark.slow
@@ -143,16 +142,16 @@ async def test_collector_outage_delays_neither_runs_nor_shutdown(
 ) -> None:
     monkeypatch.setattr(otel_traces, "SEND_EVERY_S", 0.01)
     monkeypatch.setattr(otel_traces, "CLOSE_S", 0.2)
-    tracer = open_tracer(NOBODY_LISTENS, node="n1", version="0")
-    async with made_node(tmp_path, tracer=tracer) as live:
+    tracer = open_tracer(CLOSED_ENDPOINT, node="n1", version="0")
+    async with open_node(tmp_path, tracer=tracer) as live:
         task = asyncio.create_task(live.node.runtime.run())
         for number in range(5):
             await ran(live, f"a{number}", RunState.SUCCEEDED, target=NoopTarget())
         live.node.runtime.stop()
         await task
-    began_s = asyncio.get_running_loop().time()
+    started_s = asyncio.get_running_loop().time()
     await asyncio.to_thread(tracer.close)
-    assert asyncio.get_running_loop().time() - began_s < 2
+    assert asyncio.get_running_loop().time() - started_s < 2
     records = [record for record in caplog.records if record.name == EXPORTER_LOGGER]
     assert len(records) == 1, "once a minute"
 
@@ -171,7 +170,7 @@ def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.delattr(node.worker, "otel_traces")
     monkeypatch.setitem(sys.modules, "opentelemetry.context", None)  # type: ignore[arg-type]
     with pytest.raises(ConfigError, match=r"otel-endpoint:.*pip install '.\[otel\]'"):
-        open_tracer(NOBODY_LISTENS, node="n1", version="0")
+        open_tracer(CLOSED_ENDPOINT, node="n1", version="0")
 
 
 @pytest.mark.parametrize(
@@ -196,7 +195,7 @@ def test_sdk_log_records_are_redacted_and_rate_limited(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "s3cret")
-    open_tracer(NOBODY_LISTENS, node="n1", version="0").close()
+    open_tracer(CLOSED_ENDPOINT, node="n1", version="0").close()
     assert "s3cret" not in caplog.text
     assert "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE" in caplog.text
     assert HEADERS_LOGGER in {record.name for record in caplog.records}
@@ -258,7 +257,7 @@ async def test_span_ends_for_every_kind_of_outcome() -> None:
             claimed("killed", session=2),
             claimed("stopped"),
             claimed("broken"),
-            claimed("n", KeptNoopTarget()),
+            claimed("n", NoopTarget()),
         ]
     )
     attempts.step()

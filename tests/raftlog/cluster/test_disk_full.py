@@ -58,7 +58,7 @@ class Writers:
 
     def __init__(self, cluster: LogCluster) -> None:
         self.acknowledged: list[bytes] = []
-        self._answered = asyncio.Event()
+        self._responded = asyncio.Event()
         self.rejected: dict[str, list[LogError]] = {node: [] for node in cluster.clients}
         self.tasks = [asyncio.create_task(self._write(node, client)) for node, client in cluster.clients.items()]
 
@@ -74,15 +74,15 @@ class Writers:
                 await asyncio.wait((client.closed,), timeout=AGAIN_AFTER_S)
             else:
                 self.acknowledged.append(command[: ledger.NAME_BYTES])
-                self._answered.set()
+                self._responded.set()
 
     async def more(self, count: int) -> None:
         """Wait until `count` more commands are acknowledged."""
         wanted = len(self.acknowledged) + count
         async with asyncio.timeout(30):
             while len(self.acknowledged) < wanted:
-                self._answered.clear()
-                await self._answered.wait()
+                self._responded.clear()
+                await self._responded.wait()
 
     async def end(self) -> None:
         for task in self.tasks:
@@ -154,7 +154,7 @@ async def test_all_nodes_reject_clients_when_a_quorum_is_low_on_disk(
     for node in ("n1", "n2"):
         disks[node].fill(leave_bytes=LOW_BYTES)
     await cluster.until(lambda: all(map(rejects_clients, cluster.clients.values())))
-    await cluster.until(lambda: all(one.status.low_disks == ("n1", "n2") for one in cluster.clients.values()))
+    await cluster.until(lambda: all(item.status.low_disks == ("n1", "n2") for item in cluster.clients.values()))
     with pytest.raises(DiskFull, match="n1, n2"):
         await cluster.clients["n3"].propose(b"a client's")
     for node, client in cluster.clients.items():

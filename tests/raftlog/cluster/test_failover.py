@@ -37,13 +37,13 @@ class Load:
         self.longest_gap_s = 0.0
         """The longest interval between two acknowledgements on any node."""
         self._acknowledged_at_s = time.monotonic()
-        self._going = True
+        self._running = True
         self._count = 0
         self._moved = asyncio.Event()
         self._workers = [asyncio.create_task(self._work(number)) for number in range(WORKERS)]
 
     async def _work(self, number: int) -> None:
-        while self._going:
+        while self._running:
             nodes = sorted(self.cluster.clients)
             self._count += 1
             await self._write(nodes[number % len(nodes)], b"command %d" % self._count)
@@ -72,7 +72,7 @@ class Load:
                 await self._moved.wait()
 
     async def end(self) -> None:
-        self._going = False
+        self._running = False
         await asyncio.gather(*self._workers)
 
     def check(self, ledger: dict[bytes, int]) -> None:

@@ -118,10 +118,10 @@ async def test_cluster_survives_replayed_frames_and_sessions(cluster: LogCluster
     attacker.send(attacker.sent[-1])
     assert await attacker.is_closed()
 
-    thief = await Attacker.connect(cluster.peers["n2"])
+    replayer = await Attacker.connect(cluster.peers["n2"])
     for sent in attacker.sent:
-        thief.send(sent)
-    assert await thief.is_closed()
+        replayer.send(sent)
+    assert await replayer.is_closed()
     await still_works(cluster, since)
 
 

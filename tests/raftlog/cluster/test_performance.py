@@ -51,10 +51,10 @@ def disk_ms(path: Path) -> float:
     try:
         samples = []
         for number in range(100):
-            began = time.perf_counter()
+            started = time.perf_counter()
             os.pwrite(descriptor, bytes(4096), number * 4096)
             os.fdatasync(descriptor)
-            samples.append(time.perf_counter() - began)
+            samples.append(time.perf_counter() - started)
         return 1000 * statistics.median(samples)
     finally:
         os.close(descriptor)
@@ -63,9 +63,9 @@ def disk_ms(path: Path) -> float:
 async def median_ms(call: Callable[[int], Awaitable[Any]]) -> float:
     samples = []
     for number in range(SAMPLES):
-        began = time.perf_counter()
+        started = time.perf_counter()
         await call(number)
-        samples.append(time.perf_counter() - began)
+        samples.append(time.perf_counter() - started)
     return 1000 * statistics.median(samples)
 
 
@@ -82,9 +82,9 @@ async def operations_per_s(client: LogClient) -> float:
         for turn in range(OPERATIONS // CALLERS):
             await client.propose((b"%06d %06d " % (turn, number)).ljust(OPERATION_BYTES, b"x"), timeout_s=60)
 
-    began = time.perf_counter()
+    started = time.perf_counter()
     await asyncio.gather(*(caller(number) for number in range(CALLERS)))
-    return OPERATIONS / (time.perf_counter() - began)
+    return OPERATIONS / (time.perf_counter() - started)
 
 
 async def test_latency_and_throughput(cluster: LogCluster, tmp_path: Path) -> None:

@@ -77,7 +77,7 @@ def with_changing_members(seed: int, root: Path) -> Simulator:
 )
 def test_no_acknowledged_write_is_lost_during_membership_changes(tmp_path: Path, first_seed: int) -> None:
     runs = [with_changing_members(seed, tmp_path) for seed in range(first_seed, first_seed + 12)]
-    assert sum(one.faults.member_changes for one in runs) > 2 * len(runs)
+    assert sum(run.faults.member_changes for run in runs) > 2 * len(runs)
 
 
 @pytest.mark.slow

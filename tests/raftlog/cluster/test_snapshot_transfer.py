@@ -39,21 +39,21 @@ class Load:
 
     def __init__(self, client: LogClient) -> None:
         self._client = client
-        self._going = True
+        self._running = True
         self.waited_ms: list[float] = []
         self._writers = [asyncio.create_task(self._write(number)) for number in range(WRITERS)]
 
     async def _write(self, writer: int) -> None:
         number = 0
-        while self._going:
+        while self._running:
             number += 1
-            began = time.perf_counter()
+            started = time.perf_counter()
             await self._client.propose(b"load %d %d" % (writer, number))
-            self.waited_ms.append(1000 * (time.perf_counter() - began))
+            self.waited_ms.append(1000 * (time.perf_counter() - started))
 
     async def end(self) -> float:
         """Stop the writers and return the p99 latency in milliseconds."""
-        self._going = False
+        self._running = False
         await asyncio.gather(*self._writers)
         return sorted(self.waited_ms)[len(self.waited_ms) * 99 // 100]
 
@@ -83,10 +83,10 @@ async def test_lagging_node_receives_a_snapshot_under_load_without_an_election(c
     leader, follower = await left_behind(cluster)
     term = cluster.clients[leader].status.term
     load = Load(cluster.clients[leader])
-    began = time.perf_counter()
+    started = time.perf_counter()
     await cluster.start(follower)
     await caught_up(cluster, follower)
-    took_s = time.perf_counter() - began
+    took_s = time.perf_counter() - started
     p99_ms = await load.end()
     status = cluster.clients[follower].status
     print(f"\ncaught up in {took_s:.2f} s; the leader's commit p99 {p99_ms:.1f} ms ({len(load.waited_ms)} commands)")

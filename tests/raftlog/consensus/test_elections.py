@@ -114,11 +114,11 @@ def test_pre_vote_does_not_increase_the_term(bench: Bench) -> None:
     assert [(message["type"], message["transfer"]) for _, message in ready.held] == [("request_vote", False)] * 2
 
 
-def pre_vote_response(bench: Bench, requester: str, asked: str) -> Any:
+def pre_vote_response(bench: Bench, requester: str, recipient: str) -> Any:
     bench.expire_election_timer(requester)
     bench.step(requester)
-    bench.deliver(requester, asked)
-    *_, response = [message for _, message in bench.step(asked).immediate if message["type"] == "pre_vote_answer"]
+    bench.deliver(requester, recipient)
+    *_, response = [message for _, message in bench.step(recipient).immediate if message["type"] == "pre_vote_answer"]
     return response
 
 
@@ -211,14 +211,14 @@ def vote_request(term: int, *, transfer: bool = False) -> dict[str, Any]:
     return {"type": "request_vote", "term": term, "last_log_index": 99, "last_log_term": 9, "transfer": transfer}
 
 
-@pytest.mark.parametrize("asked", ["n1", "n3"], ids=["the leader", "a follower"])
-def test_vote_request_does_not_depose_an_active_leader(bench: Bench, guard: Any, asked: str) -> None:
+@pytest.mark.parametrize("recipient", ["n1", "n3"], ids=["the leader", "a follower"])
+def test_vote_request_does_not_depose_an_active_leader(bench: Bench, guard: Any, recipient: str) -> None:
     remove_stickiness(guard)
     bench.elect("n1")
     bench.now += bench.config.election_min_s / 2
     with guard.verdict():
-        bench.nodes[asked].receive("n2", vote_request(5), connection=bench.connections["n2", asked])
-        ready = bench.step(asked)
+        bench.nodes[recipient].receive("n2", vote_request(5), connection=bench.connections["n2", recipient])
+        ready = bench.step(recipient)
         assert ready.status.term == 1
         assert not ready.held
 

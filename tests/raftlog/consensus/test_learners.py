@@ -141,8 +141,8 @@ def test_pre_vote_from_a_learner_is_ignored(bench: Bench, guard: Any) -> None:
     guard.remove(Elections, "_is_voter", lambda self, voter: True)
     with_learner(bench)
     bench.expire_election_timer("n2")
-    asked = bench.step("n2").immediate[0].message
-    grant = {"type": "pre_vote_answer", "term": asked["term"], "round": asked["round"], "granted": True}
+    pre_vote = bench.step("n2").immediate[0].message
+    grant = {"type": "pre_vote_answer", "term": pre_vote["term"], "round": pre_vote["round"], "granted": True}
     bench.nodes["n2"].receive("w1", grant, connection=bench.connections["w1", "n2"])
     with guard.verdict():
         assert bench.step("n2").status.role is Role.FOLLOWER
@@ -159,13 +159,13 @@ def test_departed_learners_leak_no_state(bench: Bench) -> None:
     with_learner(bench)
     core = bench.nodes["n1"]._core
     kept = [core._known, core._followers, core._SyncObj__raftMatchIndex, core._SyncObj__lastResponseTime]
-    sizes = [len(one) for one in kept]
+    sizes = [len(item) for item in kept]
     for number in range(2, 6):
         bench.crash(f"w{number - 1}")
         bench.start(f"w{number}", bootstrap=False)
         bench.connect_all()
         bench.run(0.5)
-    assert [len(one) for one in kept] == sizes
+    assert [len(item) for item in kept] == sizes
 
 
 @pytest.mark.parametrize("name", ["w1", "n2"])

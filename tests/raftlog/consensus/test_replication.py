@@ -65,12 +65,12 @@ RESPONSES = st.lists(
 
 @given(RESPONSES)
 def test_merging_responses_loses_no_information(responses: list[AppendResponse]) -> None:
-    said = merged(*responses)
-    assert len(said) <= 2
+    sent = merged(*responses)
+    assert len(sent) <= 2
     furthest = max((response.next_index for response in responses if response.success), default=None)
-    assert furthest == max((next_index for _, next_index, _, success in said if success), default=None)
-    assert said[-1][2] == responses[-1].reset
-    assert said[-1][0] == responses[-1].seq
+    assert furthest == max((next_index for _, next_index, _, success in sent if success), default=None)
+    assert sent[-1][2] == responses[-1].reset
+    assert sent[-1][0] == responses[-1].seq
 
 
 def test_echo_releases_in_flight_bytes() -> None:

@@ -172,7 +172,7 @@ def _step_and_crash(bench: Bench, name: str) -> None:
 
 def test_matching_entries_are_not_truncated(bench: Bench, guard: Any) -> None:
     """A repeated append_entries must not remove later entries that were acknowledged."""
-    guard.remove(LmdbJournal, "deleteEntriesFrom", _truncate_as_the_library_asks)
+    guard.remove(LmdbJournal, "deleteEntriesFrom", _truncate_unconditionally)
     bench.elect("n1")
     for seq in (1, 2, 3):
         bench.propose("n1", seq)
@@ -188,7 +188,7 @@ def test_matching_entries_are_not_truncated(bench: Bench, guard: Any) -> None:
         assert bench.log("n2")[-1] == (5, 1)
 
 
-def _truncate_as_the_library_asks(journal: LmdbJournal, position: int) -> None:
+def _truncate_unconditionally(journal: LmdbJournal, position: int) -> None:
     journal._truncate_from(journal.first_index + position)
 
 

@@ -35,9 +35,9 @@ from tests.support.raftlog.ledger import LEDGER, LedgerApplier
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     """Three connected nodes that keep ten entries and send snapshots in tiny chunks."""
-    made = small_log_bench(tmp_path)
-    yield made
-    made.close()
+    created = small_log_bench(tmp_path)
+    yield created
+    created.close()
 
 
 def behind_by_its_commit_index(bench: Bench) -> Any:

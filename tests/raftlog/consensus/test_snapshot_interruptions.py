@@ -29,9 +29,9 @@ from tests.support.raftlog.lagging_follower import (
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     """Three connected nodes that keep ten entries and send snapshots in tiny chunks."""
-    made = small_log_bench(tmp_path)
-    yield made
-    made.close()
+    created = small_log_bench(tmp_path)
+    yield created
+    created.close()
 
 
 def from_chunk(bench: Bench, seconds: float = 3.0) -> int:

@@ -14,7 +14,7 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import CommandTooLarge, DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Lane, LogStatus, Role
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, frame
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.ipc.client import READS_IN_FLIGHT_MAX, LogClient
 from tests.support.raftlog.fake_raft_process import INCARNATION, FakeRaftProcess
 from tests.support.raftlog.sample_status import STATUS
@@ -57,20 +57,20 @@ async def test_new_client_has_its_incarnation_and_status(client: LogClient) -> N
 async def test_disk_pressure_rejects_only_the_client_lane(client: LogClient, process: FakeRaftProcess) -> None:
     notified = asyncio.Event()
     client.on_status(lambda status: notified.set())
-    process.send(local.STATUS, local.packable(replace(STATUS, low_disks=("n1", "n2"), rejects_clients=True)))
+    process.send(protocol.STATUS, protocol.packable(replace(STATUS, low_disks=("n1", "n2"), rejects_clients=True)))
     await notified.wait()
     with pytest.raises(DiskFull, match="n1, n2"):
         await client.propose(b"a client's")
     work = proposals(client, b"a result", lane=Lane.WORK)
-    assert await process.receive() == [local.PROPOSE, 1, 0, [b"a result"]]
-    process.send(local.REJECTED, 1, "DiskFull", "the disk of this node is full")
+    assert await process.receive() == [protocol.PROPOSE, 1, 0, [b"a result"]]
+    process.send(protocol.REJECTED, 1, "DiskFull", "the disk of this node is full")
     assert await outcome(work[0]) is DiskFull
 
 
 async def test_concurrent_commands_share_one_proposal(client: LogClient, process: FakeRaftProcess) -> None:
     tasks = proposals(client, b"a", b"b", b"c")
-    assert await process.receive() == [local.PROPOSE, 1, 0, [b"a", b"b", b"c"]]
-    process.send(local.REPLY, 1, [b"A", b"B", b"C"])
+    assert await process.receive() == [protocol.PROPOSE, 1, 0, [b"a", b"b", b"c"]]
+    process.send(protocol.REPLY, 1, [b"A", b"B", b"C"])
     assert [await task for task in tasks] == [b"A", b"B", b"C"]
 
 
@@ -79,25 +79,25 @@ async def test_commands_accumulate_while_the_in_flight_limit_is_reached(
 ) -> None:
     client = await process.client(tmp_path, RaftConfig(proposals_in_flight_max=1))
     first = proposals(client, b"a")
-    assert await process.receive() == [local.PROPOSE, 1, 0, [b"a"]]
+    assert await process.receive() == [protocol.PROPOSE, 1, 0, [b"a"]]
     rest = proposals(client, b"b", b"c")
-    process.send(local.REPLY, 1, [b"A"])
-    assert await process.receive() == [local.PROPOSE, 2, 1, [b"b", b"c"]]
-    process.send(local.REPLY, 2, [b"B", b"C"])
+    process.send(protocol.REPLY, 1, [b"A"])
+    assert await process.receive() == [protocol.PROPOSE, 2, 1, [b"b", b"c"]]
+    process.send(protocol.REPLY, 2, [b"B", b"C"])
     assert [await task for task in first + rest] == [b"A", b"B", b"C"]
     await client.close()
 
 
 async def test_unexpected_reply_is_ignored(client: LogClient, process: FakeRaftProcess) -> None:
-    process.send(local.REPLY, 99, [b"?"])
+    process.send(protocol.REPLY, 99, [b"?"])
     (task,) = proposals(client, b"a")
     await process.receive()
-    process.send(local.REPLY, 1, [b"A"])
+    process.send(protocol.REPLY, 1, [b"A"])
     assert await task == b"A"
-    process.send(local.REPLY, 1, [b"again"])
+    process.send(protocol.REPLY, 1, [b"again"])
     (task,) = proposals(client, b"b")
     await process.receive()
-    process.send(local.REPLY, 2, [b"B"])
+    process.send(protocol.REPLY, 2, [b"B"])
     assert await task == b"B"
 
 
@@ -107,15 +107,15 @@ class TestTimeouts:
     ) -> None:
         (task,) = proposals(client, b"a", timeout_s=0.01)
         assert await outcome(task) is OutcomeUnknown
-        assert await process.receive() == [local.PROPOSE, 1, 0, [b"a"]]
-        assert await process.receive() == [local.CANCEL, 1]
+        assert await process.receive() == [protocol.PROPOSE, 1, 0, [b"a"]]
+        assert await process.receive() == [protocol.CANCEL, 1]
 
     async def test_queued_command_times_out_as_overloaded(self, process: FakeRaftProcess, tmp_path: Path) -> None:
         client = await process.client(tmp_path, ONE_AT_A_TIME)
         sent, unsent = proposals(client, b"a") + proposals(client, b"b", timeout_s=0.01)
         assert await outcome(unsent) is LogOverloaded
-        assert await process.receive() == [local.PROPOSE, 1, 0, [b"a"]]
-        process.send(local.REPLY, 1, [b"A"])
+        assert await process.receive() == [protocol.PROPOSE, 1, 0, [b"a"]]
+        process.send(protocol.REPLY, 1, [b"A"])
         assert await outcome(sent) == b"A"
         assert process.received.empty()
         await client.close()
@@ -126,33 +126,33 @@ class TestTimeouts:
         (waiting,) = proposals(client, b"b")
         assert await outcome(lost) is OutcomeUnknown
         assert [await process.receive() for _ in range(3)] == [
-            [local.PROPOSE, 1, 0, [b"a"]],
-            [local.CANCEL, 1],
-            [local.PROPOSE, 2, 1, [b"b"]],
+            [protocol.PROPOSE, 1, 0, [b"a"]],
+            [protocol.CANCEL, 1],
+            [protocol.PROPOSE, 2, 1, [b"b"]],
         ]
-        process.send(local.REPLY, 1, [b"late"])
-        process.send(local.REPLY, 2, [b"B"])
+        process.send(protocol.REPLY, 1, [b"late"])
+        process.send(protocol.REPLY, 2, [b"B"])
         assert await outcome(waiting) == b"B"
         await client.close()
 
     async def test_one_callers_timeout_does_not_cancel_the_batch(
         self, client: LogClient, process: FakeRaftProcess
     ) -> None:
-        impatient, patient = proposals(client, b"a", timeout_s=0.01) + proposals(client, b"b")
-        assert await outcome(impatient) is OutcomeUnknown
+        short, long = proposals(client, b"a", timeout_s=0.01) + proposals(client, b"b")
+        assert await outcome(short) is OutcomeUnknown
         await process.receive()
-        process.send(local.REPLY, 1, [b"A", b"B"])
-        assert await outcome(patient) == b"B"
+        process.send(protocol.REPLY, 1, [b"A", b"B"])
+        assert await outcome(long) == b"B"
         assert process.received.empty()
 
     async def test_cancelled_task_cancels_its_proposal(self, client: LogClient, process: FakeRaftProcess) -> None:
         (task,) = proposals(client, b"a")
         await process.receive()
         task.cancel()
-        assert await process.receive() == [local.CANCEL, 1]
-        process.send(local.REPLY, 1, [b"late"])
+        assert await process.receive() == [protocol.CANCEL, 1]
+        process.send(protocol.REPLY, 1, [b"late"])
         (task,) = proposals(client, b"b")
-        assert await process.receive() == [local.PROPOSE, 2, 1, [b"b"]]
+        assert await process.receive() == [protocol.PROPOSE, 2, 1, [b"b"]]
 
 
 class TestLimits:
@@ -179,12 +179,12 @@ class TestLimits:
     ) -> None:
         (task,) = proposals(client, b"a")
         await process.receive()
-        process.send(local.REJECTED, 1, name, "the reason")
+        process.send(protocol.REJECTED, 1, name, "the reason")
         with pytest.raises(LogError, match="the reason") as caught:
             await task
         assert caught.value.definite
         proposals(client, b"b")
-        assert await process.receive() == [local.PROPOSE, 2, 1, [b"b"]]
+        assert await process.receive() == [protocol.PROPOSE, 2, 1, [b"b"]]
 
 
 class TestReadIndex:
@@ -192,21 +192,21 @@ class TestReadIndex:
         self, client: LogClient, process: FakeRaftProcess
     ) -> None:
         reading = asyncio.create_task(client.read_index())
-        assert await process.receive() == [local.READ_INDEX, 1]
-        process.send(local.READ_INDEX, 1, 42)
+        assert await process.receive() == [protocol.READ_INDEX, 1]
+        process.send(protocol.READ_INDEX, 1, 42)
         assert await reading == 42
 
     async def test_concurrent_readers_share_a_request_but_later_ones_do_not(
         self, client: LogClient, process: FakeRaftProcess
     ) -> None:
         first = [asyncio.create_task(client.read_index()) for _ in range(3)]
-        assert await process.receive() == [local.READ_INDEX, 1]
+        assert await process.receive() == [protocol.READ_INDEX, 1]
         later = asyncio.create_task(client.read_index())
-        assert await process.receive() == [local.READ_INDEX, 2]
-        process.send(local.READ_INDEX, 1, 42)
+        assert await process.receive() == [protocol.READ_INDEX, 2]
+        process.send(protocol.READ_INDEX, 1, 42)
         assert [await task for task in first] == [42, 42, 42]
         assert not later.done()
-        process.send(local.READ_INDEX, 2, 43)
+        process.send(protocol.READ_INDEX, 2, 43)
         assert await later == 43
 
     async def test_readers_beyond_the_in_flight_limit_share_the_next_request(
@@ -215,14 +215,14 @@ class TestReadIndex:
         readers = []
         for number in range(1, READS_IN_FLIGHT_MAX + 1):
             readers.append(asyncio.create_task(client.read_index()))
-            assert await process.receive() == [local.READ_INDEX, number]
+            assert await process.receive() == [protocol.READ_INDEX, number]
         backlog = [asyncio.create_task(client.read_index()) for _ in range(10)]
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert process.received.empty()
-        process.send(local.READ_INDEX, 1, 42)
-        assert await process.receive() == [local.READ_INDEX, READS_IN_FLIGHT_MAX + 1]
-        process.send(local.READ_INDEX, READS_IN_FLIGHT_MAX + 1, 50)
+        process.send(protocol.READ_INDEX, 1, 42)
+        assert await process.receive() == [protocol.READ_INDEX, READS_IN_FLIGHT_MAX + 1]
+        process.send(protocol.READ_INDEX, READS_IN_FLIGHT_MAX + 1, 50)
         assert [await reader for reader in backlog] == [50] * 10
         for reader in readers:
             reader.cancel()
@@ -232,19 +232,19 @@ class TestReadIndex:
     ) -> None:
         for number in range(1, READS_IN_FLIGHT_MAX + 1):
             assert await outcome(asyncio.create_task(client.read_index(timeout_s=0.01))) is NoQuorum
-            assert await process.receive() == [local.READ_INDEX, number]
+            assert await process.receive() == [protocol.READ_INDEX, number]
         assert await outcome(asyncio.create_task(client.read_index(timeout_s=0.01))) is NoQuorum
         reading = asyncio.create_task(client.read_index())
         for number in range(1, READS_IN_FLIGHT_MAX + 1):
-            process.send(local.READ_INDEX, number, 42)
-        assert await process.receive() == [local.READ_INDEX, READS_IN_FLIGHT_MAX + 1]
-        process.send(local.READ_INDEX, READS_IN_FLIGHT_MAX + 1, 43)
+            process.send(protocol.READ_INDEX, number, 42)
+        assert await process.receive() == [protocol.READ_INDEX, READS_IN_FLIGHT_MAX + 1]
+        process.send(protocol.READ_INDEX, READS_IN_FLIGHT_MAX + 1, 43)
         assert await outcome(reading) == 43
 
     async def test_rejected_request_raises_no_quorum(self, client: LogClient, process: FakeRaftProcess) -> None:
         reading = asyncio.create_task(client.read_index())
         await process.receive()
-        process.send(local.READ_INDEX_REJECTED, 1, "full")
+        process.send(protocol.READ_INDEX_REJECTED, 1, "full")
         assert await outcome(reading) is NoQuorum
 
 
@@ -255,11 +255,11 @@ class TestNotifications:
         client.subscribe("n1", lambda index, bodies: received.append(("first", index, bodies)))
         client.subscribe("n1", lambda index, bodies: received.append(("second", index, bodies)))
         client.subscribe("*", lambda index, bodies: done.set())
-        assert await process.receive() == [local.SUBSCRIBE, "n1"]
-        assert await process.receive() == [local.SUBSCRIBE, "*"]
-        process.send(local.EVENTS, 8, "n1", [b"x", b"y"])
-        process.send(local.EVENTS, 9, "n2", [b"not ours"])
-        process.send(local.EVENTS, 9, "*", [b"z"])
+        assert await process.receive() == [protocol.SUBSCRIBE, "n1"]
+        assert await process.receive() == [protocol.SUBSCRIBE, "*"]
+        process.send(protocol.EVENTS, 8, "n1", [b"x", b"y"])
+        process.send(protocol.EVENTS, 9, "n2", [b"not ours"])
+        process.send(protocol.EVENTS, 9, "*", [b"z"])
         async with asyncio.timeout(5):
             await done.wait()
         assert received == [("first", 8, [b"x", b"y"]), ("second", 8, [b"x", b"y"])]
@@ -268,7 +268,7 @@ class TestNotifications:
         notified: asyncio.Queue[LogStatus] = asyncio.Queue()
         client.on_status(notified.put_nowait)
         changed = replace(STATUS, role=Role.FOLLOWER, leader=None)
-        process.send(local.STATUS, local.packable(changed))
+        process.send(protocol.STATUS, protocol.packable(changed))
         async with asyncio.timeout(5):
             assert await notified.get() == changed
         assert client.status == changed
@@ -321,7 +321,7 @@ class TestShutdown:
         assert [record.levelname for record in caplog.records] == ["CRITICAL"]
 
     async def test_second_hello_closes_the_client(self, client: LogClient, process: FakeRaftProcess) -> None:
-        process.send(local.HELLO, local.VERSION, 8, local.packable(STATUS))
+        process.send(protocol.HELLO, protocol.VERSION, 8, protocol.packable(STATUS))
         await client.closed
 
 
@@ -331,7 +331,7 @@ class TestConnecting:
             await LogClient.connect(tmp_path, RaftConfig())
 
     async def test_connect_fails_on_a_version_mismatch(self, tmp_path: Path) -> None:
-        process = FakeRaftProcess(version=local.VERSION + 1)
+        process = FakeRaftProcess(version=protocol.VERSION + 1)
         with pytest.raises(LogClosed):
             await process.client(tmp_path)
         await process.close()

@@ -55,9 +55,9 @@ async def harness(role: tuple[str, LogCluster]) -> AsyncIterator[ProcessHarness]
     if closed:
         await cluster.start(*closed)
     leader = await cluster.leader()
-    made = ProcessHarness(cluster, leader if name != "follower" else min(set(cluster.clients) - {leader}))
-    yield made
-    made.close()
+    created = ProcessHarness(cluster, leader if name != "follower" else min(set(cluster.clients) - {leader}))
+    yield created
+    created.close()
 
 
 class TestLogClient(LogConformance):

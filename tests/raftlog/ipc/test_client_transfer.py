@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from raftlog.base.errors import LogClosed
 from raftlog.base.interface import Role
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.ipc.client import LogClient
 from tests.support.raftlog.fake_raft_process import FakeRaftProcess
 from tests.support.raftlog.sample_status import STATUS
 
 DEPOSED = replace(STATUS, role=Role.FOLLOWER, leader=None, term=4)
-LED_BY_ANOTHER = replace(STATUS, role=Role.FOLLOWER, leader="n2", term=4)
+OTHER_LEADER = replace(STATUS, role=Role.FOLLOWER, leader="n2", term=4)
 
 
 @pytest.fixture
@@ -39,11 +39,11 @@ async def test_transfer_completes_when_another_node_leads(
     client: LogClient, process: FakeRaftProcess, to: str | None
 ) -> None:
     task = asyncio.create_task(client.transfer_leadership(to, timeout_s=5))
-    assert await process.receive() == [local.TRANSFER, to or ""]
-    process.send(local.STATUS, local.packable(DEPOSED))
+    assert await process.receive() == [protocol.TRANSFER, to or ""]
+    process.send(protocol.STATUS, protocol.packable(DEPOSED))
     await asyncio.wait((task,), timeout=0.05)
     assert not task.done(), "there is no leader yet"
-    process.send(local.STATUS, local.packable(LED_BY_ANOTHER))
+    process.send(protocol.STATUS, protocol.packable(OTHER_LEADER))
     assert await task
 
 
@@ -55,14 +55,14 @@ async def test_transfer_succeeds_if_the_node_steps_down_without_a_successor(
     client: LogClient, process: FakeRaftProcess
 ) -> None:
     task = asyncio.create_task(client.transfer_leadership(timeout_s=0.1))
-    process.send(local.STATUS, local.packable(DEPOSED))
+    process.send(protocol.STATUS, protocol.packable(DEPOSED))
     assert await task
 
 
 async def test_transfer_on_a_follower_returns_immediately(client: LogClient, process: FakeRaftProcess) -> None:
     received = asyncio.Event()
     client.on_status(lambda status: received.set())
-    process.send(local.STATUS, local.packable(LED_BY_ANOTHER))
+    process.send(protocol.STATUS, protocol.packable(OTHER_LEADER))
     await received.wait()
     assert await client.transfer_leadership()
     assert process.received.empty()

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from raftlog.base.errors import CommandTooLarge, LogOverloaded
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.ipc.server import CLIENT_WAIT_S, LogServer
 from raftlog.ipc.service import CLIENT_SILENCE_S, STATUS_PERIOD_S
 from raftlog.ipc.unix_socket import short_address
@@ -71,8 +71,8 @@ class Setup:
 
     def greeted(self) -> socket.socket:
         sock = self.connect()
-        self.send(sock, local.HELLO, local.VERSION)
-        assert self.receive(sock)[0] == local.HELLO
+        self.send(sock, protocol.HELLO, protocol.VERSION)
+        assert self.receive(sock)[0] == protocol.HELLO
         return sock
 
     def turn(self) -> None:
@@ -118,10 +118,10 @@ def ready(**changed: Any) -> Ready:
 def setup(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Setup]:
     directory = tmp_path / ("d" * 120 if request.param == "long" else "d")
     directory.mkdir()
-    made = Setup(directory / local.SOCKET_NAME)
-    yield made
-    made.close()
-    assert not made.path.exists()
+    created = Setup(directory / protocol.SOCKET_NAME)
+    yield created
+    created.close()
+    assert not created.path.exists()
 
 
 def test_socket_is_accessible_only_to_its_owner(setup: Setup) -> None:
@@ -130,67 +130,67 @@ def test_socket_is_accessible_only_to_its_owner(setup: Setup) -> None:
 
 def test_hello_returns_incarnation_and_status(setup: Setup) -> None:
     sock = setup.connect()
-    setup.send(sock, local.HELLO, local.VERSION)
+    setup.send(sock, protocol.HELLO, protocol.VERSION)
     kind, version, incarnation, status = setup.receive(sock)
-    assert (kind, version, incarnation) == (local.HELLO, local.VERSION, 7)
-    assert local.status_from(status) == STATUS
+    assert (kind, version, incarnation) == (protocol.HELLO, protocol.VERSION, 7)
+    assert protocol.status_from(status) == STATUS
 
 
 def test_proposal_reaches_the_node_and_its_reply_returns(setup: Setup) -> None:
     sock = setup.greeted()
-    setup.send(sock, local.PROPOSE, 5, 3, [b"a", b"b"])
+    setup.send(sock, protocol.PROPOSE, 5, 3, [b"a", b"b"])
     assert setup.node.calls == [
         Proposal(node="n1", incarnation=7, seq=5, acknowledged=3, commands=[b"a", b"b"]),
     ]
     setup.server.deliver(ready(results=[Result(7, 5, (b"A", b"B"))]))
-    assert setup.receive(sock) == [local.REPLY, 5, [b"A", b"B"]]
+    assert setup.receive(sock) == [protocol.REPLY, 5, [b"A", b"B"]]
 
 
 def test_result_from_an_earlier_incarnation_is_dropped(setup: Setup) -> None:
     sock = setup.greeted()
     setup.server.deliver(ready(results=[Result(6, 5, (b"A",)), Result(7, 6, (b"B",))]))
-    assert setup.receive(sock) == [local.REPLY, 6, [b"B"]]
+    assert setup.receive(sock) == [protocol.REPLY, 6, [b"B"]]
 
 
 @pytest.mark.parametrize("rejection", [LogOverloaded("full"), CommandTooLarge("large")])
 def test_rejected_proposal_reports_the_error_name(setup: Setup, rejection: Exception) -> None:
     sock = setup.greeted()
     setup.node.rejection = rejection
-    setup.send(sock, local.PROPOSE, 5, 3, [b"a"])
+    setup.send(sock, protocol.PROPOSE, 5, 3, [b"a"])
     setup.server.deliver(ready())
-    assert setup.receive(sock) == [local.REJECTED, 5, type(rejection).__name__, str(rejection)]
+    assert setup.receive(sock) == [protocol.REJECTED, 5, type(rejection).__name__, str(rejection)]
 
 
 def test_read_index_request_is_completed_or_rejected(setup: Setup) -> None:
     sock = setup.greeted()
-    setup.send(sock, local.READ_INDEX, 1)
+    setup.send(sock, protocol.READ_INDEX, 1)
     assert setup.node.calls == [("read", 1)]
     setup.server.deliver(ready(read_states=[ReadState(1, 42)]))
-    assert setup.receive(sock) == [local.READ_INDEX, 1, 42]
+    assert setup.receive(sock) == [protocol.READ_INDEX, 1, 42]
     setup.node.rejection = LogOverloaded("full")
-    setup.send(sock, local.READ_INDEX, 2)
+    setup.send(sock, protocol.READ_INDEX, 2)
     setup.server.deliver(ready())
-    assert setup.receive(sock) == [local.READ_INDEX_REJECTED, 2, "full"]
+    assert setup.receive(sock) == [protocol.READ_INDEX_REJECTED, 2, "full"]
 
 
 def test_cancel_reaches_the_node(setup: Setup) -> None:
-    setup.send(setup.greeted(), local.CANCEL, 5)
+    setup.send(setup.greeted(), protocol.CANCEL, 5)
     assert setup.node.calls == [("cancel", 7, 5)]
 
 
 def test_transfer_reaches_the_node_with_or_without_a_target(setup: Setup) -> None:
     client = setup.greeted()
-    setup.send(client, local.TRANSFER, "n2")
-    setup.send(client, local.TRANSFER, "")
+    setup.send(client, protocol.TRANSFER, "n2")
+    setup.send(client, protocol.TRANSFER, "")
     assert setup.node.calls == [("transfer", "n2"), ("transfer", None)]
 
 
 def test_only_subscribed_topics_are_sent(setup: Setup) -> None:
     sock = setup.greeted()
-    setup.send(sock, local.SUBSCRIBE, "n1")
+    setup.send(sock, protocol.SUBSCRIBE, "n1")
     events = [AppliedEvents(8, "n2", [b"x"]), AppliedEvents(8, "n1", [b"y", b"z"]), AppliedEvents(9, "*", [b"w"])]
     setup.server.deliver(ready(events=events))
-    assert setup.receive(sock) == [local.EVENTS, 8, "n1", [b"y", b"z"]]
+    assert setup.receive(sock) == [protocol.EVENTS, 8, "n1", [b"y", b"z"]]
     assert setup.is_silent(sock)
 
 
@@ -200,8 +200,8 @@ class TestStatus:
         changed = replace(STATUS, role=Role.FOLLOWER, leader=None, quorum=False)
         setup.server.deliver(ready(status=changed, status_changed=True))
         kind, content = setup.receive(sock)
-        assert kind == local.STATUS
-        assert local.status_from(content) == changed
+        assert kind == protocol.STATUS
+        assert protocol.status_from(content) == changed
 
     def test_indexes_are_sampled(self, setup: Setup) -> None:
         sock = setup.greeted()
@@ -210,7 +210,7 @@ class TestStatus:
         assert setup.is_silent(sock)
         setup.now_s += STATUS_PERIOD_S
         setup.server.deliver(ready(status=moved))
-        assert local.status_from(setup.receive(sock)[1]) == moved
+        assert protocol.status_from(setup.receive(sock)[1]) == moved
 
     def test_unchanged_status_is_not_sent(self, setup: Setup) -> None:
         sock = setup.greeted()
@@ -241,7 +241,7 @@ class TestSilentClient:
     def test_any_request_resets_the_silence_timer(self, setup: Setup) -> None:
         client = setup.greeted()
         setup.now_s += CLIENT_SILENCE_S
-        setup.send(client, local.CANCEL, 1)
+        setup.send(client, protocol.CANCEL, 1)
         setup.server.deliver(ready())
         assert setup.node.calls == [("cancel", 7, 1)]
 
@@ -249,7 +249,7 @@ class TestSilentClient:
         """Without a quorum, readers block on one shared request, so the client looks silent (simulator seed 642)."""
         client = setup.greeted()
         setup.server.deliver(ready(status=replace(STATUS, role=Role.FOLLOWER)))
-        setup.send(client, local.READ_INDEX, 1)
+        setup.send(client, protocol.READ_INDEX, 1)
         setup.now_s += 10 * CLIENT_SILENCE_S
         setup.server.deliver(ready())
         setup.now_s += CLIENT_SILENCE_S - 0.01
@@ -298,17 +298,17 @@ class TestShutdown:
         assert second.recv(1) == b""
         assert "second client" in caplog.text
         setup.server.deliver(ready(results=[Result(7, 5, (b"A",))]))
-        assert setup.receive(first) == [local.REPLY, 5, [b"A"]]
+        assert setup.receive(first) == [protocol.REPLY, 5, [b"A"]]
 
     @pytest.mark.parametrize(
         "message",
         [
-            (local.HELLO, local.VERSION),
+            (protocol.HELLO, protocol.VERSION),
             ("unknown",),
-            (local.PROPOSE, 5, 3),
-            (local.PROPOSE, 5, 3, "commands"),
-            (local.PROPOSE, 5, 3, ["text"]),
-            (local.READ_INDEX, None),
+            (protocol.PROPOSE, 5, 3),
+            (protocol.PROPOSE, 5, 3, "commands"),
+            (protocol.PROPOSE, 5, 3, ["text"]),
+            (protocol.READ_INDEX, None),
             (),
             (5,),
         ],
@@ -319,7 +319,7 @@ class TestShutdown:
         assert setup.server.finished is not None
         assert setup.node.calls == []
 
-    @pytest.mark.parametrize("message", [(local.HELLO, local.VERSION + 1), (local.READ_INDEX, 1)])
+    @pytest.mark.parametrize("message", [(protocol.HELLO, protocol.VERSION + 1), (protocol.READ_INDEX, 1)])
     def test_invalid_hello_finishes_the_server(self, setup: Setup, message: tuple[Any, ...]) -> None:
         setup.send(setup.connect(), *message)
         assert setup.server.finished is not None
@@ -333,7 +333,7 @@ class TestShutdown:
 
 
 def test_stale_socket_file_is_replaced(tmp_path: Path) -> None:
-    path = tmp_path / local.SOCKET_NAME
+    path = tmp_path / protocol.SOCKET_NAME
     path.write_text("left behind")
     setup = Setup(path)
     setup.greeted()
@@ -342,7 +342,7 @@ def test_stale_socket_file_is_replaced(tmp_path: Path) -> None:
 
 def test_missing_directory_raises(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        Setup(tmp_path / "missing" / local.SOCKET_NAME)
+        Setup(tmp_path / "missing" / protocol.SOCKET_NAME)
 
 
 def test_nothing_is_sent_before_the_hello(setup: Setup) -> None:

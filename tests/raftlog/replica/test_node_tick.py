@@ -55,13 +55,13 @@ def test_idle_tick_writes_nothing_and_reads_few_entries(bench: Bench, monkeypatc
         bench.settle()
         bench.results.clear()
     assert bench.nodes["n1"].status.last_index > 1000
-    looked_at: list[int] = []
+    read_indexes: list[int] = []
     entry = LmdbJournal.entry
-    monkeypatch.setattr(LmdbJournal, "entry", lambda self, index: (looked_at.append(index), entry(self, index))[1])
+    monkeypatch.setattr(LmdbJournal, "entry", lambda self, index: (read_indexes.append(index), entry(self, index))[1])
     numbers = [disk.environment.info()["last_txnid"] for disk in bench.disks.values()]
     bench.now += 0.15
     bench.settle()
-    assert len(looked_at) < 30
+    assert len(read_indexes) < 30
     assert [disk.environment.info()["last_txnid"] for disk in bench.disks.values()] == numbers
 
 

@@ -15,7 +15,7 @@ CONFIG = RaftConfig()
 ROUTE = ("n2", 1, 1)
 
 
-def asked(local: LocalReads, now: float, route: tuple[str, int, int] = ROUTE) -> int:
+def requested(local: LocalReads, now: float, route: tuple[str, int, int] = ROUTE) -> int:
     round_number = local.take_round(now, route)
     assert round_number is not None
     return round_number
@@ -25,7 +25,7 @@ def test_reads_of_one_step_share_a_round() -> None:
     local = LocalReads(CONFIG, incarnation=1)
     local.add(1)
     local.add(2)
-    first = asked(local, 10.0)
+    first = requested(local, 10.0)
     assert local.take_round(10.0, ROUTE) is None
     local.confirm(first, 7)
     assert local.take_completed(6) == []
@@ -36,11 +36,11 @@ def test_reads_of_one_step_share_a_round() -> None:
 def test_response_confirms_earlier_rounds_but_not_later_ones() -> None:
     local = LocalReads(CONFIG, incarnation=1)
     local.add(1)
-    asked(local, 10.0)
+    requested(local, 10.0)
     local.add(2)
-    second = asked(local, 10.0)
+    second = requested(local, 10.0)
     local.add(3)
-    asked(local, 10.0)
+    requested(local, 10.0)
     local.confirm(second, 5)
     assert [passed.read_id for passed in local.take_completed(9)] == [1, 2]
 
@@ -48,11 +48,11 @@ def test_response_confirms_earlier_rounds_but_not_later_ones() -> None:
 def test_round_is_resent_when_overdue_or_on_a_new_route() -> None:
     local = LocalReads(CONFIG, incarnation=1)
     local.add(1)
-    first = asked(local, 10.0)
+    first = requested(local, 10.0)
     assert local.next_deadline() == 10.0 + CONFIG.retry_s
     assert local.take_round(10.0 + CONFIG.retry_s - 0.01, ROUTE) is None
-    assert asked(local, 10.0 + CONFIG.retry_s) == first
-    assert asked(local, 10.8, ("n3", 2, 1)) == first
+    assert requested(local, 10.0 + CONFIG.retry_s) == first
+    assert requested(local, 10.8, ("n3", 2, 1)) == first
     local.confirm(first, 3)
     assert local.next_deadline() == float("inf")
 
@@ -63,10 +63,10 @@ def test_response_to_an_earlier_incarnation_is_ignored() -> None:
     rounds = []
     for read_id in range(100):
         previous.add(read_id)
-        rounds.append(asked(previous, 10.0))
+        rounds.append(requested(previous, 10.0))
     local = LocalReads(CONFIG, incarnation=2)
     local.add(1)
-    asked(local, 10.0)
+    requested(local, 10.0)
     for late in rounds:
         local.confirm(late, 3)
     assert local.take_completed(9) == []

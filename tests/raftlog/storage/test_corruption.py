@@ -118,7 +118,7 @@ def editing(database: str, key: bytes, value: bytes | None) -> Callable[[Path], 
 
 @pytest.mark.cluster
 @pytest.mark.parametrize(
-    ("damage", "why"),
+    ("damage", "expected_cause"),
     [
         (empty, "data.mdb is empty"),
         (truncate_to_meta_pages, "is truncated"),
@@ -133,14 +133,14 @@ def editing(database: str, key: bytes, value: bytes | None) -> Callable[[Path], 
     ],
 )
 async def test_corrupt_data_file_is_reported_in_one_line(
-    data: Path, damage: Callable[[Path], None], why: str, capfd: pytest.CaptureFixture[str]
+    data: Path, damage: Callable[[Path], None], expected_cause: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     damage(data)
     for _ in range(2):
         with pytest.raises(LogStartError) as rejection:
             await start(data.parent.parent)
         line = str(rejection.value)
-        assert why in line
+        assert expected_cause in line
         assert str(data.parent) in line
         assert REJOIN in line
         assert "\n" not in line
@@ -254,7 +254,7 @@ class TestFilePadding:
 
 
 @pytest.mark.parametrize(
-    ("error", "said"),
+    ("error", "expected_text"),
     [
         (OSError(errno.ENOSPC, "No space left on device"), "is full"),
         (OSError(errno.EDQUOT, "Disk quota exceeded"), "is full"),
@@ -269,10 +269,10 @@ class TestFilePadding:
         (LogCorrupted("entry 7"), "is corrupt (entry 7)"),
     ],
 )
-def test_each_storage_error_is_described(tmp_path: Path, error: Exception, said: str) -> None:
+def test_each_storage_error_is_described(tmp_path: Path, error: Exception, expected_text: str) -> None:
     line = describe_storage_error(error, tmp_path)
     assert line is not None
-    assert said in line
+    assert expected_text in line
     assert str(tmp_path) in line
 
 

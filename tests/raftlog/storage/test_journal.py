@@ -68,14 +68,14 @@ def test_slices_behave_like_list_slices(journal: LmdbJournal) -> None:
 
 def test_tail_reads_lazily(journal: LmdbJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(journal, 1000)
-    looked_at: list[int] = []
+    read_indexes: list[int] = []
     entry = LmdbJournal.entry
-    monkeypatch.setattr(LmdbJournal, "entry", lambda self, index: (looked_at.append(index), entry(self, index))[1])
+    monkeypatch.setattr(LmdbJournal, "entry", lambda self, index: (read_indexes.append(index), entry(self, index))[1])
     tail = journal[99:]
     assert len(tail) == 901
     assert tail[0][1] == 100
     assert [item[1] for _, item in zip(range(3), tail, strict=False)] == [100, 101, 102]
-    assert len(looked_at) <= 6
+    assert len(read_indexes) <= 6
 
 
 def test_journal_survives_reopening(journal: LmdbJournal) -> None:

@@ -43,7 +43,7 @@ def response(side: DialerHandshake | AcceptorHandshake, packed: bytes | None) ->
     return reply if reply is not None else b""
 
 
-def shake(one: DialerHandshake, other: AcceptorHandshake) -> tuple[Session, Session]:
+def handshake(one: DialerHandshake, other: AcceptorHandshake) -> tuple[Session, Session]:
     proof = response(one, response(other, one.start()))
     assert other.session is None
     response(one, response(other, proof))
@@ -53,7 +53,7 @@ def shake(one: DialerHandshake, other: AcceptorHandshake) -> tuple[Session, Sess
 
 
 def test_handshake_authenticates_both_sides() -> None:
-    ours, theirs = shake(dialer(), acceptor())
+    ours, theirs = handshake(dialer(), acceptor())
     assert (ours.peer, theirs.peer) == ("n2", "n1")
     for body in (b"one", b"", b"three"):
         assert theirs.verifier.verify(ours.signer.sign(body)) == body
@@ -76,15 +76,15 @@ def test_handshake_authenticates_both_sides() -> None:
 )  # fmt: skip
 def test_unauthorized_peer_is_rejected(one: DialerHandshake, other: AcceptorHandshake) -> None:
     with pytest.raises(HandshakeRejected):
-        shake(one, other)
+        handshake(one, other)
     assert one.session is None
     assert other.session is None
 
 
 def test_dialer_rejects_an_unexpected_node() -> None:
     one = dialer(peer="n3")
-    liar = AcceptorHandshake(credentials("n3"), frozenset({"n1"}).__contains__, b"x" * NONCE_BYTES)
-    challenge = unpack(response(liar, one.start()))
+    impostor = AcceptorHandshake(credentials("n3"), frozenset({"n1"}).__contains__, b"x" * NONCE_BYTES)
+    challenge = unpack(response(impostor, one.start()))
     challenge[2] = "n2"
     with pytest.raises(HandshakeRejected, match="n2"):
         one.receive(challenge)
@@ -174,32 +174,32 @@ def test_other_protocol_version_is_rejected(version: Any) -> None:
 
 class TestFrames:
     def test_replayed_frame_is_rejected(self) -> None:
-        ours, theirs = shake(dialer(), acceptor())
+        ours, theirs = handshake(dialer(), acceptor())
         sealed = ours.signer.sign(b"vote")
         theirs.verifier.verify(sealed)
         with pytest.raises(FrameForged):
             theirs.verifier.verify(sealed)
 
     def test_dropped_frame_is_detected(self) -> None:
-        ours, theirs = shake(dialer(), acceptor())
+        ours, theirs = handshake(dialer(), acceptor())
         ours.signer.sign(b"lost")
         with pytest.raises(FrameForged):
             theirs.verifier.verify(ours.signer.sign(b"next"))
 
     def test_reflected_frame_is_rejected(self) -> None:
-        ours, _ = shake(dialer(), acceptor())
+        ours, _ = handshake(dialer(), acceptor())
         with pytest.raises(FrameForged):
             ours.verifier.verify(ours.signer.sign(b"vote"))
 
     def test_frame_from_an_earlier_session_is_rejected(self) -> None:
-        ours, _ = shake(dialer(), acceptor())
-        _, later = shake(dialer(nonce=3), acceptor(nonce=4))
+        ours, _ = handshake(dialer(), acceptor())
+        _, later = handshake(dialer(nonce=3), acceptor(nonce=4))
         with pytest.raises(FrameForged):
             later.verifier.verify(ours.signer.sign(b"vote"))
 
     @given(st.binary(max_size=100), st.data())
     def test_modified_frame_is_rejected(self, body: bytes, data: st.DataObject) -> None:
-        ours, theirs = shake(dialer(), acceptor())
+        ours, theirs = handshake(dialer(), acceptor())
         sealed = bytearray(ours.signer.sign(body))
         at = data.draw(st.integers(0, len(sealed) - 1))
         sealed[at] ^= 1 << data.draw(st.integers(0, 7))
@@ -208,7 +208,7 @@ class TestFrames:
 
     @given(st.binary(max_size=2 * MAC_BYTES))
     def test_arbitrary_bytes_are_rejected(self, content: bytes) -> None:
-        _, theirs = shake(dialer(), acceptor())
+        _, theirs = handshake(dialer(), acceptor())
         with pytest.raises(FrameForged):
             theirs.verifier.verify(content)
 

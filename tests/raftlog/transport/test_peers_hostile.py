@@ -107,9 +107,9 @@ class TestHostile:
         peer.send(note(1))
         net.run_until(lambda: net.nodes["n2"].events[-1][0] == 1)
         events = len(net.nodes["n2"].events)
-        thief = net.raw("n2")
+        replayer = net.raw("n2")
         for framed in peer.sent:
-            thief.sendall(framed)
+            replayer.sendall(framed)
         net.run_until(lambda: "does not know the cluster secret" in caplog.text)
         assert len(net.nodes["n2"].events) == events
         assert "n1" in net.peers["n2"].connected()

@@ -19,16 +19,16 @@ def test_passive_side_dials_after_a_delay(net: Net) -> None:
 
 
 def test_peer_with_a_wrong_configured_address_can_connect(net: Net) -> None:
-    looking = net.start("n1", {"n2": NOWHERE})
+    dialing = net.start("n1", {"n2": NOWHERE})
     net.start("n2", {"n1": net.address("n1")})
-    net.run_until(lambda: looking.connected() == ["n2"], move_clock=True)
+    net.run_until(lambda: dialing.connected() == ["n2"], move_clock=True)
 
 
 def test_address_from_the_log_is_tried_as_well(net: Net) -> None:
     net.start("n2", {})
-    looking = net.start("n1", {"n2": NOWHERE})
-    looking.reach({"n2": str(net.address("n2"))})
-    net.run_until(lambda: looking.connected() == ["n2"], move_clock=True)
+    dialing = net.start("n1", {"n2": NOWHERE})
+    dialing.reach({"n2": str(net.address("n2"))})
+    net.run_until(lambda: dialing.connected() == ["n2"], move_clock=True)
 
 
 def test_removed_member_stays_connected_but_is_not_redialled(net: Net) -> None:

@@ -80,10 +80,10 @@ def test_traffic_is_encrypted(net: Net, authority: Authority) -> None:
     client = RaftTls(files_of(authority, "n1"), net.clock).dialing("127.0.0.1")
     seen = b""
     while not (client.is_up and server.is_up):
-        for one, other in ((client, server), (server, client)):
-            if not one.is_up:
-                one.do_handshake()
-            passing = one.take_ciphertext()
+        for side, other in ((client, server), (server, client)):
+            if not side.is_up:
+                side.do_handshake()
+            passing = side.take_ciphertext()
             other.feed(passing)
             seen += passing
     client.encrypt(b"what nodes say")
@@ -187,10 +187,10 @@ def test_trickling_tls_handshake_times_out(net: Net, authority: Authority, caplo
 def test_tls_handshake_completes_one_byte_at_a_time(net: Net, authority: Authority) -> None:
     server, client = tls_of(net, authority, "n2").accepting(), tls_of(net, authority, "n1").dialing("127.0.0.1")
     while not (client.is_up and server.is_up):
-        for one, other in ((client, server), (server, client)):
-            if not one.is_up:
-                one.do_handshake()
-            for byte in one.take_ciphertext():
+        for side, other in ((client, server), (server, client)):
+            if not side.is_up:
+                side.do_handshake()
+            for byte in side.take_ciphertext():
                 other.feed(bytes([byte]))
                 if not other.is_up:
                     other.do_handshake()
@@ -199,10 +199,10 @@ def test_tls_handshake_completes_one_byte_at_a_time(net: Net, authority: Authori
 
 def do_handshake(client: TlsLayer, server: TlsLayer) -> None:
     while not (client.is_up and server.is_up):
-        for one, other in ((client, server), (server, client)):
-            if not one.is_up:
-                one.do_handshake()
-            other.feed(one.take_ciphertext())
+        for side, other in ((client, server), (server, client)):
+            if not side.is_up:
+                side.do_handshake()
+            other.feed(side.take_ciphertext())
 
 
 def certificate_of_peer(layer: TlsLayer) -> bytes:
@@ -284,12 +284,12 @@ def test_unusable_files_are_named_in_the_error(net: Net, authority: Authority, t
     good = files_of(authority, "n1")
     other, text, none = files_of(authority, "n2"), tmp_path / "text", tmp_path / "none"
     text.write_text("not PEM")
-    for certificate, key, ca, says in (
+    for certificate, key, ca, expected_text in (
         (none, good.key, good.ca, f"raft-tls-cert {none}: No such file"),
         (good.certificate, none, good.ca, f"raft-tls-key {none}: No such file"),
         (good.certificate, good.key, text, f"raft-tls-ca {text}: contains no PEM"),
         (good.certificate, other.key, good.ca, "does not match"),
         (text, good.key, good.ca, f"raft-tls-cert {text}"),
     ):
-        with pytest.raises(TlsFilesError, match=says):
+        with pytest.raises(TlsFilesError, match=expected_text):
             RaftTls(RaftTlsFiles(certificate=certificate, key=key, ca=ca), net.clock)

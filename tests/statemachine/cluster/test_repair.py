@@ -27,7 +27,7 @@ PROPOSAL_TABLES = ("results", "proposers")
 
 def tables_after(driver: Driver, sent: list[c.Command]) -> dict[str, dict[bytes, bytes]]:
     """Return all tables as these commands would leave them, without committing."""
-    proposal = Proposal(seq=driver.seq + 1, acknowledged=driver.seq, commands=[encode_command(one) for one in sent])
+    proposal = Proposal(seq=driver.seq + 1, acknowledged=driver.seq, commands=[encode_command(item) for item in sent])
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=driver.index + 1, proposal=proposal)
         tables = driver.machine.tables(transaction)
@@ -98,9 +98,12 @@ def check_repair_hours_later(driver: Driver, now_ms: int) -> None:
         for number in range(25):  # a sole session needs many renewals to move the clock
             renewals = [
                 c.RenewSession(
-                    now_ms=at_ms, node=one.node, incarnation=one.incarnation, renewal=one.renewal + 25 * hours + number
+                    now_ms=at_ms,
+                    node=item.node,
+                    incarnation=item.incarnation,
+                    renewal=item.renewal + 25 * hours + number,
                 )
-                for one in live
+                for item in live
             ]
             driver.apply(*renewals)
         with driver.read_view() as view:
@@ -177,7 +180,7 @@ def test_a_scan_stops_at_until_ms(owned: Driver) -> None:
 
 
 def run_of(driver: Driver, state: RunState) -> Run:
-    [run] = [one for one in map(decode_run, driver.table("runs").values()) if one.state is state]
+    [run] = [run for run in map(decode_run, driver.table("runs").values()) if run.state is state]
     return run
 
 

@@ -42,7 +42,7 @@ def test_a_run_gains_one_priority_level_after_five_minutes(driver: Driver) -> No
     renew(driver, LATER_MS, 2)
     renew(driver, LATER_MS, 3)
     expected = [("C", "new", LATER_MS - 1), ("A", "old", NOW_MS), ("B", "new", LATER_MS - 1)]
-    assert order(driver, manual("Z", "z")) == [manual(*one) for one in expected]
+    assert order(driver, manual("Z", "z")) == [manual(*item) for item in expected]
 
 
 def test_a_run_does_not_age_before_five_minutes(driver: Driver) -> None:
@@ -54,4 +54,4 @@ def test_a_run_does_not_age_before_five_minutes(driver: Driver) -> None:
     renew(driver, LATER_MS - 1, 1)
     driver.apply(run_now("B", "new", LATER_MS - 1))
     expected = [("C", "old", NOW_MS), ("B", "new", LATER_MS - 1), ("A", "old", NOW_MS)]
-    assert order(driver, manual("Z", "z")) == [manual(*one) for one in expected]
+    assert order(driver, manual("Z", "z")) == [manual(*item) for item in expected]

@@ -139,8 +139,8 @@ def test_creating_a_queued_run_assigns_its_lane(driver: Driver) -> None:
         created_ms=NOW_MS,
     )
     with driver.environment.begin(write=True) as transaction:
-        made = create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run)
-    assert (kind_of_lane(made.lane), made.run_on) == ("http", {"zone": "eu"})
+        created = create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run)
+    assert (kind_of_lane(created.lane), created.run_on) == ("http", {"zone": "eu"})
 
 
 def test_waiting_runs_are_counted_per_need(driver: Driver) -> None:

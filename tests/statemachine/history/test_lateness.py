@@ -79,7 +79,7 @@ def test_team_settings_apply_if_the_job_has_none(full: Driver) -> None:
     run_id = waiting(full, notify=None)
     renew(full, 1)
     renew(full, 2)
-    assert [one.run_id for one in notifications(full)] == [run_id]
+    assert [notification.run_id for notification in notifications(full)] == [run_id]
 
 
 @pytest.mark.parametrize("started", [True, False])
@@ -92,7 +92,7 @@ def test_a_waiting_redelivery_is_late_only_if_it_never_started(full: Driver, sta
     assert (full.run(run_id).state, full.run(run_id).attempt) == (RunState.QUEUED, 2)
     for renewal in range(1, 4):
         renew(full, renewal)
-    assert [one.event for one in notifications(full)] == ([] if started else ["late"])
+    assert [notification.event for notification in notifications(full)] == ([] if started else ["late"])
 
 
 def test_the_scan_is_bounded_and_resumes_at_the_next_renewal(full: Driver, monkeypatch: pytest.MonkeyPatch) -> None:

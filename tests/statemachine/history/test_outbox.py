@@ -60,7 +60,7 @@ def test_an_unreachable_receiver_fills_only_its_teams_share(owned: Driver, monke
         die(owned, job_id)
     die(owned, "D", team="u")
     owned.renew(renewal=1)
-    assert [one.job_id for one in pending(owned)] == ["A", "B", "D"]
+    assert [item.job_id for item in pending(owned)] == ["A", "B", "D"]
     with owned.read_view() as view:
         assert view.counters().notifications_failed == 1
         # A dropped notification is not recorded as sent.
@@ -93,7 +93,7 @@ def test_job_settings_override_team_settings(owned: Driver) -> None:
     for job_id, notify in (("A", None), ("B", Notify(url="http://b")), ("C", Notify(on=()))):
         die(owned, job_id, notify=notify)
     owned.renew(renewal=1)
-    assert [(one.job_id, one.url) for one in pending(owned)] == [("A", "http://team"), ("B", "http://b")]
+    assert [(item.job_id, item.url) for item in pending(owned)] == [("A", "http://team"), ("B", "http://b")]
 
 
 @pytest.mark.parametrize(

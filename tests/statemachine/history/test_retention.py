@@ -75,8 +75,8 @@ def test_runs_expire_by_age(owned: Driver) -> None:
 
 def test_the_oldest_runs_of_any_kind_expire_by_count(owned: Driver) -> None:
     owned.put()
-    made = owned.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id
-    owned.apply(finish(made))
+    created = owned.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id
+    owned.apply(finish(created))
     create_history(owned, version=2)
     wait(owned)
     prune(owned, expired(owned, RetentionRule(after_ms=0, runs=4)))
@@ -260,7 +260,7 @@ def backfilled(driver: Driver, *backfill_ids: str, job_id: str = "A") -> None:
 
 def backfills(driver: Driver, job_id: str = "A") -> list[str]:
     with driver.read_view() as view:
-        return [one.backfill_id for one in view.backfills_of(job_id)]
+        return [backfill.backfill_id for backfill in view.backfills_of(job_id)]
 
 
 def wait_long(driver: Driver) -> None:

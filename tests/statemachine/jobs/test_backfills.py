@@ -42,8 +42,8 @@ def test_running_backfills_are_limited(owned: Driver, monkeypatch: pytest.Monkey
     owned.put("A")
     assert [start(owned, backfill_id) for backfill_id in ("b", "c", "d", "b")] == ["ok", "ok", "backfills_limit", "ok"]
     with owned.read_view() as view:
-        assert [one.backfill_id for one in view.backfills_of("A")] == ["b", "c"]
-        assert [one.backfill_id for one in view.backfills_of("A", "b")] == ["c"]
+        assert [backfill.backfill_id for backfill in view.backfills_of("A")] == ["b", "c"]
+        assert [backfill.backfill_id for backfill in view.backfills_of("A", "b")] == ["c"]
         assert view.backfill("") is None and view.backfill("z") is None
 
 

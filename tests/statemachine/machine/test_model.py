@@ -137,7 +137,8 @@ def state_of(driver: Driver) -> dict[str, Any]:
 def without_lane(run: Run) -> Run:
     """Drop the fields that the model does not encode. The invariants check them against the job."""
     attempts = tuple(
-        replace(one, detail=str(one.detail).partition(":")[0]) if one.outcome == "lost" else one for one in run.attempts
+        replace(attempt, detail=str(attempt.detail).partition(":")[0]) if attempt.outcome == "lost" else attempt
+        for attempt in run.attempts
     )
     return replace(run, lane=b"", run_on={}, attempts=attempts)
 
@@ -146,7 +147,9 @@ def state_of_model(model: Model) -> dict[str, Any]:
     def counts(session: Session) -> dict[str, Any]:
         due, ahead = model.held_by(session, due=True), model.held_by(session, due=False)
         kinds = [Counter(model.need_of(run)[0] for run in runs) for runs in (due, ahead)]
-        limited = [{kind: count for kind, count in sorted(one.items()) if kind in session.kind_slots} for one in kinds]
+        limited = [
+            {kind: count for kind, count in sorted(item.items()) if kind in session.kind_slots} for item in kinds
+        ]
         return {"held_due": len(due), "held_ahead": len(ahead), "kinds_due": limited[0], "kinds_ahead": limited[1]}
 
     sessions = {node: replace(session, **counts(session)) for node, session in model.sessions.items()}
@@ -167,7 +170,9 @@ def state_of_model(model: Model) -> dict[str, Any]:
         "clock": model.clock_ms,
         "outbox": [
             (number, next_ms, tries, notice.event, notice.run_id, notice.job_id)
-            for number, (next_ms, tries) in sorted(model.outbox.items(), key=lambda owed: (owed[1][0], owed[0]))
+            for number, (next_ms, tries) in sorted(
+                model.outbox.items(), key=lambda pending: (pending[1][0], pending[0])
+            )
             if (notice := model.history.notified[number])
         ],
         "stats": {

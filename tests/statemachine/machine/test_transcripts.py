@@ -126,7 +126,7 @@ def show_claims(view: ReadView, node: str, incarnation: str) -> Iterator[str]:
 def show_outbox(view: ReadView) -> Iterator[str]:
     notifications = list(view.notifications_until(2**47 - 1))
     assert len(notifications) == view.notifications_pending()
-    yield from (format_record(one) for one in notifications) if notifications else ["empty"]
+    yield from (format_record(notification) for notification in notifications) if notifications else ["empty"]
 
 
 def show_timers(view: ReadView) -> Iterator[str]:
@@ -177,7 +177,7 @@ QUERIES: dict[str, Callable[..., Iterator[str]]] = {
     "outbox": show_outbox,
     "next": lambda view, job_id: iter([format_value(view.next_run_ms(job_id))]),
     "calendars": lambda view: iter([format_record(calendar) for calendar in view.calendars()]),
-    "backfills": lambda view, job_id: iter([format_record(one) for one in view.backfills_of(job_id)]),
+    "backfills": lambda view, job_id: iter([format_record(backfill) for backfill in view.backfills_of(job_id)]),
     "clock": lambda view: iter([format_value(view.clock_ms())]),
     "stats": lambda view, job_id: iter([format_record(view.job_stats(job_id)) or "nothing"]),
     "counters": lambda view: iter([format_record(view.counters())]),

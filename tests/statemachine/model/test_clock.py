@@ -43,14 +43,14 @@ def fires_far_ahead(driver: Driver) -> bool:
     return bool(driver.apply(fire(early, now_ms=WRONG_MS, node="n3"), node="n3").reply.codes == ("ok",))
 
 
-def makes_a_job_that_begins_in_a_year(driver: Driver) -> bool:
+def creates_a_job_that_starts_in_a_year(driver: Driver) -> bool:
     return bool(driver.apply(put_job("C", now_ms=WRONG_MS, first_due_ms=WRONG_MS), node="n3").reply.code == "ok")
 
 
 def gets_a_run(driver: Driver) -> bool:
     jump(driver)
-    asked = [RunNow(now_ms=NOW_MS, job_id="A", nonce=f"r{number}") for number in range(9)]
-    driver.apply(*asked)
+    manual_runs = [RunNow(now_ms=NOW_MS, job_id="A", nonce=f"r{number}") for number in range(9)]
+    driver.apply(*manual_runs)
     with driver.read_view() as view:
         return any(True for _ in view.claims_of("n3", 1))
 
@@ -60,7 +60,7 @@ def gets_a_run(driver: Driver) -> bool:
     [
         (skips_ticks_to_come, "statemachine.jobs.fire._is_ahead_of"),
         (fires_far_ahead, "statemachine.jobs.fire._is_ahead_of"),
-        (makes_a_job_that_begins_in_a_year, "statemachine.store.apply_context.is_clock_skewed"),
+        (creates_a_job_that_starts_in_a_year, "statemachine.store.apply_context.is_clock_skewed"),
         (gets_a_run, "statemachine.store.apply_context.is_clock_skewed"),
     ],
 )
@@ -76,8 +76,8 @@ def test_a_suspect_session_gets_no_claims(three: Driver, monkeypatch: pytest.Mon
     three.apply(SuspectSession(now_ms=NOW_MS, node="n3", incarnation=1, renewal=0))
 
     def holders(letter: str) -> set[str]:
-        asked = [RunNow(now_ms=NOW_MS, job_id="A", nonce=f"{letter}{number}") for number in range(3)]
-        return {topic for topic, _ in three.apply(*asked).sent(RunClaimed)}
+        manual_runs = [RunNow(now_ms=NOW_MS, job_id="A", nonce=f"{letter}{number}") for number in range(3)]
+        return {topic for topic, _ in three.apply(*manual_runs).sent(RunClaimed)}
 
     assert holders("x") == {"n1", "n2"}
     monkeypatch.setattr(apply_context.NodeState, "takes_claims", property(lambda node: node.session.live))

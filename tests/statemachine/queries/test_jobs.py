@@ -22,11 +22,11 @@ def test_named_jobs_returns_ids_names_and_teams(driver: Driver) -> None:
     for job_id, team in (("A", "red"), ("B", "blue")):
         driver.put(job_id, team=team, name=f"name {job_id}")
     with driver.read_view() as view:
-        assert [(one.job_id, one.name, one.team) for one in view.named_jobs()] == [
+        assert [(item.job_id, item.name, item.team) for item in view.named_jobs()] == [
             ("A", "name A", "red"),
             ("B", "name B", "blue"),
         ]
-        assert [one.job_id for one in view.named_jobs("blue")] == ["B"]
+        assert [item.job_id for item in view.named_jobs("blue")] == ["B"]
 
 
 def test_an_invalid_team_has_no_jobs(driver: Driver) -> None:

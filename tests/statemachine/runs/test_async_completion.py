@@ -116,7 +116,7 @@ def test_maximum_durations_do_not_overflow_the_lease(owned: Driver) -> None:
 
 def summary(driver: Driver) -> tuple[Any, ...]:
     run = driver.run(RUN_ID)
-    return run.state, run.attempt, [(one.attempt, one.outcome, one.detail) for one in run.attempts]
+    return run.state, run.attempt, [(attempt.attempt, attempt.outcome, attempt.detail) for attempt in run.attempts]
 
 
 def test_cancelling_a_detached_run_records_its_attempt(detached: Driver) -> None:

@@ -55,7 +55,7 @@ def test_a_run_dies_at_the_loss_limit_and_a_redrive_resets_it(owned: Driver) -> 
         assert owned.run(RUN_ID).token == number
         run = lose(owned)
     assert (run.state, run.reason, run.retries) == ("dead", "lost", 0)
-    assert [one.attempt for one in run.attempts] == list(range(1, LOSSES_MAX + 1))
+    assert [attempt.attempt for attempt in run.attempts] == list(range(1, LOSSES_MAX + 1))
     owned.apply(c.Redrive(now_ms=NOW_MS, run_id=RUN_ID))
     assert lose(owned).state == "claimed"
 
@@ -73,7 +73,9 @@ def test_graceful_shutdowns_do_not_count(owned: Driver) -> None:
         start(owned)
         run = lose(owned, draining=True)
     assert (run.state, run.losses) == ("claimed", 0)
-    assert {(one.node, str(one.detail).partition(":")[0]) for one in run.attempts} == {("n1", "node_shutdown")}
+    assert {(attempt.node, str(attempt.detail).partition(":")[0]) for attempt in run.attempts} == {
+        ("n1", "node_shutdown")
+    }
 
 
 def test_at_most_once_is_redelivered_until_its_start_is_committed(owned: Driver) -> None:

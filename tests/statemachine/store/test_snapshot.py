@@ -148,4 +148,4 @@ def _transfer_while_reading(source: Driver, target: Driver, seen: Callable[[], s
     names = words[: words.index("|")]
     assert words == [*names, "|", *names]
     assert int(index) in (number - 1, number)
-    assert sorted(names) == sorted(f"n{one}" for one in range(1, int(index) + 1))
+    assert sorted(names) == sorted(f"n{item}" for item in range(1, int(index) + 1))

@@ -64,7 +64,7 @@ class Screen:
         def condition(driver: Chrome) -> WebElement | None:
             try:
                 found = driver.find_elements(By.CSS_SELECTOR, selector)
-                return next((one for one in found if one.is_displayed() and text in one.text), None)
+                return next((item for item in found if item.is_displayed() and text in item.text), None)
             except StaleElementReferenceException:
                 return None
 

@@ -12,7 +12,7 @@ from executor.base.interface import Assignment
 from executor.base.owner import Owner
 from executor.process import process_marks
 from executor.process.command import CommandExecutor
-from tests.support.executor.outputs import KeptOutput
+from tests.support.executor.outputs import RecordedOutput
 
 CLUSTER = f"test-{os.getpid()}"
 _starts = itertools.count()
@@ -62,7 +62,7 @@ def is_gone(pid: int) -> bool:
     return state in "ZX"
 
 
-def pids_in(output: KeptOutput) -> list[int]:
+def pids_in(output: RecordedOutput) -> list[int]:
     return [int(word) for word in output.data.split() if word.isdigit()]
 
 

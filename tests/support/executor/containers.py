@@ -37,4 +37,6 @@ def executor_on(socket: str, owner: Owner = OWNER, **fields: Any) -> ContainerEx
 
 def containers(socket: str) -> dict[str, dict[str, Any]]:
     """Return all of the engine's containers by name."""
-    return {one["Names"][0].removeprefix("/"): one for one in engine_request(socket, "GET", "/containers/json?all=1")}
+    return {
+        item["Names"][0].removeprefix("/"): item for item in engine_request(socket, "GET", "/containers/json?all=1")
+    }

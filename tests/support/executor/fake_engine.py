@@ -7,7 +7,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
+Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class FakeEngine:
@@ -19,14 +19,14 @@ class FakeEngine:
         self.path = str(path)
         self.api_version = "1.41"
         self.wrote = b"\1\0\0\0\0\0\0\3hi\n"
-        self.handlers: dict[str, Answer] = {}
+        self.handlers: dict[str, Handler] = {}
         self.calls: list[str] = []
         self.called = asyncio.Event()
         self._runner: web.AppRunner | None = None
 
     async def open(self) -> None:
         app = web.Application()
-        app.router.add_route("*", "/{tail:.*}", self._answer)
+        app.router.add_route("*", "/{tail:.*}", self._handle)
         self._runner = web.AppRunner(app, shutdown_timeout=0.1)
         await self._runner.setup()
         await web.UnixSite(self._runner, self.path).start()
@@ -36,7 +36,7 @@ class FakeEngine:
             await self._runner.cleanup()
             self._runner = None
 
-    async def _answer(self, request: web.Request) -> web.StreamResponse:
+    async def _handle(self, request: web.Request) -> web.StreamResponse:
         self.calls.append(f"{request.method} {request.path}")
         self.called.set()
         for end, response in self.handlers.items():
@@ -68,7 +68,7 @@ async def fake_engine(path: Path) -> AsyncIterator[FakeEngine]:
     await engine.close()
 
 
-def responding(text: str, status: int = 200) -> Answer:
+def responding(text: str, status: int = 200) -> Handler:
     async def response(request: web.Request) -> web.StreamResponse:
         return web.Response(text=text, status=status)
 

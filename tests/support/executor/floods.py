@@ -1,8 +1,8 @@
-"""Responses that never end, by name: what the server sends first, and what it then repeats."""
+"""Responses that never end, by name: the initial bytes, and the bytes that repeat."""
 
 import asyncio
 
-from tests.support.executor.servers import Talk
+from tests.support.executor.servers import RawHandler
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 FLOODS = {
@@ -20,15 +20,15 @@ FLOODS = {
 }
 
 
-def flood(name: str) -> Talk:
+def flood(name: str) -> RawHandler:
     first, repeated = FLOODS[name]
     block = repeated * (65536 // len(repeated))
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(first)
         while not writer.is_closing():
             writer.write(block)
             await writer.drain()
             await asyncio.sleep(0)
 
-    return talk
+    return handle

@@ -17,7 +17,7 @@ LAYER = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 
 
 class ImageRegistry:
-    """Serves `host/report:1`, and `host/slow:1` whose layer never comes."""
+    """Serves `host/report:1`, and `host/slow:1` whose layer download hangs."""
 
     def __init__(self) -> None:
         layer = image_layer()

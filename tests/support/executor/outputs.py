@@ -3,7 +3,7 @@
 import asyncio
 
 
-class KeptOutput:
+class RecordedOutput:
     """Implements executor.base.interface.OutputSink."""
 
     def __init__(self) -> None:

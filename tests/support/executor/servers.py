@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 STARTED_MS = 1_796_000_400_000
-Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+RawHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 def assignment(url: str, *, args: bytes = b"null", timeout_s: float = 5.0, **target: Any) -> Assignment:
@@ -45,13 +45,13 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncI
 
 
 @contextlib.asynccontextmanager
-async def serving_raw(talk: Talk) -> AsyncIterator[str]:
-    """Run a raw TCP server that passes each connection to `talk` once the request headers have arrived."""
+async def serving_raw(handle: RawHandler) -> AsyncIterator[str]:
+    """Run a raw TCP server that passes each connection to `handle` once the request headers have arrived."""
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
             await reader.readuntil(b"\r\n\r\n")
-            await talk(reader, writer)
+            await handle(reader, writer)
         writer.close()
 
     server = await asyncio.start_server(connected, "127.0.0.1", 0)
@@ -77,11 +77,11 @@ class Collected:
 
     def __init__(self) -> None:
         self.data = b""
-        self.came = asyncio.Event()
+        self.received = asyncio.Event()
 
     def write(self, data: bytes) -> None:
         self.data += data
-        self.came.set()
+        self.received.set()
 
 
 async def run(http: HttpExecutor, assignment: Assignment, output: OutputSink | None = None) -> Outcome:

@@ -63,8 +63,8 @@ class Node:
         if body is not None:
             request.data = json.dumps(body).encode()
             request.add_header("Content-Type", "application/json")
-        with urllib.request.urlopen(request, timeout=WAIT_S) as answer:
-            return json.load(answer)
+        with urllib.request.urlopen(request, timeout=WAIT_S) as response:
+            return json.load(response)
 
 
 def read_until(process: subprocess.Popen[str], part: str) -> None:
@@ -85,9 +85,9 @@ def children_of(process: subprocess.Popen[str]) -> list[int]:
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    made = Node(tmp_path, free_address(), free_address())
-    yield made
-    for process in made.started:
+    created = Node(tmp_path, free_address(), free_address())
+    yield created
+    for process in created.started:
         if process.poll() is None:
             process.kill()
         process.communicate(timeout=WAIT_S)

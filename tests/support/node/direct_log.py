@@ -14,7 +14,7 @@ from statemachine.machine import Machine
 class DirectLog:
     """An in-process raftlog.base.interface.Log.
 
-    Faults: `lose_answers` is raised after applying a command, `cut` is raised instead of applying it, `disk_low`
+    Faults: `error_after_apply` is raised after applying a command, `cut` is raised instead of applying it, `disk_low`
     rejects client commands, and `events_lost` drops events.
     """
 
@@ -27,7 +27,7 @@ class DirectLog:
         self.index = 0
         self.term = 1
         self.members: tuple[str, ...] = (node,)
-        self.lose_answers: LogError | None = None
+        self.error_after_apply: LogError | None = None
         self.cut: LogError | None = None
         self.disk_low = False
         self.events_lost = False
@@ -67,8 +67,8 @@ class DirectLog:
         if self.disk_low and lane is Lane.CLIENT:
             raise DiskFull("the disk is low")
         reply = self.apply([command])[0]
-        if self.lose_answers is not None:
-            raise self.lose_answers
+        if self.error_after_apply is not None:
+            raise self.error_after_apply
         return reply
 
     def apply(self, commands: Sequence[bytes]) -> Sequence[bytes]:

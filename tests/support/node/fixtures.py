@@ -68,19 +68,19 @@ class LiveNode:
     def read_view(self) -> AbstractContextManager[ReadView]:
         return self.reader.read_view()
 
-    async def wait_until(self, ask: Callable[[], T | None]) -> T:
-        """Call `ask` after each apply until it returns a value other than None."""
+    async def wait_until(self, query: Callable[[], T | None]) -> T:
+        """Call `query` after each apply until it returns a value other than None."""
         async with asyncio.timeout(WAIT_S):
-            while (answer := ask()) is None:
+            while (response := query()) is None:
                 await self.log.wait_applied()
-        return answer
+        return response
 
     async def wait_for_runs(self, job_id: str, states: tuple[RunState, ...], count: int) -> list[Run]:
         """Wait until the job has `count` runs in these states, and return them newest first."""
 
         def enough() -> list[Run] | None:
-            with self.read_view() as snapshot:
-                items = snapshot.runs_of_job(job_id, states, limit=500).items
+            with self.read_view() as view:
+                items = view.runs_of_job(job_id, states, limit=500).items
             return items if len(items) >= count else None
 
         return await self.wait_until(enough)
@@ -89,8 +89,8 @@ class LiveNode:
         """Wait until the run is in one of these states, and return it."""
 
         def there() -> Run | None:
-            with self.read_view() as snapshot:
-                found = snapshot.run(run.run_id)
+            with self.read_view() as view:
+                found = view.run(run.run_id)
             return found if found is not None and found.state in states else None
 
         return await self.wait_until(there)
@@ -102,7 +102,7 @@ class LiveNode:
 @pytest.fixture
 async def idle(tmp_path: Path) -> AsyncIterator[LiveNode]:
     """A node whose runtime is not started."""
-    async with made_node(tmp_path) as node:
+    async with open_node(tmp_path) as node:
         yield node
 
 
@@ -116,7 +116,7 @@ async def live(idle: LiveNode) -> AsyncIterator[LiveNode]:
 
 
 @asynccontextmanager
-async def made_node(
+async def open_node(
     directory: Path,
     config: NodeConfig = CONFIG,
     executors: dict[str, Executor] | None = None,

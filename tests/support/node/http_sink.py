@@ -13,35 +13,35 @@ from node.interface import HttpTarget, JobRequest
 
 
 class Sink:
-    """An HTTP target that records request headers and responds with `status` once `may_answer` is set."""
+    """An HTTP target that records request headers and responds with `status` once `may_respond` is set."""
 
     def __init__(self) -> None:
         self.status = 200
         self.headers: dict[str, str] = {}
         self.seen: list[dict[str, str]] = []
         self.arrived = asyncio.Event()
-        self.may_answer = asyncio.Event()
-        self.may_answer.set()
+        self.may_respond = asyncio.Event()
+        self.may_respond.set()
         self.url = ""
 
     async def handle(self, request: web.Request) -> web.Response:
         self.seen.append(dict(request.headers))
         self.arrived.set()
         await request.read()
-        await self.may_answer.wait()
+        await self.may_respond.wait()
         return web.Response(status=self.status, headers=self.headers, text="done")
 
-    def draft(self, name: str = "a", **fields: object) -> JobRequest:
+    def job_request(self, name: str = "a", **fields: object) -> JobRequest:
         body = {"name": name, "schedule": "@every 1h", "target": HttpTarget(url=self.url)} | fields
         return JobRequest(**body)  # type: ignore[arg-type]
 
 
 @pytest.fixture
 async def sink() -> AsyncIterator[Sink]:
-    made = Sink()
+    created = Sink()
     app = web.Application()
-    app.router.add_post("/hook", made.handle)
+    app.router.add_post("/hook", created.handle)
     async with TestServer(app) as server:
-        made.url = str(server.make_url("/hook"))
-        yield made
-        made.may_answer.set()
+        created.url = str(server.make_url("/hook"))
+        yield created
+        created.may_respond.set()

@@ -9,7 +9,7 @@ from node.interface import (
 from statemachine.protocol.commands import OpenSession
 
 
-def draft(name: str = "a", **fields: object) -> JobRequest:
+def job_request(name: str = "a", **fields: object) -> JobRequest:
     body = {"name": name, "schedule": "@every 1h", "target": NoopTarget()} | fields
     return JobRequest(**body)  # type: ignore[arg-type]
 

@@ -52,9 +52,9 @@ class MemoryCluster(in_memory.MemoryCluster):
             return self.wait_for(act(self.serving[0].node.service)) if self.serving else None
         return None
 
-    def look(self, ask: Callable[[ReadView], T]) -> T:
-        with self.read_view() as snapshot:
-            return ask(snapshot)
+    def read(self, query: Callable[[ReadView], T]) -> T:
+        with self.read_view() as view:
+            return query(view)
 
 
 class Target:

@@ -106,10 +106,10 @@ class Bench:
 
     def connect_all(self) -> None:
         names = sorted(self.nodes)
-        for position, one in enumerate(names):
+        for position, item in enumerate(names):
             for other in names[position + 1 :]:
-                if one in self.members or other in self.members:
-                    self.connect(one, other)
+                if item in self.members or other in self.members:
+                    self.connect(item, other)
 
     def disconnect(self, one: str, other: str) -> None:
         for source, target in ((one, other), (other, one)):

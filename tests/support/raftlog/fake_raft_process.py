@@ -8,7 +8,7 @@ from typing import Any
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
-from raftlog.ipc import protocol as local
+from raftlog.ipc import protocol
 from raftlog.ipc.client import LogClient
 from raftlog.ipc.unix_socket import short_address
 from tests.support.raftlog.sample_status import STATUS
@@ -19,7 +19,7 @@ INCARNATION = 7
 class FakeRaftProcess(asyncio.Protocol):
     """A server that queues the client's messages after the hello in `received` and sends only what the test sends."""
 
-    def __init__(self, *, version: int = local.VERSION, responds_to_hello: bool = True) -> None:
+    def __init__(self, *, version: int = protocol.VERSION, responds_to_hello: bool = True) -> None:
         self.received: asyncio.Queue[list[Any]] = asyncio.Queue()
         self.gone = asyncio.Event()
         self._version = version
@@ -29,7 +29,7 @@ class FakeRaftProcess(asyncio.Protocol):
         self._server: asyncio.Server | None = None
 
     async def serve(self, data_dir: Path) -> None:
-        with short_address(local.socket_path(data_dir)) as address:
+        with short_address(protocol.socket_path(data_dir)) as address:
             self._server = await asyncio.get_running_loop().create_unix_server(lambda: self, address)
 
     async def client(self, data_dir: Path, config: RaftConfig | None = None) -> LogClient:
@@ -47,10 +47,10 @@ class FakeRaftProcess(asyncio.Protocol):
         self._parser.feed(data)
         while (content := self._parser.next_frame()) is not None:
             message = unpack(content)
-            if message[0] != local.HELLO:
+            if message[0] != protocol.HELLO:
                 self.received.put_nowait(message)
             elif self._responds_to_hello:
-                self.send(local.HELLO, self._version, INCARNATION, local.packable(STATUS))
+                self.send(protocol.HELLO, self._version, INCARNATION, protocol.packable(STATUS))
 
     def send(self, *message: Any) -> None:
         self.send_bytes(frame(pack(message), LOCAL_FRAME_BYTES_MAX))

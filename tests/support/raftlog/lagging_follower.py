@@ -16,9 +16,9 @@ CONFIG = RaftConfig(log_keep_entries=10, snapshot_chunk_bytes=20)
 
 def small_log_bench(root: Path, size: int = 3) -> Bench:
     """Create connected nodes that keep ten entries and send snapshots in tiny chunks."""
-    made = Bench(root, size, config=CONFIG, make_applier=lambda disk: LedgerApplier(disk.environment))
-    made.connect_all()
-    return made
+    created = Bench(root, size, config=CONFIG, make_applier=lambda disk: LedgerApplier(disk.environment))
+    created.connect_all()
+    return created
 
 
 def cut_off(bench: Bench, name: str) -> None:

@@ -56,7 +56,7 @@ class Recorder:
 
 
 class Net:
-    """Some nodes' links on one selector and one clock."""
+    """The links of several nodes, sharing one selector and one clock."""
 
     def __init__(self) -> None:
         self.clock = Clock()
@@ -120,8 +120,10 @@ class Net:
         for _ in range(TURNS_MAX):
             if condition():
                 return
-            came = self.turn(quiet_s) or self.turn(quiet_s)  # the second turn sees the result of the first one's dials
-            if move_clock and not came and not condition():
+            received = self.turn(quiet_s) or self.turn(
+                quiet_s
+            )  # the second turn sees the result of the first one's dials
+            if move_clock and not received and not condition():
                 self.clock.now_s = max(self.clock.now_s, min(peers.next_turn_s() for peers in self.peers.values()))
                 self.turn_peers()
         pytest.fail(f"timed out: { {node: recorder.events for node, recorder in self.nodes.items()} }")

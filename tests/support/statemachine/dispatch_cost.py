@@ -56,8 +56,8 @@ def one_blocked_team(bench: Bench) -> None:
 
 def one_blocked_need(bench: Bench) -> None:
     """Nearly all runs, from a thousand teams, have a higher priority and need a tag that no node has."""
-    wanting = [a_job(number + 2, f"team{number}", run_on={"zone": "x"}, priority=9) for number in range(TEAMS)]
-    bench.apply([[a_job(1, "b"), *wanting]])
+    unplaceable = [a_job(number + 2, f"team{number}", run_on={"zone": "x"}, priority=9) for number in range(TEAMS)]
+    bench.apply([[a_job(1, "b"), *unplaceable]])
     queue(bench, WAITING, lambda number: 2 + number % TEAMS)
     queue_more(bench)
 

@@ -80,7 +80,7 @@ def decode(applied: Applied) -> Outcome:
     changed = [event for topic, event in events if topic == WATCHERS]
     assert all(isinstance(event, RunsChanged) for event in changed)
     changes = [change for event in changed for change in event.changes]
-    return Outcome(replies, [one for one in events if one[0] != WATCHERS], changes)
+    return Outcome(replies, [item for item in events if item[0] != WATCHERS], changes)
 
 
 class Driver:

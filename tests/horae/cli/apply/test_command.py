@@ -190,10 +190,10 @@ def test_prune_prompts_on_a_terminal(horae: Horae, file: Path, monkeypatch: pyte
     horae("job", "apply", "-f", str(file))
     horae("job", "create", "--name", "old", "--team", "billing", "--schedule", "@every 5s", "--noop")
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
-    asked = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "-o", "json")
-    result = horae(*asked, input="n\n")
+    prune_args = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "-o", "json")
+    result = horae(*prune_args, input="n\n")
     assert "  - billing/old" in result.stderr and "Nothing was pruned." in result.stderr
-    assert summary(horae(*asked, input="y\n"))["pruned"] == 1
+    assert summary(horae(*prune_args, input="y\n"))["pruned"] == 1
 
 
 def test_state_field_pauses_and_resumes_the_job(horae: Horae, file: Path) -> None:

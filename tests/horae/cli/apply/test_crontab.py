@@ -71,7 +71,7 @@ def test_dry_run_previews_entries_without_a_cluster(file: Path) -> None:
 
 def test_yaml_output_can_be_applied(horae: Horae, file: Path) -> None:
     text = horae("crontab", "import", str(file), "--tz", "UTC", "-o", "yaml", exit_code=1).stdout
-    assert [one["name"] for one in yaml.safe_load_all(text)] == ["backup", "date"]
+    assert [document["name"] for document in yaml.safe_load_all(text)] == ["backup", "date"]
     assert f"# {file}:5: 0 2 * * *  /opt/backup.sh --full\n# note: MAILTO" in text
     assert json.loads(horae("job", "list").stdout)["items"] == []
     assert json.loads(horae("job", "apply", "-f", "-", input=text).stdout)["summary"]["created"] == 2

@@ -40,7 +40,7 @@ def test_unsupported_field_requires_lossy(horae: Horae) -> None:
     assert json.loads(rejected.stdout)["summary"]["created"] == 1
     lossy = horae("k8s", "import", "-", "--lossy", "-o", "yaml", input=manifests).stdout
     assert "# note: spec.jobTemplate.spec.template.spec.volumes: dropped" in lossy
-    assert [one["name"] for one in yaml.safe_load_all(lossy)] == ["a", "b"]
+    assert [document["name"] for document in yaml.safe_load_all(lossy)] == ["a", "b"]
 
 
 def test_dry_run_validates_the_schedule(horae: Horae) -> None:

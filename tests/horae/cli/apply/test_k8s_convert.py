@@ -185,14 +185,14 @@ def test_every_harmless_field_is_also_unsupported_or_ignored() -> None:
     ],
 )
 def test_invalid_field_is_rejected_with_its_path(body: Any, expected: str) -> None:
-    assert any(one.startswith(expected) for one in read(body).errors), read(body).errors
+    assert any(error.startswith(expected) for error in read(body).errors), read(body).errors
 
 
 def test_secret_references_and_device_limits_are_unsupported() -> None:
     secret = {"name": "P", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}
     container = {"env": [secret], "resources": {"limits": {"nvidia.com/gpu": 1}}}
     errors = read(cron_job(container=container)).errors
-    assert [one.split(":")[0] for one in errors] == [
+    assert [error.split(":")[0] for error in errors] == [
         f"{POD}.containers[0].env.P",
         f"{POD}.containers[0].resources.limits.nvidia.com/gpu",
     ]

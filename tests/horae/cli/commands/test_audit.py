@@ -11,7 +11,7 @@ from tests.support.httpapi.threaded import Server
 
 
 def numbers(horae: Horae, *words: str) -> list[int]:
-    return [one["number"] for one in json.loads(horae("audit", *words).stdout)["items"]]
+    return [item["number"] for item in json.loads(horae("audit", *words).stdout)["items"]]
 
 
 def test_audit_filters_select_entries(horae: Horae, server: Server) -> None:
@@ -36,7 +36,7 @@ def test_audit_is_paginated(horae: Horae, server: Server) -> None:
     for job_id in "ABCDE":
         server.backend.audit_put_job(job_id)
     page = json.loads(horae("audit", "--limit", "2").stdout)
-    assert [one["number"] for one in page["items"]] == [5, 4]
+    assert [item["number"] for item in page["items"]] == [5, 4]
     assert numbers(horae, "--limit", "2", "--cursor", page["next_cursor"]) == [3, 2]
     assert numbers(horae, "--all") == [5, 4, 3, 2, 1]
     assert "--cursor" in horae("audit", "--limit", "2", "-o", "table").stdout

@@ -25,9 +25,9 @@ def lines(*texts: str) -> str:
 def test_each_line_succeeds_or_fails_independently(horae: Horae) -> None:
     result = horae("job", "batch", "-", input=lines(GOOD % 1, BAD, "", "no json", GOOD % 2), exit_code=1)
     results = [json.loads(line) for line in result.stdout.splitlines()]
-    assert [(one["line"], one["status"]) for one in results] == [(1, 201), (2, 422), (4, 400), (5, 201)]
+    assert [(result["line"], result["status"]) for result in results] == [(1, 201), (2, 422), (4, 400), (5, 201)]
     assert result.stderr == "2 created, 0 existing, 2 rejected\n"
-    assert [one["name"] for one in json.loads(horae("job", "list").stdout)["items"]] == ["beat-1", "beat-2"]
+    assert [item["name"] for item in json.loads(horae("job", "list").stdout)["items"]] == ["beat-1", "beat-2"]
 
 
 def test_table_output_lists_only_rejected_lines(horae: Horae) -> None:

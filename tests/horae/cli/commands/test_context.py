@@ -42,7 +42,7 @@ def test_contexts_are_set_used_listed_and_removed(run: Run, tmp_path: Path) -> N
     run("context", "set", "test", "--server", "http://t:1", "--token-file", "/secret", "--ca-file", "/ca.pem")
     assert (tmp_path / "horae" / "contexts.toml").stat().st_mode & 0o777 == 0o600
     items = json.loads(run("context", "list").stdout)["items"]
-    assert [(one["name"], one["current"], one["servers"]) for one in items] == [
+    assert [(item["name"], item["current"], item["servers"]) for item in items] == [
         ("prod", True, ["http://a:1", "http://b:2", "http://c:3"]),
         ("test", False, ["http://t:1"]),
     ]

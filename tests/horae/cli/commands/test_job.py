@@ -153,7 +153,7 @@ def test_manual_run_is_idempotent_and_listed(horae: Horae) -> None:
     horae("job", "run", "beat", "--args", "2", "--idempotency-key", "r", exit_code=1)
     horae(*same, "--overlap-policy", "skip", exit_code=1)
     listed = json.loads(horae("run", "list", "beat").stdout)["items"]
-    assert [one["run_id"] for one in listed] == [run["run_id"]]
+    assert [item["run_id"] for item in listed] == [run["run_id"]]
     assert json.loads(horae("run", "show", run["run_id"]).stdout) == listed[0]
 
 

@@ -54,7 +54,7 @@ def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None
     job_id = create(horae)["job_id"]
     runs = [server.backend.exhaust(server.backend.fire(job_id)) for _ in range(3)]
     listed = json.loads(horae("run", "list", "--state", "dead", "--team", "default").stdout)["items"]
-    assert [one["run_id"] for one in listed] == runs[::-1]
+    assert [item["run_id"] for item in listed] == runs[::-1]
     assert horae("run", "redrive", runs[0], "-o", "table").stdout == "1 redriven\n"
     assert json.loads(horae("run", "redrive", "--job", "beat").stdout)["redriven"] == 2
     assert json.loads(horae("run", "redrive", "--team", "default").stdout)["redriven"] == 0

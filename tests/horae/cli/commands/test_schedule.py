@@ -151,23 +151,23 @@ def test_batch_line_without_a_time_zone_gets_a_suggestion(more: dict[str, object
 @pytest.mark.slow
 def test_batch_flushes_each_result() -> None:
     program = "from horae.cli.commands.schedule import schedule; schedule(['preview', '--batch', '-'])"
-    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as asked:
-        assert asked.stdin is not None
-        assert asked.stdout is not None
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        assert child.stdin is not None
+        assert child.stdout is not None
         try:
             for _ in range(2):
-                asked.stdin.write(json.dumps(request()).encode() + b"\n")
-                asked.stdin.flush()
-                assert select.select([asked.stdout], [], [], 30)[0], "no answer"
-                assert len(json.loads(asked.stdout.readline())["ticks"]) == 2
+                child.stdin.write(json.dumps(request()).encode() + b"\n")
+                child.stdin.flush()
+                assert select.select([child.stdout], [], [], 30)[0], "no answer"
+                assert len(json.loads(child.stdout.readline())["ticks"]) == 2
         finally:
-            asked.kill()
+            child.kill()
 
 
 def test_batch_reports_invalid_utf8_as_an_error() -> None:
     result = run("--batch", "-", stdin=b"\xff\xfe{}\n" + json.dumps(request()).encode())
-    answers = [json.loads(line) for line in result.stdout.splitlines()]
-    assert [sorted(response) for response in answers] == [["error"], ["ticks"]]
+    responses = [json.loads(line) for line in result.stdout.splitlines()]
+    assert [sorted(response) for response in responses] == [["error"], ["ticks"]]
 
 
 def test_batch_accepts_empty_input_and_a_missing_final_newline() -> None:
@@ -187,7 +187,7 @@ def test_batch_of_ten_thousand_lines_takes_under_ten_seconds() -> None:
         "finally: used = resource.getrusage(resource.RUSAGE_SELF); print(used.ru_utime, file=sys.stderr)"
     )
     done = subprocess.run([sys.executable, "-c", program], input=stdin, capture_output=True, text=True, check=True)
-    answers = [json.loads(line) for line in done.stdout.splitlines()]
-    assert [response["ticks"] for response in answers[: len(rows)]] == [expected for *_, expected in rows]
-    assert len(answers) == 10_000
+    responses = [json.loads(line) for line in done.stdout.splitlines()]
+    assert [response["ticks"] for response in responses[: len(rows)]] == [expected for *_, expected in rows]
+    assert len(responses) == 10_000
     assert float(done.stderr) < 10

@@ -39,9 +39,9 @@ def test_value_is_prompted_for_without_echo_on_a_terminal(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("horae.cli.commands.secret._is_interactive", lambda: True)
-    asked = horae("secret", "set", "key", input="hunter2\nhunter2\n")
+    prompted = horae("secret", "set", "key", input="hunter2\nhunter2\n")
     assert server.backend.secret_value(*PLACE) == "hunter2"
-    assert "Value" in asked.stderr and "hunter2" not in asked.output
+    assert "Value" in prompted.stderr and "hunter2" not in prompted.output
 
 
 def test_version_option_is_a_compare_and_set(horae: Horae) -> None:

@@ -43,7 +43,7 @@ def test_set_rejects_missing_or_invalid_options(horae: Horae) -> None:
 def test_teams_are_listed_as_a_table_and_as_json(horae: Horae) -> None:
     create(horae, "--team", "blue")
     horae("team", "set", "red", "--max-concurrent", "2", "--target-types", "http,command")
-    assert [one["team"] for one in json.loads(horae("team", "list").stdout)["items"]] == ["blue", "red"]
+    assert [item["team"] for item in json.loads(horae("team", "list").stdout)["items"]] == ["blue", "red"]
     lines = horae("team", "list", "--all", "-o", "table").stdout.splitlines()
     assert " ".join(lines[0].split()) == "TEAM MAX CONCURRENT CLAIMS WEIGHT MAX JOBS JOBS TARGET TYPES"
     assert lines[1].split() == ["blue", "-", "0", "1", "-", "1", "default"]

@@ -52,12 +52,12 @@ def test_lists_are_expanded_into_documents(tmp_path: Path) -> None:
     documents, _ = read(tmp_path, text)
     assert [document.body["name"] for document in documents] == ["a", "b"]
     assert documents[1].at("tz") == f"{tmp_path}/jobs.yaml:1[1]:tz (line 4)"
-    assert [one["name"] for one in bodies(tmp_path, '[{"name": "a"}, {"name": "b"}]', "jobs.json")] == ["a", "b"]
+    assert [item["name"] for item in bodies(tmp_path, '[{"name": "a"}, {"name": "b"}]', "jobs.json")] == ["a", "b"]
 
 
 def test_json_file_may_contain_several_documents(tmp_path: Path) -> None:
     text = '{"name": "a"}\n{"name": "b", "args": "\\ud83d\\ude00"} {"name": "c"}\n'
-    assert [one["name"] for one in bodies(tmp_path, text, "jobs.json")] == ["a", "b", "c"]
+    assert [item["name"] for item in bodies(tmp_path, text, "jobs.json")] == ["a", "b", "c"]
     assert read(tmp_path, text, "jobs.json")[0][1].at("name").endswith("jobs.json:2:name (line 2)")
 
 

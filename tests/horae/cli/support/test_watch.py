@@ -39,16 +39,16 @@ class StopPolling(Exception):
     """Raised to stop polling."""
 
 
-def responding(*answers: Any) -> Callable[[Any], Any]:
-    left = list(answers)
+def responding(*responses: Any) -> Callable[[Any], Any]:
+    left = list(responses)
 
     async def work(client: Any) -> Any:
         if not left:
             raise StopPolling
-        answer = left.pop(0)
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+        response = left.pop(0)
+        if isinstance(response, Exception):
+            raise response
+        return response
 
     return work
 
@@ -68,9 +68,9 @@ async def test_polling_continues_after_an_error_if_the_screen_allows() -> None:
 
 
 async def test_error_is_fatal_on_the_first_poll_or_in_a_pipe() -> None:
-    for seen, answers in ((RecordingScreen(continues=True), (LOST,)), (RecordingScreen(continues=False), (1, LOST))):
+    for seen, responses in ((RecordingScreen(continues=True), (LOST,)), (RecordingScreen(continues=False), (1, LOST))):
         with pytest.raises(Unreachable):
-            await poll_forever(None, responding(*answers), seen, no_pause)  # type: ignore[arg-type]
+            await poll_forever(None, responding(*responses), seen, no_pause)  # type: ignore[arg-type]
 
 
 def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[], object] = lambda: None) -> None:

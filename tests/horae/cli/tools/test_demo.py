@@ -13,7 +13,7 @@ from rich.console import Console
 
 from horae.cli.tools.demo_jobs import Sink, sample_jobs
 from horae.cli.tools.demo_nodes import DemoNode
-from horae.cli.tools.demo_view import RUNS_KEPT, RUNS_REMEMBERED, Feed, delay_ms, details, line, screen
+from horae.cli.tools.demo_view import LATEST_RUNS_MAX, SEEN_RUNS_MAX, Feed, delay_ms, details, line, screen
 from tests.support.httpapi.backend import open_backend
 
 
@@ -63,10 +63,10 @@ def test_skipped_range_counts_all_its_ticks(feed: Feed) -> None:
 
 
 def test_feed_memory_is_bounded(feed: Feed) -> None:
-    for number in range(RUNS_KEPT + 100):
+    for number in range(SEEN_RUNS_MAX + 100):
         feed.record([run_of(number)])
-    assert len(feed._seen) == RUNS_KEPT
-    assert len(feed.latest) == RUNS_REMEMBERED
+    assert len(feed._seen) == SEEN_RUNS_MAX
+    assert len(feed.latest) == LATEST_RUNS_MAX
     for number in range(50):
         feed.add_note(str(number))
     assert feed.notes[-1] == "49"
@@ -119,14 +119,14 @@ def test_the_screen_fits_into_the_terminal(feed: Feed, height: int) -> None:
 
 
 async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
-    drafts = sample_jobs("http://127.0.0.1:9")
+    requests = sample_jobs("http://127.0.0.1:9")
     with open_backend() as backend:
-        for draft in drafts:
-            job_id = await backend.create_job(**draft)
+        for request in requests:
+            job_id = await backend.create_job(**request)
             with backend.reader.read_view() as view:
                 assert view.next_run_ms(job_id) is not None
-    assert {draft["target"]["type"] for draft in drafts} == {"http", "noop"}
-    assert any(draft["schedule"] == "@every 2s" for draft in drafts)
+    assert {request["target"]["type"] for request in requests} == {"http", "noop"}
+    assert any(request["schedule"] == "@every 2s" for request in requests)
 
 
 async def test_flaky_endpoint_fails_intermittently() -> None:

@@ -79,7 +79,7 @@ async def test_exited_node_is_reported_with_its_log(
 
 @pytest.mark.cluster
 async def test_stop_kills_all_nodes(nodes: DemoNodes) -> None:
-    pids = [one.pid for one in nodes.nodes if one.pid is not None]
+    pids = [node.pid for node in nodes.nodes if node.pid is not None]
     assert [is_alive(pid) for pid in pids] == [True, True, True]
     await nodes.stop()
     assert [is_alive(pid) for pid in pids] == [False, False, False]
@@ -123,7 +123,7 @@ def test_every_node_lists_all_peers(tmp_path: Path) -> None:
     nodes = DemoNodes(directory=tmp_path, on_change=print)
     command = nodes._command(nodes.nodes[2])
     peers = command[command.index("--peers") + 1]
-    assert peers == ",".join(f"{one.node}={one.raft}" for one in nodes.nodes)
+    assert peers == ",".join(f"{node.node}={node.raft}" for node in nodes.nodes)
     assert command[command.index("--node-id") + 1] == "n3"
     assert nodes.addresses.count("http://127.0.0.1:") == 3
 

@@ -41,7 +41,13 @@ async def send(api: TestClient, body: Any, **headers: str) -> list[dict[str, Any
 async def test_each_line_gets_a_result_in_order(api: TestClient) -> None:
     body = "\n".join([line("a"), "", line("b", max_retires=3), "{", line("a"), line("c")])
     results = await send(api, body)
-    assert [(one["line"], one["status"]) for one in results] == [(1, 201), (3, 422), (4, 400), (5, 409), (6, 201)]
+    assert [(result["line"], result["status"]) for result in results] == [
+        (1, 201),
+        (3, 422),
+        (4, 400),
+        (5, 409),
+        (6, 201),
+    ]
     assert list(results[0]) == ["line", "status", "job_id", "next_run_at", "version"]
     assert_field_error(results[1]["problem"], "max_retires", '"max_retries"')
     assert results[3]["problem"]["outcome"] == "definite"
@@ -52,23 +58,23 @@ async def test_each_line_gets_a_result_in_order(api: TestClient) -> None:
 async def test_documented_example_is_idempotent(api: TestClient) -> None:
     first = await send(api, examples.BATCH)
     again = await send(api, examples.BATCH)
-    assert [one["status"] for one in first] == [201, 201]
-    assert [one["status"] for one in again] == [200, 200]
-    assert [one["job_id"] for one in first] == [one["job_id"] for one in again]
+    assert [item["status"] for item in first] == [201, 201]
+    assert [item["status"] for item in again] == [200, 200]
+    assert [item["job_id"] for item in first] == [item["job_id"] for item in again]
 
 
 async def test_request_key_applies_to_lines_without_their_own(api: TestClient) -> None:
     body = "\n".join([line("a"), line("b", idempotency_key="mine")])
     first = await send(api, body, **{"Idempotency-Key": "whole"})
     again = await send(api, body, **{"Idempotency-Key": "whole"})
-    assert [one["status"] for one in first + again] == [201, 201, 200, 200]
+    assert [item["status"] for item in first + again] == [201, 201, 200, 200]
     alone = await api.post("/v1/jobs", json=json.loads(line("b")), headers={"Idempotency-Key": "mine"})
     assert alone.status == 200
 
 
 async def test_invalid_key_fails_only_its_line(api: TestClient) -> None:
     results = await send(api, "\n".join([line("a", idempotency_key=" "), line("b")]))
-    assert [one["status"] for one in results] == [422, 201]
+    assert [result["status"] for result in results] == [422, 201]
 
 
 async def test_results_are_sent_before_the_request_ends(api: TestClient) -> None:
@@ -83,7 +89,7 @@ async def test_results_are_sent_before_the_request_ends(api: TestClient) -> None
         first = json.loads(await response.content.readline())
         seen.set()
         second = json.loads(await response.content.readline())
-    assert [(one["line"], one["status"]) for one in (first, second)] == [(1, 201), (2, 201)]
+    assert [(item["line"], item["status"]) for item in (first, second)] == [(1, 201), (2, 201)]
 
 
 async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend) -> None:
@@ -137,13 +143,13 @@ async def test_request_is_read_even_if_results_are_not(api: TestClient) -> None:
     """A client that sends everything before it reads must not deadlock."""
     body = "\n".join(line(f"job-{number}") for number in range(2_000))
     results = await send(api, body)
-    assert [one["line"] for one in results] == list(range(1, 2_001))
+    assert [result["line"] for result in results] == list(range(1, 2_001))
 
 
 async def test_line_limit_ends_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "BATCH_LINES_MAX", 2)
     results = await send(api, "\n".join(line(name) for name in "abcd"))
-    assert [(one["line"], one["status"]) for one in results] == [(1, 201), (2, 201), (3, 413)]
+    assert [(result["line"], result["status"]) for result in results] == [(1, 201), (2, 201), (3, 413)]
 
 
 @pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
@@ -155,7 +161,7 @@ async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.Mo
         yield b" " * 300
 
     results = await send(api, body())
-    assert [one["status"] for one in results][-1] == 413
+    assert [result["status"] for result in results][-1] == 413
 
 
 async def test_oversized_content_length_is_rejected_at_once(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,7 +189,7 @@ async def test_line_is_retried_while_the_log_is_overloaded(
         return await create(*args, **options)
 
     backend.intercept("jobs.create", overloaded_at_first)
-    assert [one["status"] for one in await send(api, line("a"))] == [201]
+    assert [item["status"] for item in await send(api, line("a"))] == [201]
 
 
 async def test_internal_error_is_reported_in_its_lines_result(backend: Backend, api: TestClient) -> None:
@@ -199,8 +205,8 @@ async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[byte
     request: Any = SimpleNamespace(content=SimpleNamespace(readany=readany))
     lines: list[bytes] = []
     try:
-        async for one in read_lines(request):
-            lines.append(one)  # noqa: PERF401 - keep the lines read before an error
+        async for line in read_lines(request):
+            lines.append(line)  # noqa: PERF401 - keep the lines read before an error
     except HoraeError as error:
         return lines, error
     return lines, None

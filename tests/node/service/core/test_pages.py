@@ -23,11 +23,11 @@ async def set_calendars(idle: LiveNode, *names: str) -> None:
 async def test_next_page_starts_after_the_last_item_returned(idle: LiveNode) -> None:
     await set_calendars(idle, "a", "b", "c")
     first = await calendars(idle, limit=2)
-    assert [one.name for one in first.items] == ["a", "b"]
+    assert [item.name for item in first.items] == ["a", "b"]
     await set_calendars(idle, "aa")
     await idle.service.calendars.delete("b")
     second = await calendars(idle, limit=2, cursor=first.next_cursor)
-    assert [one.name for one in second.items] == ["c"]
+    assert [item.name for item in second.items] == ["c"]
     assert second.next_cursor is None
     assert second.read.applied_index > first.read.applied_index
 

@@ -13,7 +13,7 @@ from node.interface import (
 )
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
-from tests.support.node.jobs import draft
+from tests.support.node.jobs import job_request
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ async def test_failed_write_reports_whether_it_is_definite(
 ) -> None:
     idle.log.cut = raised
     with pytest.raises(expected) as caught:
-        await idle.service.jobs.create(draft())
+        await idle.service.jobs.create(job_request())
     assert getattr(caught.value, "definite", None) is definite
 
 
@@ -40,7 +40,7 @@ async def test_failed_read_after_commit_is_an_unknown_outcome(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     """The quorum is lost between the commit and the read of its result."""
-    job_id = (await idle.service.jobs.create(draft())).job_id
+    job_id = (await idle.service.jobs.create(job_request())).job_id
 
     async def no_majority(*, timeout_s: float = 5.0) -> int:
         raise log_errors.NoQuorum

@@ -393,8 +393,8 @@ def renew_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 
 def report_notification(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    owed = sorted((next_ms, number) for number, (next_ms, _) in model.outbox.items())
-    at_ms, number = numbers.pick(owed) if owed and not numbers.rarely() else (now_ms, 0)
+    pending = sorted((next_ms, number) for number, (next_ms, _) in model.outbox.items())
+    at_ms, number = numbers.pick(pending) if pending and not numbers.rarely() else (now_ms, 0)
     return c.ReportNotification(now_ms=now_ms, at_ms=at_ms, number=number, error=numbers.pick((None, "no")))
 
 

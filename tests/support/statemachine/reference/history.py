@@ -38,7 +38,7 @@ class ModelHistory:
         """For each job removed by retention, the number of changes at that time."""
         self.waiting: dict[int, int] = {}
         """Lateness in milliseconds, by the index of a pseudo-change for a waiting run."""
-        self.answered: dict[str, tuple[str | None, int]] = {}
+        self.handled_failures: dict[str, tuple[str | None, int]] = {}
         """For each auto-paused job, its last success and the number of failures since then."""
         self.spent: set[str] = set()
         self.spent_noted: set[str] = set()
@@ -50,7 +50,7 @@ class ModelHistory:
 
     def expire(self, job_id: str) -> None:
         self.expired_at[job_id] = len(self.changes)
-        self.answered.pop(job_id, None)
+        self.handled_failures.pop(job_id, None)
 
     def changes_of(self, job_id: str, until: int) -> list[tuple[int, Change]]:
         so_far = enumerate(self.changes[:until])
@@ -110,8 +110,8 @@ class ModelHistory:
         elif run.state is RunState.SKIPPED and str(run.reason).split(":")[0] in ("overlap", "misfire", "deadline"):
             yield "skipped"
 
-    def answered_of(self, job_id: str, last_success: str | None) -> int:
-        success, failures = self.answered.get(job_id, (None, 0))
+    def handled_failures_of(self, job_id: str, last_success: str | None) -> int:
+        success, failures = self.handled_failures.get(job_id, (None, 0))
         return failures if success == last_success else 0
 
     def stats_of(self, job_id: str) -> JobStats:
@@ -127,7 +127,7 @@ class ModelHistory:
         since = since[since.index(succeeded[-1]) + 1 :] if succeeded else since
         last = tried[-1] if tried else None
         notified = {notified.event: notified.at_ms for notified in self.notifications_of(job_id)}
-        well = max([at for at, one in enumerate(self.changes[: self.rolled_up]) if one.run in succeeded], default=-1)
+        well = max([at for at, item in enumerate(self.changes[: self.rolled_up]) if item.run in succeeded], default=-1)
         failing = [t for t in self.notifications_of(job_id) if t.event in ("dead", "failed") and t.index > well]
         return JobStats(
             succeeded=by_state[RunState.SUCCEEDED],
@@ -147,7 +147,7 @@ class ModelHistory:
             failed_attempts=_count(since, RunState.DEAD) + _count(since, RunState.RETRYING),
             told_failing=bool(failing),
             told_ms=notified,
-            failures_answered=self.answered_of(job_id, succeeded[-1].run_id if succeeded else None),
+            failures_answered=self.handled_failures_of(job_id, succeeded[-1].run_id if succeeded else None),
         )
 
 
@@ -159,7 +159,7 @@ def is_late(before: Run, run: Run, notify: Notify) -> bool:
         or before.state is not RunState.CLAIMED
         or not heard
         or run.retries
-        or any(one.started_ms is not None and one.attempt < before.attempt for one in run.attempts)
+        or any(attempt.started_ms is not None and attempt.attempt < before.attempt for attempt in run.attempts)
         or run.started_ms is None
     ):
         return False

@@ -127,8 +127,8 @@ class Model:
             walls = walls[1:-1]
         before_ms = self.clock_before_ms
         median = min(walls, key=lambda wall_ms: abs(wall_ms - before_ms))
-        stale = [one for one in live if one.suspect or abs((one.off_at_ms or before_ms) - before_ms) > 2 * SECOND]
-        votes = sum(one not in stale and abs(one.wall_ms - median) <= 15 * SECOND for one in live)
+        stale = [item for item in live if item.suspect or abs((item.off_at_ms or before_ms) - before_ms) > 2 * SECOND]
+        votes = sum(item not in stale and abs(item.wall_ms - median) <= 15 * SECOND for item in live)
         if stale and self.off_at_ms(median) and votes * 2 <= len(live):
             return self.off_at_ms(nearest) or nearest
         return median
@@ -304,10 +304,10 @@ class Model:
         kind = str(job.target.__struct_config__.tag)
         if not job.run_on:
             return Need(kind, slow)
-        tags = frozenset((node, tag) for node, one in self.sessions.items() for tag in one.tags.items())
+        tags = frozenset((node, tag) for node, session in self.sessions.items() for tag in session.tags.items())
         if missing := job.run_on.items() - {tag for _, tag in tags}:
             return Need(kind, slow, missing=min(missing))
-        nodes = frozenset(node for node, one in self.sessions.items() if job.run_on.items() <= one.tags.items())
+        nodes = frozenset(node for node, session in self.sessions.items() if job.run_on.items() <= session.tags.items())
         return Need(kind, slow, placement=(nodes, tags))
 
     def host_of(self, job: Job) -> str:
@@ -593,8 +593,8 @@ class Model:
             run = replace(run, release_ms=self.now_ms, overlap_policy=policy)
             self.runs[run_id] = run
             self.apply_overlap_policy(self.runs[run_id])
-        made = backfill.made + len(command.due_ms)
-        self.backfills[backfill.backfill_id] = backfill = replace(backfill, next_ms=command.next_ms, made=made)
+        created = backfill.made + len(command.due_ms)
+        self.backfills[backfill.backfill_id] = backfill = replace(backfill, next_ms=command.next_ms, made=created)
         if backfill.next_ms is None and not self.outstanding(backfill.backfill_id):
             self.end_backfill(backfill, "completed", None)
         return c.BackfillReply(backfill_id=backfill.backfill_id)
@@ -620,7 +620,9 @@ class Model:
     def maybe_remove(self, job: Job) -> bool:
         """Delete an auto-delete job that has no future ticks, running backfills or unfinished runs."""
         has_ticks = job.job_id in self.due or job.paused_ms is not None
-        fills = any(one.job_id == job.job_id and one.state == "running" for one in self.backfills.values())
+        fills = any(
+            backfill.job_id == job.job_id and backfill.state == "running" for backfill in self.backfills.values()
+        )
         is_over = not has_ticks and not fills and all(run.state in FINAL for run in self.runs_of(job.job_id))
         if job.after_completion != "delete" or not is_over:
             return False
@@ -849,7 +851,7 @@ class Model:
             self.end_stopped(run, finished_ms=self.now_ms)
         elif (
             command.reason is None
-            or (command.reason == "deadline" and not self.must_not_begin(run, command))
+            or (command.reason == "deadline" and not self.must_not_start(run, command))
             or (command.reason == "superseded" and run.retries and run.job_id in self.jobs)
         ):
             job = self.jobs.get(run.job_id)
@@ -862,7 +864,7 @@ class Model:
             self.skip(run, command.reason)
         return c.PlainReply()
 
-    def must_not_begin(self, run: Run, command: c.Withdraw) -> bool:
+    def must_not_start(self, run: Run, command: c.Withdraw) -> bool:
         late = run.start_by_ms is not None and command.now_ms >= run.start_by_ms
         return late and not run.has_started and not self.is_clock_skewed(command.now_ms)
 
@@ -930,8 +932,8 @@ class Model:
             return c.PlainReply(code="unknown_session")
         if command.renewal < session.renewal:
             return c.PlainReply(code="renewed")
-        company = any(other.live for node, other in self.sessions.items() if node != command.node)
-        alone = 0 if company else session.alone + command.renewal - session.renewal
+        has_peers = any(other.live for node, other in self.sessions.items() if node != command.node)
+        alone = 0 if has_peers else session.alone + command.renewal - session.renewal
         fields = {"alone": alone, "renewal": command.renewal, "wall_ms": command.now_ms, "draining": command.draining}
         fields["suspect"] = False
         fields["off_at_ms"] = self.off_at_ms(command.now_ms)
@@ -1038,7 +1040,7 @@ class Model:
 
     def complete(self, command: c.Complete) -> c.Reply:
         done = self.runs[command.run_id].attempts if command.run_id in self.runs else ()
-        if (command.token, command.outcome) in [(one.token, one.outcome) for one in done]:
+        if (command.token, command.outcome) in [(item.token, item.outcome) for item in done]:
             return c.PlainReply()
         run = self.in_progress(command)
         if isinstance(run, c.Reply):
@@ -1313,15 +1315,17 @@ class Model:
 
     def can_dispatch(self, run: Run) -> bool:
         slots = sum(session.slots for session in self.sessions.values() if self.takes_claims(session))
-        held = [one for one in self.runs.values() if one.state in HELD and one.lease is None and one.team == run.team]
-        if self.need_of(run).slow and sum(self.need_of(one).slow for one in held) >= max(1, slots // 4):
+        held = [
+            item for item in self.runs.values() if item.state in HELD and item.lease is None and item.team == run.team
+        ]
+        if self.need_of(run).slow and sum(self.need_of(item).slow for item in held) >= max(1, slots // 4):
             return False
         return not self.is_full(run.team, due=self.is_due(run)) and bool(self.capacity(run))
 
     def rank(self, run: Run, discarded: int) -> tuple[float, int, str]:
         sessions = [] if self.is_stale(run) else self.fitting(run)
-        held = [one for session in sessions for one in self.pools(session, run, due=self.is_due(run))[-1][1]]
-        load = sum(one.team == run.team for one in held) + discarded
+        held = [item for session in sessions for item in self.pools(session, run, due=self.is_due(run))[-1][1]]
+        load = sum(item.team == run.team for item in held) + discarded
         return load / self.weight_of(run.team), self.turns.get(run.team, (0, 0))[0], run.team
 
     def weight_of(self, team: str) -> int:
@@ -1393,20 +1397,22 @@ class Model:
 
     def fitting(self, run: Run) -> list[Session]:
         kind, tags = self.need_of(run).kind, self.definition_of(run).run_on.items()
-        tagged = [one for one in self.sessions.values() if self.takes_claims(one) and tags <= one.tags.items()]
-        return [one for one in tagged if kind not in one.down and one.kind_slots.get(kind) != 0]
+        tagged = [
+            session for session in self.sessions.values() if self.takes_claims(session) and tags <= session.tags.items()
+        ]
+        return [item for item in tagged if kind not in item.down and item.kind_slots.get(kind) != 0]
 
     def pools(self, session: Session, run: Run, *, due: bool) -> list[tuple[int, list[Run]]]:
         """Return (capacity, claims) for each of the session's limits on the run, the narrowest last."""
         kind, held = self.need_of(run).kind, self.held_by(session, due=due)
         pools = [(session.slots if due else session.ahead, held)]
         if kind in session.kind_slots:
-            pools.append((session.kind_slots[kind], [one for one in held if self.need_of(one).kind == kind]))
+            pools.append((session.kind_slots[kind], [item for item in held if self.need_of(item).kind == kind]))
         return pools
 
     def capacity(self, run: Run) -> dict[str, float]:
         """Return the nodes that admit the run, with their spare capacity."""
-        return {one.node: self.spare(one, run) for one in self.fitting(run) if self.admits(one, run)}
+        return {item.node: self.spare(item, run) for item in self.fitting(run) if self.admits(item, run)}
 
     def admits(self, session: Session, run: Run) -> bool:
         return all(
@@ -1416,7 +1422,7 @@ class Model:
 
     def must_leave(self, team: str, capacity: int, held: list[Run]) -> int:
         """Return how many slots of a pool the team must leave free."""
-        own = sum(one.team == team for one in held)
+        own = sum(item.team == team for item in held)
         is_small = 3 * own < len(held) * self.weight_of(team)
         return min(own, (headroom(capacity) + 1) // 2 if is_small else headroom(capacity))
 
@@ -1457,7 +1463,7 @@ class Model:
                 self.supersede(run)
                 continue
             tags = self.definition_of(run).run_on
-            has_node = any(one.live and tags.items() <= one.tags.items() for one in self.sessions.values())
+            has_node = any(session.live and tags.items() <= session.tags.items() for session in self.sessions.values())
             if late_ms >= 1000 and tags != job.run_on and not has_node:
                 self.needs[run.run_id] = self.need_now(self.set(run, job_version=job.version))
                 continue
@@ -1475,7 +1481,7 @@ class Model:
             reason = f"pause_on_failure: {failures} dead runs in a row"
             self.paused(job, c.PauseJob(now_ms=0, job_id=job.job_id, reason=reason))
         if job.paused_ms is not None or too_many:
-            self.history.answered[job.job_id] = (stats.last_success_run_id, failures)
+            self.history.handled_failures[job.job_id] = (stats.last_success_run_id, failures)
 
     def report_notification(self, command: c.ReportNotification) -> c.Reply:
         next_ms, tries = self.outbox.get(command.number, (-1, 0))
@@ -1512,7 +1518,7 @@ class Model:
                 one = self.backfills.get(backfill_id)
                 if one is not None and one.job_id == job.job_id and (one.finished_ms or 2**47) < self.now_ms - kept_ms:
                     del self.backfills[backfill_id]
-            fills = any(one.job_id == job.job_id for one in self.backfills.values())
+            fills = any(backfill.job_id == job.job_id for backfill in self.backfills.values())
             was_deleted = job.deleted_ms is not None and job.deleted_ms < self.now_ms - MINUTE
             if item.job and was_deleted and not self.runs_of(job.job_id) and not fills:
                 del self.deleted[job.job_id]

@@ -56,8 +56,8 @@ async def test_idle_connections_evict_each_other(backend: Backend, monkeypatch: 
         assert [await evicted.read() for evicted, _ in idle[:5]] == [b""] * 5
         writer.write(request)
         assert b" 200 " in await reader.readline()
-        for _, one in [*idle, (reader, writer)]:
-            one.close()
+        for _, item in [*idle, (reader, writer)]:
+            item.close()
 
 
 async def test_teams_at_one_address_have_separate_rate_limits(
@@ -65,7 +65,7 @@ async def test_teams_at_one_address_have_separate_rate_limits(
 ) -> None:
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
     red, blue = await backend.auth("viewer", "red"), await backend.auth("viewer", "blue")
-    async with serve(backend, access=Access(asks_tokens=True), requests_per_s=0.01) as client:
+    async with serve(backend, access=Access(requires_tokens=True), requests_per_s=0.01) as client:
         statuses = [(await client.get("/v1/jobs", headers=who)).status for who in ({}, {}, red, red, blue)]
     assert statuses == [401, 429, 200, 429, 200]
 
