@@ -94,8 +94,8 @@ async function problemOf(response) {
 function buildUrl(path, query) {
   const parameters = new URLSearchParams();
   for (const [name, value] of Object.entries(query)) {
-    for (const one of Array.isArray(value) ? value : [value]) {
-      if (one !== undefined && one !== null && one !== "") parameters.append(name, one);
+    for (const item of Array.isArray(value) ? value : [value]) {
+      if (item !== undefined && item !== null && item !== "") parameters.append(name, item);
     }
   }
   const text = parameters.toString();

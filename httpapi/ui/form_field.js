@@ -46,9 +46,9 @@ export class FormField {
 /** Return true if a list or map would not survive a round trip through one entry per line. */
 function isLostInLines(spec, value) {
   const breaks = (text) => /[\r\n]/.test(text);
-  if (spec.isList) return (value ?? []).some((one) => one === "" || breaks(one));
+  if (spec.isList) return (value ?? []).some((item) => item === "" || breaks(item));
   if (spec.kind !== "pairs") return false;
-  return Object.entries(value ?? {}).some((pair) => pair[0].includes("=") || pair.some((one) => one !== one.trim() || breaks(one)));
+  return Object.entries(value ?? {}).some((pair) => pair[0].includes("=") || pair.some((part) => part !== part.trim() || breaks(part)));
 }
 
 function controlOf(spec, id, value) {
@@ -88,7 +88,7 @@ const READERS = {
   },
   pairs: (text) => {
     const pairs = {};
-    for (const line of text.split("\n").filter((one) => one.trim())) {
+    for (const line of text.split("\n").filter((part) => part.trim())) {
       const sign = line.indexOf("=");
       if (sign <= 0) throw new FieldError(`“${line.trim()}” must be NAME=VALUE`);
       pairs[line.slice(0, sign).trim()] = line.slice(sign + 1).trim();

@@ -43,7 +43,7 @@ function specsOf(schema, prefix, omitted) {
 }
 
 function specOf(path, field, required) {
-  const type = (field.anyOf ?? [field]).find((one) => one.type !== "null");
+  const type = (field.anyOf ?? [field]).find((option) => option.type !== "null");
   const kind = OVERRIDES[path]?.kind ?? (type.enum ? "choice" : (KINDS[type.type] ?? "json"));
   const fallback = typeof field.default === "object" ? undefined : field.default;
   const choices = (type.enum ?? []).map((value) => [value, value]);

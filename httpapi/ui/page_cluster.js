@@ -49,7 +49,7 @@ function nodeRow(node, cluster, maxIndex) {
   const behind = node.applied_index === null ? null : maxIndex - node.applied_index;
   const skew = node.skew_s === null ? "–" : `${node.skew_s >= 0 ? "+" : "−"}${Math.abs(node.skew_s * 1000).toFixed(0)} ms`;
   const isSkewed = node.skew_s !== null && Math.abs(node.skew_s) > SKEW_WARN_S;
-  const share = cluster.nodes.reduce((sum, one) => sum + one.buckets, 0);
+  const share = cluster.nodes.reduce((sum, member) => sum + member.buckets, 0);
   return row(COLUMNS, [
     [element("strong", {}, node.node), node.node === cluster.node ? element("span", { class: "soft" }, "this node") : null],
     [node.node === cluster.leader ? element("strong", {}, "leader") : node.role],

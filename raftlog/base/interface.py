@@ -181,8 +181,7 @@ StatusListener = Callable[[LogStatus], None]
 class Log(Protocol):
     """The replicated log, as used by the node process.
 
-    `LogClient` (backed by the Raft process) and `MemoryLog` (an in-process fake) implement it. Both pass
-    tests/support/raftlog/conformance.py.
+    `LogClient` implements it. tests/support/raftlog/conformance.py tests the contract.
     """
 
     @property

@@ -10,13 +10,13 @@ function named(node) {
 
 /** Find elements that extend beyond the viewport. */
 function overflow() {
-  const room = document.documentElement.clientWidth;
+  const screenWidth = document.documentElement.clientWidth;
   const wrong = [];
-  if (document.documentElement.scrollWidth > room) wrong.push(`the page is ${document.documentElement.scrollWidth} px wide, the screen ${room}`);
+  if (document.documentElement.scrollWidth > screenWidth) wrong.push(`the page is ${document.documentElement.scrollWidth} px wide, the screen ${screenWidth}`);
   for (const node of document.querySelectorAll("body *")) {
     if (node.closest("svg, .sr-only, .skip, thead, datalist, select") || !seen(node) || isClipped(node)) continue;
     const { left, right, width } = node.getBoundingClientRect();
-    if (width > 0 && (right > room + 0.5 || left < -0.5)) wrong.push(`${Math.round(left)}…${Math.round(right)} of ${room}: ${named(node)}`);
+    if (width > 0 && (right > screenWidth + 0.5 || left < -0.5)) wrong.push(`${Math.round(left)}…${Math.round(right)} of ${screenWidth}: ${named(node)}`);
   }
   return wrong;
 }
