@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -94,5 +93,5 @@ def _check_variables(env: Mapping[str, Any]) -> Iterator[FieldError]:
 
 
 def _check_range(path: str, value: float | None, least: float, most: float, unit: str) -> Iterator[FieldError]:
-    if value is not None and not (math.isfinite(value) and least <= value <= most):
+    if value is not None and not least <= value <= most:  # also rejects NaN
         yield path, f"must be from {least:g} to {most:,} {unit}"

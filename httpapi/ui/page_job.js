@@ -116,7 +116,7 @@ function settingsOf(job, open) {
 
 function describeTarget(target) {
   const descriptions = { http: `${target.method} ${target.url}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
-  return element("span", {}, `${target.type}: `, element("code", {}, descriptions[target.type] ?? ""));
+  return element("span", {}, `${target.type}: `, element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? "")));
 }
 
 function hasPassed(card) {

@@ -140,6 +140,7 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
         (command("ls", cwd="srv"), "target.cwd", "absolute path"),
         (command("ls", cwd="/a\0"), "target.cwd", "absolute path"),
         (command("ls", memory_mb=1), "target.memory_mb", "from 16 to"),
+        (command("ls", cpu_s=10**400), "target.cpu_s", "seconds of processor time"),
         (command("ls", cpu_s=0), "target.cpu_s", "seconds of processor time"),
         (command("ls", open_files=3), "target.open_files", "from 8 to 1,000,000 files"),
         (http(headers={f"X-{i}": "1" for i in range(HEADERS_MAX + 1)}), "target.headers", f"more than {HEADERS_MAX}"),

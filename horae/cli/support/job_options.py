@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterable
 from functools import cache
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple, TextIO, get_args
 
 import click
 
@@ -96,7 +96,7 @@ class Flag(NamedTuple):
             case "boolean":
                 return not self.schema.get("default")
             case "secret":
-                return value.read().strip()
+                return _read_secret(self.name, value)
             case "words":
                 return _parse_words(self.name, value)
             case "array":
@@ -225,6 +225,15 @@ def _target(targets: dict[str, list[Flag]], given: Json) -> Json:
             selectors = " or ".join(f"{other} targets ({names[other][0]})" for other in owners)
             raise click.UsageError(f"{name} applies only to {selectors}, not to {kind} targets.")
     return {"type": kind, **_values((flag for flag in targets[kind] if flag.path != kind), given)}
+
+
+def _read_secret(flag: str, file: TextIO) -> str:
+    try:
+        return file.read().strip()
+    except UnicodeDecodeError:
+        raise click.UsageError(
+            f"{flag}: the file is not UTF-8 text. Write a binary key as whsec_ plus base64."
+        ) from None
 
 
 def _parse_words(flag: str, text: str) -> list[str]:

@@ -95,6 +95,12 @@ def test_flags_set_only_their_fields(flags: str, fields: dict[str, Any]) -> None
     assert request(f"--noop {flags}") == {"name": "a", "schedule": "@daily", "target": {"type": "noop"}} | fields
 
 
+def test_binary_secret_file_is_a_usage_error(tmp_path: Path) -> None:
+    (tmp_path / "key").write_bytes(b"\xff\xfe" * 10)
+    with pytest.raises(click.UsageError, match="--signing-secret-file"):
+        request(f"--url http://a --signing-secret-file {tmp_path}/key")
+
+
 def test_secrets_are_read_from_files(tmp_path: Path) -> None:
     file = tmp_path / "secret"
     file.write_text("key\n")
