@@ -18,7 +18,7 @@ from executor.process.docker import DockerClient
 from executor.process.validation import check_command, check_container
 
 NO_OWNER = Owner(cluster="", node="", incarnation="")
-"""Sufficient for executors that leave no processes or containers behind."""
+"""A placeholder owner, for executors that start no processes or containers."""
 _PLACEHOLDER_KEY = "x" * 32
 
 

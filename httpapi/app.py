@@ -55,7 +55,7 @@ ROUTE_MODULES = (
     docs,
     ui,
 )
-"""In the order of the OpenAPI document."""
+"""The route modules, in the order in which the OpenAPI document lists them."""
 
 
 def build_app(

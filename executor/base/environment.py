@@ -17,7 +17,7 @@ _NAME = re.compile(rf"[A-Za-z_][A-Za-z0-9_.-]{{0,{NAME_CHARS_MAX - 1}}}")
 
 
 def attempt_variables(assignment: Assignment) -> dict[str, str]:
-    """Return the HORAE_* variables: the attempt's identity, for deduplication, and the args as JSON."""
+    """Return the HORAE_* variables, which identify the attempt (for deduplication) and hold its args as JSON."""
     return {
         "HORAE_RUN_ID": assignment.run_id,
         "HORAE_JOB_ID": assignment.job_id,

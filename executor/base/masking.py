@@ -28,20 +28,20 @@ MASK = "***"
 CHARS_MIN = 4
 """Shorter values are not masked: they would match everywhere."""
 PART_CHARS = 8
-"""A fragment of a value counts as a match from this length on."""
+"""A fragment of a secret value is masked if it has at least this many characters."""
 PART_SEARCH_CHARS = 32 * 1024
-"""Length of the encoded values that is searched for fragments of an error detail."""
+"""Only this many characters of the secret values and their encodings are checked for fragments in an error."""
 LINES_MAX = 128
-"""Lines of multi-line values that are also masked on their own, as loggers prefix or indent them."""
+"""Maximum lines of multi-line secrets that are also masked one by one, because loggers prefix or indent lines."""
 ANCHOR_BYTES = 64
-"""A stream is masked from where this much of a value matches, so at most this much output is ever held back."""
+"""Output is masked once it matches this many leading bytes of a secret, so no more than this is ever buffered."""
 CUT = "…"
 UNPACED_VALUES_MAX, UNPACED_CHARS_MAX = 4, 1024
-"""Masking a detail for this many values, of this total length, costs less than the attempt itself."""
+"""Up to this many secrets, of this total length, are cheap enough to mask without waiting for the CPU budget."""
 
 
 def masked(text: str, values: Sequence[str]) -> str:
-    """Mask the values in a one-line error detail. Details are truncated, so fragments are masked too."""
+    """Mask the secret `values` in a one-line error, and fragments of them, since the error may be truncated."""
     forms = _forms(values)
     searched = "\0".join(forms)[:PART_SEARCH_CHARS]
     spans = [
@@ -61,24 +61,24 @@ def masked(text: str, values: Sequence[str]) -> str:
 
 
 async def masked_paced(text: str, values: Sequence[str]) -> str:
-    """Like `masked`, but many or large values wait for the CPU budget: hundreds of attempts may time out at once."""
+    """Like `masked`, but wait for the CPU budget if the secrets are large: hundreds of attempts may fail at once."""
     if len(values) <= UNPACED_VALUES_MAX and sum(map(len, values)) <= UNPACED_CHARS_MAX:
         return masked(text, values)
     return await call_paced(lambda: masked(text, values))
 
 
 class MaskedOutput:
-    """An OutputSink that masks values wherever the writes split them. Call `close` after the last write."""
+    """An OutputSink that masks secret values, even those split across writes. Call `close` after the last write."""
 
     def __init__(self, output: OutputSink | BytesIO, values: Sequence[str]) -> None:
         self._output = output
         self._values = values
         self._held = b""
-        """The end of the output, which may turn out to be the start of a value."""
+        """Output that is not written yet, because it may be the start of a secret."""
         self._held_masked = 0
         """Bytes of `_held` that belong to an earlier match."""
         self._matching: dict[bytes, int] = {}
-        """Forms that matched up to the end of the last write, and how many of their bytes did."""
+        """Bytes matched so far, for each encoding of a secret that may continue in the next write."""
         self._ends_with_mask = False
 
     @cached_property
@@ -94,7 +94,7 @@ class MaskedOutput:
         self._emit(text, spans, self._undecided_from(text))
 
     def close(self) -> None:
-        """Write what was held back. A value that the end of the output cut short is masked."""
+        """Write the buffered output. If it is the start of a secret and has at least PART_CHARS bytes, mask it."""
         if self._held:
             self._emit(self._held, [(0, len(self._held))] if len(self._held) >= PART_CHARS else [], len(self._held))
 
@@ -115,7 +115,7 @@ class MaskedOutput:
                 start = text.find(anchor, end - len(anchor) // 2)  # the next occurrence may overlap this one
 
     def _follow(self, text: bytes, start: int, form: bytes, matched: int) -> int:
-        """Return where `text[start:]` stops agreeing with `form[matched:]`."""
+        """Return the index in `text` at which `text[start:]` first differs from `form[matched:]`, or either ends."""
         expected = form[matched : matched + len(text) - start]
         if not text.startswith(expected, start):
             return start + _prefix_length(expected, text[start : start + len(expected)])
@@ -124,7 +124,7 @@ class MaskedOutput:
         return start + len(expected)
 
     def _emit(self, text: bytes, spans: list[tuple[int, int]], until: int) -> None:
-        """Write `text[:until]` with one mask for each run of adjacent matches, and hold the rest."""
+        """Write `text[:until]`, replacing each group of adjacent matches with one mask, and buffer the rest."""
         result, position = bytearray(), 0
         for start, end in sorted([(0, self._held_masked), *spans, *self._matches(text, until), (until, until)]):
             if start > position:
@@ -143,7 +143,7 @@ def _prefix_length(first: AnyStr, second: AnyStr) -> int:
 
 
 def _forms(values: Sequence[str]) -> list[str]:
-    """Return all texts to mask, the plain values first."""
+    """Return the secret values, followed by their encodings (such as base64), all of which must be masked."""
     encoded = zip_longest(*(_encodings(value) for value in values if len(value) >= CHARS_MIN), fillvalue="")
     lines = (line.strip() for value in values for line in value.split("\n", LINES_MAX))
     long_lines = islice((line for line in lines if len(line) >= PART_CHARS), LINES_MAX)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Owner:
-    """One start of a node in a cluster."""
+    """The identity of a node process, used to label the commands and containers that it starts."""
 
     cluster: str
     node: str
@@ -16,15 +16,15 @@ class Owner:
 
     @property
     def labels(self) -> dict[str, str]:
-        """The Docker labels of all containers of this node, from any start."""
+        """The Docker labels shared by all of this node's containers, including those from before a restart."""
         return {"horae.cluster": self.cluster, "horae.node": self.node}
 
     @property
     def prefix(self) -> str:
-        """The prefix of the process marks of this node, from any start."""
+        """The start of `mark` that stays the same when the node restarts."""
         return f"{self.cluster}/{self.node}/"
 
     @property
     def mark(self) -> str:
-        """The mark of the processes created since this start."""
+        """The HORAE_MARK environment value that identifies the commands that this node process started."""
         return f"{self.prefix}{self.incarnation}"

@@ -16,16 +16,16 @@ from weakref import WeakKeyDictionary
 
 CPU_SHARE = 0.25
 BUDGET_S = 0.01
-"""CPU time for all streams together before the event loop gets a turn."""
+"""CPU time that all output streams together may use before they yield to the event loop."""
 QUANTUM_S = 0.001
-"""CPU time for one stream before the next gets a turn."""
+"""CPU time that one output stream may use per turn."""
 WAKEUP_S = 0.00002
-"""Charged per turn for the system call and the wakeup that precede it."""
+"""Time added to the cost of each turn, for the system call and the wakeup that precede it."""
 SLOWDOWN_MAX = 8
 """A turn is charged for as long as it blocks the event loop, which exceeds its CPU time on a busy machine. The charge
 is capped at this multiple of the CPU time, so that a suspended process does not owe the whole pause."""
 SLICE_BYTES = 2048
-"""Processed between two measurements."""
+"""Bytes processed between two checks of the elapsed time."""
 
 T = TypeVar("T")
 CURRENT_TEAM: ContextVar[str] = ContextVar("current_team", default="")
@@ -73,18 +73,18 @@ async def write_paced(data: bytes, consume: Callable[[bytes], None]) -> None:
 
 
 async def call_paced(function: Callable[[], T]) -> T:
-    """Call `function` in the current team's next turn, and charge its time to the budget."""
+    """Call `function` once the current team may use the CPU budget, and charge its time to that budget."""
     results: list[T] = []
     await write_paced(b"\0", lambda _: results.append(function()))
     return results[0]
 
 
 class _Budget:
-    """The budget of one event loop, and the streams that wait for it."""
+    """The CPU time budget for target output on one event loop, and the streams that wait for it."""
 
     def __init__(self) -> None:
         self._waiting: dict[str, deque[PacedStream]] = {}
-        """By team, in the order of their turns."""
+        """Waiting streams by team. The first team is served next."""
         self._spent_s = 0.0
         self._refilled_s = time.monotonic()
 

@@ -19,9 +19,9 @@ NAME_PATTERN = rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS_MAX - 1}}}"
 NAME_RULE = f"1 to {NAME_CHARS_MAX} characters from a-z 0-9 . _ -, starting with a letter or digit"
 SHOWN_CHARS_MAX = 40
 REFERENCES_MAX = 64
-"""Per target, including escapes. Bounds the cost of expanding a target and masking its output."""
+"""Maximum secret references per target, including escaped ones. Bounds the cost of expansion and masking."""
 EXPANSION_BYTES_MAX = 64 * 1024
-"""Secret values inserted into one target, counting every repetition."""
+"""Maximum total size of the secret values inserted into one target, counting every repetition."""
 _REFERENCE = re.compile(r"\$(?P<escape>\$)?\{(?P<inner>\{?\s*secrets?\b[^}\n]*)(?P<end>\}?)", re.IGNORECASE)
 _INNER = re.compile(rf"secret:({NAME_PATTERN})", re.ASCII)
 _NAME = re.compile(NAME_PATTERN, re.ASCII)
@@ -82,7 +82,7 @@ def reference_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
     for path, text in _texts(target):
         references += len(_REFERENCE.findall(text))
         if references > REFERENCES_MAX:
-            yield path, f"brings the target to more than {REFERENCES_MAX} secret references; use fewer"
+            yield path, f"exceeds the limit of {REFERENCES_MAX} secret references per target; use fewer"
             return
         if (misspelt := _malformed(text)) is not None:
             yield path, _malformed_message(misspelt)

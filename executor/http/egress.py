@@ -40,7 +40,7 @@ class AddressBlocked(OSError):
 
 
 def block_reason(address: str) -> str | None:
-    """Return the reason if `address` is link-local or a metadata service, or None. A zone index is allowed."""
+    """Return an error message if `address` (with or without %zone) is link-local or a metadata service, or None."""
     plain = ipaddress.ip_address(address.partition("%")[0])
     for candidate in (plain, *embedded_addresses(plain)):
         if any(candidate in network for network in LINK_LOCAL):
@@ -93,7 +93,7 @@ class EgressRules:
     deny: tuple[Network, ...] = ()
 
     def block_reason(self, address: str) -> str | None:
-        """Return why jobs may not call the IP address, or None if they may. A zone index is allowed."""
+        """Return why jobs may not call the IP address (with or without %zone), or None if they may."""
         reason = None if self.allow_link_local else block_reason(address)
         if reason is not None:
             return reason
@@ -131,7 +131,7 @@ def _network(text: str) -> Network:
 
 
 def _as_called(address: Address) -> Address:
-    """Unwrap an IPv4-mapped address. Other embedded addresses may be routed elsewhere, so `allow` ignores them."""
+    """Convert ::ffff:a.b.c.d to a.b.c.d. Other IPv6 forms of an IPv4 address may route elsewhere and are kept."""
     mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
     return address if mapped is None else mapped
 

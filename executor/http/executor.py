@@ -27,8 +27,9 @@ CONNECTIONS_MAX = 512
 connection slot does not count towards an attempt's timeout.
 """
 KEEPALIVE_S = 0.25
-"""Long enough for a burst, and well below any server's idle timeout. If a server closes an idle connection just as it
-is reused, the attempt fails."""
+"""Time to keep an idle connection. It is well below any server's idle timeout, because an attempt fails if the server
+closes a connection just as it is reused.
+"""
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 """The connection is closed after this many bytes. The limit is far above what the run log keeps, so that a target that
 streams its progress is not interrupted.
@@ -94,7 +95,7 @@ class HttpExecutor:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
         ahead_s = assignment.started_ms / 1000 - asyncio.get_running_loop().time()
         async with self._slots:
-            # A pooled connection may already be closed by the server. That must never cost a run its last attempt.
+            # The last attempt uses a new connection, because the server may already have closed a pooled one.
             session = self._session(reuse=not assignment.is_last_attempt)
             return await self._attempt(session, call, assignment.timeout_s, ahead_s, output)
 

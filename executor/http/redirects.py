@@ -17,7 +17,7 @@ from executor.http.request import DEFAULT_HEADERS, HttpCall
 from executor.http.urls import InvalidUrl, plain_url, resolve_location, url_error
 
 REDIRECTS_MAX = 5
-"""Per attempt."""
+"""Maximum redirects followed per attempt."""
 STATUSES = frozenset({301, 302, 303, 307, 308})
 _KEEPS_METHOD = frozenset({307, 308})
 _BODY_HEADERS = frozenset({"content-type", "content-encoding", "content-language"})
@@ -42,16 +42,16 @@ def _next_url(base: URL, location: str, allow_link_local: bool) -> URL:
         url = resolve_location(base, location)
         problem = url_error(str(url), allow_link_local)
     except InvalidUrl as error:
-        raise RedirectRejected(f"redirected to an invalid address: it {error}") from None
+        raise RedirectRejected(f"redirected to an invalid address: the URL {error}") from None
     if problem is not None:
-        raise RedirectRejected(f"redirected to an address that cannot be called: it {problem}")
+        raise RedirectRejected(f"redirected to an address that cannot be called: the URL {problem}")
     if base.scheme == "https" and url.scheme == "http":
         raise RedirectRejected(f"redirected to {plain_url(url)}: redirects from https to http are not followed")
     return url
 
 
 def _for_another_host(call: HttpCall, url: URL) -> HttpCall:
-    """Remove credentials for the rest of the redirect chain. A request with a secret in its body is not sent."""
+    """Return the request without credentials or the job's headers. Raises RedirectRejected if the body is secret."""
     if call.is_body_secret:
         raise RedirectRejected(
             f"redirected to {plain_url(url)}, another host: not followed with a secret in the body or Content-Type; "

@@ -33,7 +33,7 @@ DEFAULT_HEADERS = {"User-Agent": "Horae", "Accept": "*/*", "Accept-Encoding": "i
 PRIVATE_HEADERS = frozenset(
     {"authorization", "cookie", "proxy-authorization", "horae-callback-url", "horae-completion-token"}
 )
-"""Never forwarded to another host on a redirect, like the job's own headers."""
+"""Headers that are dropped on a redirect to another host, along with the job's own headers."""
 ACCEPTED = 202
 COMPLETION_HEADER = "Horae-Completion"
 COMPLETES_LATER = "async"
@@ -100,7 +100,7 @@ def build_call(assignment: Assignment) -> HttpCall:
 
 
 def _signing_key(secret: str) -> bytes:
-    """Parse the signing secret. One that comes from a secret reference could not be validated earlier."""
+    """Parse the signing secret. It may be invalid, because `${secret:...}` values are unknown at job creation."""
     try:
         return signing_key(secret)
     except ValueError as error:

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 LOOKUPS_MAX = 1024
-"""Concurrent lookups: more than a node has HTTP attempts, because a lookup can outlive its attempt."""
+"""Maximum concurrent DNS lookups. It exceeds the limit on HTTP attempts, since a lookup can outlive its attempt."""
 
 _THREADS = ThreadPoolExecutor(LOOKUPS_MAX, thread_name_prefix="dns")
 """Threads are created on demand."""

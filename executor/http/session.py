@@ -22,10 +22,10 @@ from executor.http.egress import EgressRules
 from executor.http.resolver import SystemResolver
 
 HEAD_BYTES_MAX = 128 * 1024
-"""Interim (1xx) responses and the final headers together. A 102 every 20 s fits for a day."""
+"""Size limit for a response's headers plus any 1xx responses: enough for a 102 every 20 s for a day."""
 READ_BUFFER_BYTES = 32 * 1024
 CONNECT_TIMEOUT_S = 10.0
-"""Timeout for each address of a host; the caller's own timeout may end it earlier."""
+"""Time to connect to each IP address of a host, unless the request's own timeout expires first."""
 
 
 class HeadTooLarge(aiohttp.ClientError):
@@ -53,7 +53,7 @@ def open_session(
 
 
 class _TeamRequest(aiohttp.ClientRequest):
-    """Reuses only its own team's connections: a request can leave a connection broken or authenticated."""
+    """A request that reuses only its team's connections: another team's may be left broken or authenticated."""
 
     @property
     def connection_key(self) -> ConnectionKey:
@@ -61,7 +61,7 @@ class _TeamRequest(aiohttp.ClientRequest):
 
 
 class _BoundedProtocol(ResponseHandler):
-    """Parses at a limited pace, bounds the response head and accepts one final response per request."""
+    """A response parser that obeys the CPU budget, limits header size and accepts one final response per request."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop)

@@ -23,7 +23,7 @@ def signing_key(secret: str) -> bytes:
     Raises ValueError with a message that does not contain the secret.
     """
     if secret == SECRET_MASK:
-        raise ValueError("is the mask that responses show instead of the secret; send the real secret")
+        raise ValueError("is the placeholder that API responses show instead of the secret; send the real secret")
     if not secret.startswith(PREFIX):
         return _plain_key(secret)
     try:

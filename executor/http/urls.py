@@ -19,11 +19,11 @@ _HOST = re.compile(r"(?=.{1,254}\Z)([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 
 
 class InvalidUrl(ValueError):
-    """The message completes the sentence "The URL ..." and never contains the URL, which may hold a secret."""
+    """An invalid URL. The message continues "The URL ..." and never quotes the URL, which may hold a secret."""
 
 
 def parse_url(text: str) -> URL:
-    """Parse an absolute http or https URL. Raises InvalidUrl; nothing done with the result raises later."""
+    """Parse and fully validate an absolute http or https URL, so that using it cannot raise. Raises InvalidUrl."""
     if re.search(r"[\x00-\x20\x7f]", text):
         raise InvalidUrl("has a space or control character; percent-encode it")
     if not text.lower().startswith(("http://", "https://")):

@@ -16,7 +16,7 @@ HEADERS_MAX = 64
 HEADER_VALUE_CHARS_MAX = 4096
 BODY_BYTES_MAX = 64 * 1024
 HEARTBEAT_S_MIN, HEARTBEAT_S_MAX = 5.0, 24 * 3600.0
-"""With a shorter timeout, a leader election would look like a dead target."""
+"""Range of the heartbeat timeout. With a shorter one, attempts could time out during a leader election."""
 
 
 def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[FieldError]:

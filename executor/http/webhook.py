@@ -14,7 +14,7 @@ from executor.http.session import open_session
 from executor.http.urls import parse_url, split_credentials
 
 TIMEOUT_S = 10.0
-"""From the DNS lookup to the response headers."""
+"""Time limit for a delivery, from the DNS lookup until the response headers arrive."""
 CONNECTIONS_MAX = 64
 
 

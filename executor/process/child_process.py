@@ -20,7 +20,7 @@ READ_BYTES = 64 * 1024
 READ_PAUSE_S = 0.005
 """The pause after each read. It limits a program to 200 reads (about 13 MB) per second."""
 LAST_READS_MAX = 17
-"""A pipe holds 1 MiB at most."""
+"""Maximum reads after the process exits: enough to empty a pipe, which holds at most 1 MiB."""
 
 
 class _NoOutput:
@@ -129,7 +129,7 @@ class Child:
                 os.killpg(self._process.pid, number)
 
     def _on_end(self) -> None:
-        """Kill the rest of the process group, so that the pipe holds all remaining output."""
+        """Handle the process's exit: kill the rest of its group, then read the remaining output."""
         self._loop.remove_reader(self._handle)
         os.close(self._handle)
         self.signal_group(signal.SIGKILL)

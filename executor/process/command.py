@@ -24,9 +24,9 @@ from executor.process.command_plan import CannotRun, plan_command
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
 
 TIMEOUT_GRACE_S = 1.0
-"""From SIGTERM to SIGKILL after a timeout."""
+"""Time between SIGTERM and SIGKILL after a timeout."""
 KILL_GRACE_S = 0.2
-"""From SIGTERM to SIGKILL after a cancellation. A node whose lease expired has 0.3 s to stop its attempts."""
+"""Time between SIGTERM and SIGKILL after a cancellation. A node whose lease expired must stop attempts in 0.3 s."""
 KILLED_S = 0.5
 """Time to wait for a killed process to exit. A process that is blocked on a broken disk may never do so."""
 SPAWNING_MAX = 4
@@ -99,7 +99,7 @@ class CommandExecutor:
             await child.wait_ended(grace_s)
         finally:
             child.signal_group(signal.SIGKILL)
-            with contextlib.suppress(RuntimeError):  # already closed, and close() has reaped
+            with contextlib.suppress(RuntimeError):  # the executor is closed, and close() killed them
                 self._sweeper.submit(kill_marked_and_wait, lambda found: self._is_of(found, key))
         await child.wait_ended(KILLED_S)  # the next attempt may start as soon as this one is reported
 

@@ -65,5 +65,5 @@ def _program() -> list[str]:
 
 
 def _own_variables() -> dict[str, str]:
-    """Return the guard's environment: no mark, and only what the standalone binary needs to find its files."""
+    """Return the guard's environment: only the variables that the standalone binary needs to find its files."""
     return {name: value for name, value in os.environ.items() if name.startswith(PYINSTALLER_PREFIX)}

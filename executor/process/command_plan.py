@@ -17,8 +17,8 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The default search path. It is the same on every node; a job's own PATH replaces it."""
 FOLDER = "/"
 LIMITER = "prlimit"
-"""From util-linux. Setting limits after the start would leave a gap, and setting them between fork and exec would copy
-the node's memory (30 ms at 500 MB, against 0.2 ms).
+"""The util-linux program that applies resource limits. Setting them after the start would leave the command briefly
+unlimited, and setting them between fork and exec would copy the node's memory (30 ms at 500 MB, not 0.2 ms).
 """
 MIB = 1024 * 1024
 

@@ -25,12 +25,12 @@ CONTAINERS_MAX = 128
 an attempt's timeout.
 """
 TIMEOUT_GRACE_S = 1
-"""From the stop signal to SIGKILL after a timeout."""
+"""Time between the stop signal and SIGKILL after a timeout."""
 LAST_OUTPUT_S = 2.0
 """Time to wait for remaining output after the container exits."""
 RECONNECT_DELAY_S = 0.5
 RECONNECT_TRIES = 20
-"""Wait for an engine that restarts: with live-restore, the container keeps running."""
+"""Tries to reconnect to a restarting Docker Engine. With its live-restore option, the container keeps running."""
 CLOSE_S = 2.0
 
 

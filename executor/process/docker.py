@@ -17,7 +17,7 @@ import aiohttp
 API_VERSIONS = ((1, 25), (1, 47))
 """The oldest and newest supported API versions. Engines reject versions that are too old or too new for them."""
 CALL_TIMEOUT_S = 30.0
-"""For calls that do not wait for a container. A busy engine needs a second or two to create one."""
+"""Timeout for API calls that do not wait for a container to exit. A busy engine needs 1-2 s to create one."""
 CONNECT_TIMEOUT_S = 2.0
 _HOST = "http://engine"
 
@@ -103,7 +103,7 @@ class DockerClient:
 
     @asynccontextmanager
     async def attached(self, name: str) -> AsyncIterator[aiohttp.StreamReader]:
-        """Attach to the container's multiplexed output (see FrameDecoder). Attach before the start to miss nothing."""
+        """Attach to the container's output (see FrameDecoder). Call this before starting it, or output is lost."""
         query = {"stream": "1", "stdout": "1", "stderr": "1"}
         async with self._open("POST", f"/containers/{name}/attach", query) as response:
             yield response.content
@@ -198,9 +198,9 @@ def _reason(error: Exception) -> str:
 
 
 HEADER_BYTES = 8
-"""The stream number, three zeros and a four-byte length."""
+"""Size of a frame header: the stream number, three zeros and a four-byte length."""
 STREAMS = range(4)
-"""stdin (never sent), stdout, stderr and the engine's own errors."""
+"""Valid stream numbers: stdin (never sent), stdout, stderr and the engine's own errors."""
 
 
 class InvalidFrame(ValueError):

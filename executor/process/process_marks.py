@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 MARK = "HORAE_MARK"
-"""`cluster/node/incarnation`."""
+"""The environment variable that marks a node's commands. Its value is `cluster/node/incarnation`."""
 SCAN_INTERVAL_S = 0.1
 SCANS_MAX = 50
 CLEAN_SCANS = 4
@@ -93,7 +93,7 @@ def _environment_of(pid: int) -> Environment:
 
 
 def kill_marked_and_wait(matches: Callable[[Environment], bool]) -> None:
-    """Repeat `kill_marked` until none is left. Blocks for between CLEAN_SCANS and SCANS_MAX scans."""
+    """Repeat `kill_marked` until CLEAN_SCANS scans in a row find nothing, at most SCANS_MAX times. Blocks."""
     clean = 0
     for _ in range(SCANS_MAX):
         clean = 0 if kill_marked(matches) else clean + 1

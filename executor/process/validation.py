@@ -18,7 +18,7 @@ CPU_MIN, CPU_MAX = 0.01, 1024
 CONTAINER_MEMORY_MB_MIN = 6
 """Docker's minimum."""
 COMMAND_MEMORY_MB_MIN = 16
-"""Address space. A dynamically linked program cannot start with less."""
+"""Smallest address space limit with which a dynamically linked program can start."""
 MEMORY_MB_MAX = 16 * 1024 * 1024
 CPU_S_MAX = 30 * 24 * 3600
 OPEN_FILES_MIN, OPEN_FILES_MAX = 8, 1_000_000

@@ -25,7 +25,7 @@ TIMEOUT_S = 30.0
 """The default request timeout. It exceeds a node's longest wait, so the node's more specific error arrives first: a
 delete waits for the log (10 s), a read index (5 s) and the job's claim holders (12 s)."""
 RESUMES_MAX = 5
-"""Consecutive connections without an event after which `follow_log` gives up."""
+"""`follow_log` gives up after this many consecutive connections that deliver no event."""
 RESUME_AFTER_S = 0.5
 NOT_HORAE = "the response is not from a Horae node"
 
@@ -312,7 +312,7 @@ class Client:
         return await self._json("POST", path_of("runs", run_id, ":complete"), body=body)
 
     async def heartbeat_run(self, run_id: str, *, fence_token: int, progress: str | None = None) -> Json:
-        """Extend an attempt's lease on behalf of its target, and return `run_id` and `lease_until`.
+        """Report that an asynchronous attempt is still running. Return `run_id` and the new deadline, `lease_until`.
 
         The request fails with 409 if the fencing token is no longer current.
         """
@@ -494,7 +494,7 @@ class Client:
         return self._transport.stream("/v1/cluster/snapshot")
 
     async def ready(self) -> None:
-        """Return if a node is ready. Otherwise raise NoQuorum with the node's reason, or Unreachable."""
+        """Check that a node is ready. Raises NoQuorum with the node's reason if none is, or Unreachable."""
         await self._transport.send("GET", "/readyz")
 
     async def _change(

@@ -23,9 +23,9 @@ CONNECT_TIMEOUT_S = 3.0
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
 RETRY_CONFLICT_STATUSES = (404, 409, 412)
-"""Error statuses that can result from an earlier, successful try of the same request."""
+"""Error statuses that a retry can get because an earlier try of the same request succeeded."""
 DETAIL_LENGTH_MAX = 200
-"""Characters of a foreign error response, such as a proxy's page, that are quoted in the exception."""
+"""Maximum characters quoted from an error response that is not Horae's, such as a proxy's error page."""
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
@@ -281,7 +281,7 @@ def _foreign_problem(status: int, content: bytes, method: str) -> dict[str, Any]
 
 
 def _combined_error(failures: Sequence[ClientError]) -> ClientError:
-    """Combine the errors of all addresses. Prefer a node's own error; the result is indefinite if any try was."""
+    """Merge the errors of all addresses, preferring NoQuorum. `definite` is False if any try may have been applied."""
     definite = all(failure.definite for failure in failures)
     responses = [failure for failure in failures if isinstance(failure, NoQuorum)]
     if responses:

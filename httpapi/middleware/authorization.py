@@ -22,7 +22,7 @@ OPEN_DEFAULT = ("healthz", "readyz")
 """Probes that need no token by default. Metrics do need one, because they contain team names."""
 ATTEMPT_TOKEN_PREFIX = "hrc_"
 TARGET = "target"
-"""The ID of callers that present an attempt's completion token."""
+"""The caller ID given to requests that authenticate with an attempt's completion token."""
 _RECHECK: web.RequestKey[partial[Any]] = web.RequestKey("recheck", partial)
 
 
@@ -92,7 +92,7 @@ def _route_role(request: web.Request) -> RouteRole:
 
 
 async def _is_anonymous(request: web.Request, scheduler: Scheduler) -> bool:
-    """Return whether to serve the request without authentication. A node that cannot know accepts only tokens."""
+    """Return True if the cluster needs no token. If that is unknown, raise Unavailable unless a token was sent."""
     try:
         return not await scheduler.tokens.are_required()
     except Unavailable:

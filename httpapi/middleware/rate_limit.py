@@ -19,7 +19,7 @@ from httpapi.wire.problem import TooMany
 from node.interface import TENANT, Unauthorized
 
 BURST_S = 2.0
-"""Bucket size, in seconds' worth of requests."""
+"""A client may send this many seconds' worth of requests in one burst."""
 CLIENTS_MAX = 10_000
 """Clients that are tracked. The least recently seen one is evicted and starts again with a full bucket."""
 V6_PREFIX = 64

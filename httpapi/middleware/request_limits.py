@@ -1,4 +1,4 @@
-"""Charge each request to a tenant and admit it within that tenant's share (docs/limits.md)."""
+"""Limits on concurrent requests, shared fairly between tenants such as teams (see docs/limits.md)."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from node.interface import CALLER, TENANT, UNAUTHENTICATED, NotFound, Overloaded
 REQUESTS_MAX = 2_048
 """Concurrent requests on a node, including streams and forwarded requests."""
 WRITES_MAX = 512
-"""Concurrent writes. A single tenant gets up to half: about one group commit."""
+"""Maximum concurrent writes. One tenant may use half, which is about one batch of Raft log writes."""
 REJECTION_DELAY_S = 0.2
-"""Delay before a 429, so that clients that ignore Retry-After do not become the load."""
+"""Delay before sending a 429, which slows down clients that ignore Retry-After."""
 SMALL_BODY_BYTES = 64 * 1024
 """A larger request or response body counts against BODY_MEMORY_BYTES, and keeps its request slot until it is sent."""
 BODY_MEMORY_BYTES = 64 * 1024 * 1024
-"""Large request bodies in memory, and separately large responses."""
+"""Memory limit for large request bodies. Large responses have a separate limit of the same size."""
 UNCOUNTED_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
 
 
 def with_tenant(scheduler: Scheduler) -> Middleware:
-    """Set TENANT for the request. Must follow authentication."""
+    """Return middleware that sets TENANT, the party that the request is charged to. Install it after authentication."""
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -92,7 +92,7 @@ def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middlewar
 
 
 def _body_bytes_max(request: web.Request) -> int:
-    """Return how much of the body a handler may hold. The size of a chunked or compressed one is not known yet."""
+    """Return the most bytes that the body can take in memory: BODY_BYTES_MAX if it is chunked or compressed."""
     if not request.body_exists:
         return 0
     if request.content_length is None or "Content-Encoding" in request.headers:

@@ -24,7 +24,7 @@ class TokenRevoked(Unauthorized):
 async def until_revoked(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Cancel the handler once its token is invalid: respond with 401, or drop a response that has already started."""
     caller = CALLER.get()
-    # Tokens derived from the cluster secret cannot be revoked, and expire sooner than a large backup ends.
+    # A large backup can outlast a token derived from the cluster secret, and such tokens cannot be revoked anyway.
     if caller is None or (caller.caller_id == CLUSTER_KEY and request.path == BACKUP_PATH):
         return await handler(request)
     try:

@@ -225,7 +225,7 @@ def _partial(schema: Json) -> Json:
 
 
 def _complete(name: str, schema: Json) -> None:
-    """Add to a generated schema what its type does not express."""
+    """Add the details that msgspec cannot derive from the type to a generated schema."""
     fields = schema.get("properties", {})
     if "properties" in schema:
         schema["additionalProperties"] = False

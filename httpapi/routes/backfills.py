@@ -36,7 +36,7 @@ class BackfillBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     args: Annotated[Any, doc("Arguments that override the job's.")] = None
     overlap_policy: Annotated[
         OverlapPolicy | None,
-        doc("Defaults to `allow` if that is the job's policy, otherwise to `queue_all`, so no tick is dropped."),
+        doc("Overlap policy of the runs. Defaults to `queue_all`, or to `allow` if that is the job's policy."),
     ] = None
     dry_run: Annotated[bool, doc("Count the ticks without running them.")] = False
 

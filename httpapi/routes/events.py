@@ -24,7 +24,7 @@ from node.interface import ENTRY_END, EventGap, EventPlace, Malformed, RunChange
 route = Routes(tag="events")
 
 FILTERED_MAX = 1_000
-"""After this many filtered events, the client is sent its position, or it would resume from one that has expired."""
+"""Send the client its position after this many filtered-out events, so that it never resumes from an expired one."""
 _EVENT_ID = re.compile(r"([0-9]{1,15})(?:\.([0-9]{1,9}))?\Z")
 
 

@@ -73,7 +73,7 @@ from node.interface import (
 route = Routes(tag="jobs")
 
 PATCH_TRIES_MAX = 5
-"""Attempts to merge a patch without If-Match into a job that is being modified concurrently."""
+"""Maximum tries of a PATCH without If-Match, which is retried if another request changes the job first."""
 NDJSON_TYPES = frozenset({NDJSON, "application/ndjson", "application/jsonl", "application/x-jsonlines"})
 BATCHES_MAX = 16
 """Batches in progress on a node; each may hold BATCH_BYTES_MAX in memory. Others wait."""
@@ -286,7 +286,7 @@ async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMa
     body = await read_any_json(request)
     for _ in range(PATCH_TRIES_MAX):
         job = (await api.jobs.get(job_id))[0].job
-        scopes.check_owner(job.team, "job", job_id)  # holds for the update too, which requires this version
+        scopes.check_owner(job.team, "job", job_id)  # the update below fails if the job changes meanwhile
         if version not in (None, job.version):
             raise PreconditionFailed
         patched = build(JobRequest, merged(job, body))

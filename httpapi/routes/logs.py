@@ -27,10 +27,10 @@ TRUNCATED_HEADER = "Horae-Log-Truncated"
 CUT_HEADER = "Horae-Log-Cut-Bytes"
 LOG_HEADERS = (ATTEMPT_HEADER, TRUNCATED_HEADER, CUT_HEADER)
 LOG_READS_MAX = 32
-"""Logs being loaded from the disk, another node or the log store, at up to 1 MiB each."""
+"""Maximum logs loaded at once from the disk, another node or the log store. Each takes up to 1 MiB."""
 LOCAL_READS = web.AppKey("local_log_reads", SharedLimit)
 REMOTE_READS = web.AppKey("remote_log_reads", SharedLimit)
-"""A separate limit: with one, two nodes that forward to each other would wait for each other's slots."""
+"""Separate from LOCAL_READS: with a shared limit, two nodes that forward to each other could deadlock."""
 ATTEMPTS_MAX = 1_000_000
 
 ATTEMPT = parameters.integer(

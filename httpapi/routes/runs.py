@@ -250,9 +250,9 @@ async def complete(api: Scheduler, run_id: str, body: CompleteBody, _key: Idempo
     errors=(409,),
 )
 async def heartbeat(api: Scheduler, run_id: str, body: HeartbeatBody, _key: IdempotencyKey) -> web.Response:
-    """Renew an attempt's lease.
+    """Report that an asynchronous attempt is still running.
 
-    Fails with 409 if the attempt has ended, in which case the target can stop its work.
+    Resets its heartbeat timeout. Fails with 409 if the attempt has ended, in which case the target can stop its work.
     """
     _check_attempt(body.fence_token)
     lease = await api.runs.heartbeat(run_id, token=body.fence_token, progress=on_one_line(body.progress))

@@ -42,7 +42,7 @@ def _read_schedule(query: Query, parameter: Parameter) -> list[str]:
 def _read_zone(query: Query, parameter: Parameter) -> str:
     zone = query.text(parameter)
     if zone is not None and "schedule" not in query.request.query:
-        query.reject(parameter, "requires schedule; a job is previewed in its own time zone")
+        query.reject(parameter, "can only be used with schedule; a job is previewed in its own time zone")
     return zone or "UTC"
 
 

@@ -23,7 +23,7 @@ TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
 UNSENT_BYTES_MAX = 64 * 1024
 """Unsent data that the kernel buffers per connection. The rest stays in the node, where it counts against a limit."""
 RECEIVE_BUFFER_BYTES = 32 * 1024
-"""Bounds the size of one read, and with it each of the TLS and parser buffers that the data passes through."""
+"""Socket receive buffer size. It limits each read, and therefore the TLS and HTTP parser buffers too."""
 
 logger = logging.getLogger("horae.http")
 
@@ -53,7 +53,7 @@ class Listener:
         self._loop.remove_reader(self._socket)
         self._socket.close()
         for task in self._connecting:
-            self._loop.call_soon(task.cancel)  # after its first step, in which the loop takes over the socket
+            self._loop.call_soon(task.cancel)  # deferred, so that the task first hands its socket to the loop
 
     def _resume(self) -> None:
         self._loop.add_reader(self._socket, self._accept)

@@ -27,11 +27,11 @@ from httpapi.wire.problem import ExpectationFailed, Unexpected, problem_response
 from node.interface import Malformed
 
 READ_BUFFER_BYTES = 4 * 1024
-"""Bounds how much of a body aiohttp parses and decompresses before a handler asks for it, outside any time slice."""
+"""Maximum body data that aiohttp decodes ahead of the handler. That work is not charged to any time slice."""
 HEAD_BYTES_MAX = 32 * 1024
-"""Request lines and headers received between two responses. aiohttp's own limits allow 1 MiB per request."""
+"""Maximum bytes of request lines and headers between two responses. aiohttp alone allows 1 MiB per request."""
 PIPELINED_MAX = 2
-"""Requests that may wait on a connection. Beyond it, the connection closes after the next response."""
+"""Maximum pipelined requests waiting on a connection. With more, it is closed after the next response."""
 UNSUPPORTED_ENCODING = "Unsupported Content-Encoding. Send the body uncompressed, or use gzip or deflate."
 
 logger = logging.getLogger("horae.http")
@@ -59,7 +59,7 @@ class ProblemHandler(web.RequestHandler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Parse `data`, and close a connection that makes the node buffer headers or pipelined requests."""
+        """Parse `data`. Close the connection if it exceeds HEAD_BYTES_MAX or PIPELINED_MAX."""
         requests, body_bytes = self._request_count, _received_bytes(self._last_body)
         super().data_received(data)
         body_bytes = _received_bytes(self._last_body) - body_bytes
@@ -92,7 +92,7 @@ class ProblemHandler(web.RequestHandler):
         return response
 
     def log_exception(self, *args: Any, **kw: Any) -> None:
-        """Log an unreadable remainder of a body, which aiohttp drains after the response, as the client's error."""
+        """Log an exception. A malformed request body is the client's error, so it gets one line and no traceback."""
         error = kw.get("exc_info")
         if isinstance(error, web.RequestPayloadError | HttpProcessingError):
             logger.info("cannot read the rest of a request body: %s", _one_line(error))

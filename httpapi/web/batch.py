@@ -25,10 +25,10 @@ from node.interface import HoraeError, JobRequest, Overloaded, Scheduler, TooLar
 
 BATCH_LINES_MAX = 10_000
 TRAILING_BLANKS_MAX = 100
-"""Blank lines tolerated after a full batch."""
+"""Blank lines allowed beyond BATCH_LINES_MAX."""
 BATCH_BYTES_MAX = 32 * 1024 * 1024
 LINE_BYTES_MAX = BODY_BYTES_MAX
-"""The same limit as for a job that is sent alone."""
+"""Maximum size of one line: the same as for the body of a request that creates a single job."""
 IN_FLIGHT_MAX = 512
 """Lines processed concurrently: enough for several full group commits."""
 BATCH_WAIT_S = 120.0
@@ -182,7 +182,7 @@ class Batch:
 
 
 def _weight(line: bytes) -> int:
-    """Count a long line as several, which keeps about LINE_BYTES_MAX of JSON in flight: decoded, it is far larger."""
+    """Return how many in-flight slots a line takes. Long lines take several, because decoded JSON uses much memory."""
     return max(len(line) * IN_FLIGHT_MAX // LINE_BYTES_MAX, 1)
 
 

@@ -105,7 +105,7 @@ PEERS = web.AppKey("peers", Peers)
 
 
 def _message(unreachable: str, error: Exception) -> str:
-    """Mention certificate errors, because retrying does not fix them."""
+    """Return the `unreachable` message, adding the cause if it is a certificate error, which a retry cannot fix."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return f"{unreachable.removesuffix('.')}: its certificate is not trusted by this node (--tls-ca)."
     return unreachable

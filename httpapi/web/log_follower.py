@@ -127,7 +127,7 @@ class LogFollower:
         return [Event(name="attempt", data={"attempt": number, "node": _holder(run, number)})]
 
     def _notice(self, error: HoraeError, *, expected: bool) -> list[Event]:
-        """Report each distinct error once. A missing log is `expected` until the attempt starts."""
+        """Return a `notice` event for the error, unless it is `expected` or repeats the previous notice."""
         if expected or self._noticed == str(error):
             return []
         self._noticed = str(error)

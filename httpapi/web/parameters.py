@@ -53,7 +53,7 @@ def _read_range_end(query: Query, parameter: Parameter) -> int | None:
     to_ms = query.instant_ms(parameter)
     with suppress(ValueError):  # a missing or invalid `from` is handled by its own parameter
         if to_ms is not None and parse_instant_ms(query.request.query.get("from", "")) > to_ms:
-            query.reject(parameter, "is before from")
+            query.reject(parameter, "must not be earlier than the `from` parameter")
     return to_ms
 
 
@@ -122,5 +122,5 @@ JobIdFilter = Annotated[str | None, JOB_ID]
 StateFilter = Annotated[tuple[RunState, ...], RUN_STATES]
 IfMatch = Annotated[int | None, IF_MATCH]
 IdempotencyKey = Annotated[str | None, IDEMPOTENCY_KEY]
-"""Routes that are safe to retry without a key still accept and validate one, as the argument `_key`."""
+"""The Idempotency-Key header. Routes that are always safe to retry validate it but ignore it, as `_key`."""
 LastEventId = Annotated[str | None, LAST_EVENT_ID]

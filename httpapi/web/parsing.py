@@ -33,7 +33,7 @@ NESTING_MAX = 64
 overflow the stack in another that encodes it.
 """
 VALUES_MAX = 70_000
-"""JSON values in a body; more than the largest `args` can hold. Decoding costs time per value, not per byte."""
+"""Maximum JSON values in a body, since decoding time grows with their number. The largest `args` still fits."""
 IDENTIFIER_LENGTH_MAX = 200
 """Length limit for run IDs and filter values."""
 ID_LENGTH_MAX = 40
@@ -213,7 +213,7 @@ def checked_reason(text: str | None) -> str | None:
 
 
 def on_one_line(text: str | None) -> str | None:
-    """Replace control characters in a target's report with spaces. Rejecting it would lose the result."""
+    """Replace control characters with spaces. Rejecting a target's report for them would lose the run's result."""
     return None if text is None else "".join(char if char.isprintable() else " " for char in text)
 
 

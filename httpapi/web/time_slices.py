@@ -24,9 +24,9 @@ T = TypeVar("T")
 SLICE_S = 0.02
 """Handler time per loop iteration. A step cannot be interrupted, so the last one may overrun."""
 PENALTY_MAX_S = 0.5
-"""A step longer than a slice suspends its tenant for as long as it took, up to this."""
+"""If a handler blocks for longer than a slice, its tenant is paused for the same time, up to this limit."""
 WAKEUPS_MAX = 128
-"""Steps woken per slice. Those that no longer fit keep their place in the queue."""
+"""Maximum waiting handlers woken per slice. Any that the slice has no time for keep their place in the queue."""
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ class TimeSlices:
 
     @types.coroutine
     def run(self, work: Awaitable[T]) -> Generator[Any, None, T]:
-        """Await `work` on the current tenant's time. Tasks that it creates need their own call."""
+        """Await `work`, charging its CPU time to the current tenant. Tasks that `work` creates are not covered."""
         tenant, steps, clock = TENANT.get(), work.__await__(), asyncio.get_running_loop().time
         error: BaseException | None = None
         while True:

@@ -185,7 +185,7 @@ def _as_field_error(path: str, error: str, value: Any, kind: inspect.Type) -> Fi
 
 
 def _with_key(value: Any, where: str) -> str:
-    """Replace msgspec's "[...]" for a map key. All maps hold strings, so the key is the first with another type."""
+    """Replace "[...]" in msgspec's error path with the map key: the first one whose value is not a string."""
     before, dots, after = where.partition("[...]")
     if not dots:
         return where

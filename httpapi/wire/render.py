@@ -67,7 +67,7 @@ def _fields(kind: type[msgspec.Struct]) -> list[tuple[str, str | None]]:
 
 
 def _masked(part: Target | Notify | None) -> Json | None:
-    """Return a target or notification settings with a literal signing secret masked. A reference is not secret."""
+    """Return a target or notification settings with `signing_secret` masked, unless it is a secret reference."""
     if part is None:
         return None
     shown: Json = msgspec.to_builtins(part)

@@ -14,7 +14,7 @@ from node.cron.zones import FIRST_S, LAST_S, Segment
 def count_union(crons: Sequence[CronTicks], intervals: Sequence[EveryTicks], after_s: int, until_s: int) -> int:
     """Count the distinct ticks t of all expressions with after_s < t <= until_s.
 
-    All `crons` must share one zone. They cost 1-2 microseconds per matching day; `intervals` use a closed form.
+    All `crons` must share one zone. They cost 1-2 microseconds per matching day; `intervals` use a formula.
     """
     after_s, until_s = max(after_s, FIRST_S - 1), min(until_s, LAST_S)
     if until_s <= after_s:
@@ -37,7 +37,7 @@ def _segments(crons: Sequence[CronTicks], after_s: int, until_s: int) -> Iterato
 def _count_days(
     crons: Sequence[CronTicks], periods: Sequence[int], segment: Segment, at_s: int, end_s: int
 ) -> Iterator[int]:
-    """Yield, for each candidate day in the segment, the number of cron ticks that no period has already counted."""
+    """Yield each day's number of cron ticks in the segment, excluding those that are also `@every` ticks."""
     windows = [(cron.pattern, *cron.window(segment, at_s, end_s)) for cron in crons]
     gap_minute = _gap_minute(crons, segment, at_s, end_s)
     first = minute_from(max(segment.start_s, at_s) + segment.offset_s)
@@ -65,7 +65,7 @@ def _gap_minute(crons: Iterable[CronTicks], segment: Segment, at_s: int, end_s: 
 
 
 def _independent(periods: Iterable[int]) -> list[int]:
-    """Drop the periods that are multiples of another period, since they add no ticks."""
+    """Drop each `@every` period that is a multiple of another, since the shorter period has all of its ticks."""
     distinct = sorted(set(periods))
     return [period for i, period in enumerate(distinct) if all(period % smaller for smaller in distinct[:i])]
 
@@ -85,7 +85,7 @@ def _count_periods(periods: Sequence[int], after_s: int, until_s: int, common: i
 
 
 def _grid(period_s: int, offset_s: int, day: int) -> int:
-    """Return a mask (bits 0-1439) of the day's wall minutes that fall on a multiple of the period."""
+    """Return a bit mask of the minutes (0-1439) of a local day at which `@every period_s` ticks."""
     shared = gcd(60, period_s)
     if offset_s % shared:
         return 0

@@ -13,7 +13,7 @@ from datetime import date
 from node.cron.syntax.fields import RelativeDay
 
 SEARCH_YEARS_MAX = 42
-"""Years within which every calendar layout occurs with every possible pair of neighbouring layouts."""
+"""Years to search for a date. Any such span has every possible sequence of three years' calendar layouts."""
 YEAR_MAX = 9998
 EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 _MONTH_DAYS = (0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)

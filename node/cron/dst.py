@@ -19,7 +19,7 @@ _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  wall clocks have no zone
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClockChange:
-    """A UTC offset change that skips or repeats wall minutes that the schedule matches."""
+    """A clock change, such as daylight saving time, that skips or repeats local times at which the job is due."""
 
     kind: Literal["gap", "fold"]
     at_ms: int
@@ -32,9 +32,9 @@ class ClockChange:
     wall_after: str
     """Local time at `at_ms` under the new offset."""
     first_minute: str
-    """The first matching wall minute that is skipped or repeated."""
+    """The first scheduled local time that is skipped or repeated."""
     minutes: int
-    """Number of matching wall minutes that are skipped or repeated."""
+    """Number of scheduled local times that are skipped or repeated."""
     effect: GapEffect | FoldEffect
 
     @property

@@ -13,7 +13,7 @@ JITTER_S_MAX = 86_400.0
 
 
 def hash_resolver(job_id: str) -> HashResolver:
-    """Return the job's resolver for `H`. Each field is hashed independently, so every combination is reachable."""
+    """Return a function that picks the job's `H` values. Fields are hashed separately, so they are uncorrelated."""
 
     def resolve(kind: FieldKind, item: Hashed) -> int:
         return item.first + _hash(job_id, kind.name) % (item.start_last - item.first + 1)

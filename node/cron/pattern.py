@@ -1,4 +1,4 @@
-"""The wall minutes that one cron expression matches, independent of any time zone.
+"""The local times (wall minutes) that one cron expression matches, independent of any time zone.
 
 croniter expands the fields into integers. It receives only a canonical form of a validated expression, written to avoid
 the syntax that it interprets differently. Relative days (L, W, #) and the combination of the two day fields are handled
@@ -22,13 +22,13 @@ from node.cron.syntax.parser import Cron
 MINUTES_PER_DAY = 1440
 PATTERN_CACHE_SIZE = 8192
 CRONITER_SPANS_MAX = 8
-"""Longer lists are passed to croniter as distinct values, because it is slow on overlapping ranges."""
+"""A field with more list items is expanded before it goes to croniter, which is slow on overlapping ranges."""
 HashResolver = Callable[[FieldKind, Hashed], int]
 """A function that picks the first value of an `H` item."""
 
 
 class CanonicalCron(NamedTuple):
-    """An expression with `H` resolved, in canonical form. Equivalent schedules share one Pattern through it."""
+    """A normalized expression with `H` resolved. It is the cache key, so equivalent schedules share one Pattern."""
 
     text: str
     """The five fields as passed to croniter, without relative days."""

@@ -54,7 +54,7 @@ class ScheduleSpec:
     dst_gap: GapPolicy = "after"
     """Policy for a fixed time that a clock change skips: run at the first minute after the gap, or skip the tick."""
     dst_fold: FoldPolicy = "default"
-    """Occurrences of a repeated local time that tick. "default" is "first" for fixed times and "both" for wildcards."""
+    """Which occurrence ticks when a clock change repeats a time. Default: "first" if fixed, "both" for wildcards."""
     starts_at_ms: int | None = None
     """Earliest tick time, inclusive."""
     ends_at_ms: int | None = None

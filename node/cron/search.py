@@ -39,7 +39,7 @@ class CronTicks:
 
     def next(self, after_s: int) -> int | None:
         """Return the first tick after `after_s`, or None if there is none."""
-        # Cache the result: a union queries every member at each tick, and a member with no ticks searches decades.
+        # Cache the result: a schedule queries all its expressions at each tick, and a futile search covers decades.
         from_s, found_s = self._last_search
         if after_s < from_s or (found_s is not None and after_s >= found_s):
             found_s = self._search(after_s)
@@ -91,7 +91,7 @@ class CronTicks:
         return LAST_S + 1 if minute is None else max(segment.end_s, minute * 60 - 2 * DAY_S)
 
     def gap_tick(self, segment: Segment) -> int | None:
-        """Return the catch-up tick for matching minutes skipped by the gap before this segment, or None."""
+        """Return the tick that replaces the times that a clock change skipped at the start of `segment`, or None."""
         if not self.runs_after_gap or segment.offset_s <= segment.before_s:
             return None
         removed = self.pattern.first_from(minute_from(segment.start_s + segment.before_s))

@@ -48,7 +48,7 @@ def _is_valid(text: str) -> bool:
 
 
 def _worst_case_resolvers(cron: Cron) -> Iterator[HashResolver]:
-    """Yield the `H` resolvers that make the date rarest, so that validity never depends on the job ID."""
+    """Yield the worst-case choices of `H` values (late days, each month), so validity never depends on the job ID."""
     month_hashed = any(isinstance(item, Hashed) for item in cron.month.items)
     for late in range(MONTH.last if month_hashed else 1):
 

@@ -18,7 +18,7 @@ from node.cron.tzif import DAY_S, YearlyRule, ZoneFile, read_zone_file, zone_nam
 
 FIRST_S = int(datetime(1, 1, 3, tzinfo=UTC).timestamp())
 LAST_S = int(datetime(9990, 1, 1, tzinfo=UTC).timestamp())
-"""FIRST_S and LAST_S bound all ticks. The margins keep local times within the range of `datetime` in every zone."""
+"""FIRST_S and LAST_S are the earliest and latest possible ticks. Their local times fit `datetime` in every zone."""
 RULE_YEAR_CACHE_SIZE = 1024
 Change = tuple[int, int]
 """An offset change: (Unix seconds, new offset in seconds)."""

@@ -44,7 +44,7 @@ class LogArchive:
         self._queue_length_max = queue_length_max
         self._queue: deque[str] = deque()
         self._pending: set[str] = set()
-        """Queued or uploading. The start-up scan can find a log that is also being added."""
+        """Names of queued and uploading logs. Prevents a duplicate if the start-up scan finds a log being added."""
         self._changed = asyncio.Event()
         self._in_progress = 0
         self._uploaded = self._failed = self._dropped = 0

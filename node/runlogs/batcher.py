@@ -40,7 +40,7 @@ class LogBatcher:
         return True
 
     def claim_writer(self) -> bool:
-        """Return True if the caller must start `write_all`: logs are queued and no writer is running."""
+        """Return True if logs are queued and no writer is running. The caller must then start `write_all`."""
         must_start = bool(self._queue) and not self._is_writing
         self._is_writing = self._is_writing or must_start
         return must_start

@@ -14,7 +14,7 @@ HEAD, TAIL = ".head", ".tail"
 
 
 class LiveFiles:
-    """The head and tail files of one attempt. Methods block, and all except `remove` may raise OSError."""
+    """Files with the start and end of an attempt's output. Methods block, and all but `remove` may raise OSError."""
 
     def __init__(self, folder: Path, name: str) -> None:
         # Build the paths lazily: most attempts never need them, and they doubled the cost of opening a log.

@@ -15,7 +15,7 @@ from node.runlogs.live_files import LiveFiles
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
 
 FLUSH_BYTES = 64 * 1024
-"""Amount of buffered head that triggers a flush."""
+"""Buffered bytes at which the start of the output (the head) is written to disk."""
 FLUSH_AFTER_S = 2.0
 """Maximum flush delay, which bounds the output lost in a crash. Most attempts finish sooner and need no live file."""
 PIECE_BYTES_MAX = 64 * 1024

@@ -28,11 +28,11 @@ FOLDER_DIGITS = 6
 """Leading hex digits of the 12-digit due time that name a folder. Each folder covers 2**24 ms (4.7 hours)."""
 FOLDER_SHIFT = (12 - FOLDER_DIGITS) * 4
 EVICTION_TARGET = 0.95
-"""Fraction of the size limit that eviction shrinks to, so that the next log does not trigger it again."""
+"""Eviction shrinks the logs to this fraction of the size limit, so that the next log does not trigger it again."""
 LARGE_BYTES = 32 * 1024
-"""Files above this size are accounted per team; tracking every small log would cost too much memory."""
+"""Only files above this size count towards a team's disk usage; tracking every log would cost too much memory."""
 SEGMENTS_MIN = 64
-"""Minimum number of segments that fit within the size limit. Eviction deletes whole segments."""
+"""Segments are kept small enough that this many fit in the size limit, because eviction deletes whole segments."""
 _FOLDER = re.compile(rf"[0-9a-f]{{{FOLDER_DIGITS}}}\Z")
 _RUN_ID = re.compile(r"[0-9a-f]{12}-[0-9A-Za-z_-]{1,120}\Z")
 _LIVE_NAME = re.compile(r"([0-9a-f]{12}-[0-9A-Za-z_-]{1,120})\.([0-9]{1,9})\.(?:head|tail)\Z")
@@ -213,7 +213,7 @@ class LogFolder:
         return before - self.disk_bytes
 
     def _trim_largest_team(self, excess: int) -> int:
-        """Free up to `excess` bytes from a team that holds more than half of the space. Returns the bytes freed."""
+        """Delete up to `excess` bytes of a team's large logs if they exceed half the limit. Return the bytes freed."""
         with self._lock:
             files = [(name, *entry) for folder in self._large.values() for name, entry in folder.items()]
         usage: Counter[str] = Counter()

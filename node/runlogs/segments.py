@@ -30,11 +30,11 @@ _HEAD = struct.Struct("<BBLL")
 """Record header: mark, name length, data length, and a checksum of everything except the mark."""
 _LENGTHS = struct.Struct("<BL")
 LIVE, DEAD = 0x4C, 0x44
-"""Record marks: ASCII 'L' and 'D'."""
+"""The first byte of a record: ASCII 'L' if it is live, 'D' if it was deleted."""
 BLOCK_BYTES = 4096
 """Assumed file system block size."""
 COMPACTION_THRESHOLD = 0.5
-"""Dead fraction above which a segment is compacted. This bounds both space and write amplification at 2x."""
+"""A segment is compacted once more than this fraction is deleted, which at most doubles disk usage and writes."""
 SEGMENT_BYTES_MAX = 2 * 1024 * 1024
 """Size at which a segment is full: a few thousand logs, which take 10-30 ms to index."""
 INDEX_CACHE_SIZE = 6

@@ -19,7 +19,7 @@ _NEAREST = re.compile(r"(\d+)W", re.ASCII | re.IGNORECASE)
 _NTH = re.compile(rf"({_VALUE})#(\d+)", re.ASCII | re.IGNORECASE)
 _LAST_WEEKDAY = re.compile(r"(\d+|[a-z]{3})L", re.ASCII | re.IGNORECASE)
 _RANDOM = re.compile(r"R(?:\(.*\))?(?:/.*)?", re.IGNORECASE)
-_RANDOM_REASON = "is a random value, which would differ on each node (H is stable)"
+_RANDOM_REASON = "is a random value, which would differ on each node; use H, which is derived from the job ID"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -31,7 +31,7 @@ class FieldKind:
     last: int
     names: Mapping[str, int] = field(default_factory=dict)
     hashed_last: int
-    """Largest value of a bare `H`. For day of month it is 28, so that the day exists in February."""
+    """Largest value that `H` without a range can pick. For day of month it is 28, which exists in every month."""
 
 
 MINUTE = FieldKind(name="minute", first=0, last=59, hashed_last=59)
@@ -51,7 +51,7 @@ class Span(NamedTuple):
 
 
 class Hashed(NamedTuple):
-    """An `H` item: a span whose start is derived from the job ID, between `first` and `start_last`."""
+    """An `H` item: like a Span, but the job ID determines its first value, between `first` and `start_last`."""
 
     first: int
     start_last: int
@@ -119,7 +119,7 @@ def _parse_step(kind: FieldKind, text: str | None, span: int) -> int:
     if not significant:
         raise ParseError("the step must be at least 1", kind.name)
     if len(significant) > 2 or int(significant) > span:
-        raise ParseError(f"the step {quoted(text)} is larger than the span of its range ({span})", kind.name)
+        raise ParseError(f"the step {quoted(text)} exceeds {span}, so only the first value would match", kind.name)
     return int(significant)
 
 

@@ -101,4 +101,4 @@ def _field_count_reason(fields: int) -> str:
 def _invalid_nickname_reason(text: str) -> str:
     if text.lower() == "@reboot":
         return '"@reboot" is not supported because a cluster has no boot event'
-    return f"{quoted(text)} is not a known nickname ({' '.join(NICKNAMES)} @every)"
+    return f"{quoted(text)} is not a known nickname (expected one of{' '.join(NICKNAMES)} @every)"

@@ -47,7 +47,7 @@ _AMOUNT_S = {"ms": 0.001, "mo": 30 * _DAY_S, "": 60.0, "s": 1.0, "m": 60.0, "h":
 _AMOUNT_S |= {"d": _DAY_S, "w": 7 * _DAY_S, "y": 365 * _DAY_S}
 _NUMBER = r"\d{1,9}"
 _SPAN = re.compile(rf"(\*|{_NUMBER}|[a-z]{{3}})(?:-({_NUMBER}|[a-z]{{3}}))?(?:/({_NUMBER}))?")
-# Applied cumulatively, in order.
+# Each fix is applied to the result of the previous one.
 _TYPO_FIXES = [
     (re.compile(r"\.\d*|_"), ""),
     (re.compile(r"^(\d+)(?:st|nd|rd|th)$"), r"\1"),
@@ -63,7 +63,7 @@ _TYPO_FIXES = [
     (re.compile(r"\*{2,}"), "*"),
     (re.compile(r"^[/?]"), "*/"),
 ]
-# Each is tried separately.
+# Each fix is tried on its own.
 _SYNTAX_FIXES = [
     (re.compile(r"^r(?=$|[/(])"), "h"),
     (re.compile(r"^w(\d+)$"), r"\1w"),
@@ -191,7 +191,7 @@ def _many_fields_guesses(fields: list[str], is_valid: Validator) -> Iterator[str
 
 
 def _without_seconds(fields: list[str], is_valid: Validator) -> Iterator[str]:
-    """Drop the seconds field if its position is unambiguous and its value is 0."""
+    """Suggest a six-field expression without its seconds field, if that is clearly the first or last and is 0."""
     readings = [(fields[0], " ".join(fields[1:])), (fields[5], " ".join(fields[:5]))]
     possible = [reading for reading in readings if _is_valid_field(MINUTE, reading[0]) and is_valid(reading[1])]
     if len(possible) == 1 and possible[0][0] in ("0", "00"):
