@@ -9,11 +9,11 @@ from chaos.history.queries import is_recorded, latest_state, redriven_runs
 from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
 LEASE_EXPIRY_S = 15.0
-"""Time to end a silent attempt after its lease expires or faults heal. Covers cluster clock lag and the timer."""
+"""Time allowed to end an asynchronous attempt after its lease expires or the faults heal, whichever is later."""
 COMPLETED_STATES = (RunState.SUCCEEDED, RunState.CANCELLED)
-"""States allowed after a successful completion. A cancellation may have been requested first."""
+"""Valid run states after the target reports success. The run ends cancelled if a cancellation came first."""
 RUN_TIMEOUT = "run_timeout"
-"""Reason of a run that had already timed out when its attempt was completed."""
+"""The `reason` of a run that exceeded its `run_timeout_s`."""
 CLOCK_SKEW_S = 15.0
 """Maximum error of the clock that decided the run timeout."""
 
@@ -34,7 +34,7 @@ def calls_have_claims(history: History) -> Iterator[Violation]:
 
 
 def tokens_increase(history: History) -> Iterator[Violation]:
-    """Check that each claim of a run has a higher token, and that only the current token gives a result, once."""
+    """Check that a run's fencing token rises with each claim, and that only the latest claim's first result counts."""
     last: dict[str, int] = {}
     ended: set[tuple[str, int]] = set()
     for entry in history.truth:
@@ -169,7 +169,10 @@ def _matches(attempt: Attempt, completion: Operation) -> bool:
 
 
 def silent_targets_time_out(history: History) -> Iterator[Violation]:
-    """Check that a silent asynchronous attempt times out by its own lease, not with a node's session."""
+    """Check that an asynchronous attempt that its target never completes times out when its lease expires.
+
+    The end of the calling node's session must not end the attempt.
+    """
     completed = {
         (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed) and entry.code == "ok"
     }

@@ -28,7 +28,10 @@ ADVANCE_S = 12.0
 
 
 def backfills_cover_their_range(history: History) -> Iterator[Violation]:
-    """Check that a backfill has exactly one run for each allowed tick in its range, or a prefix of it if cancelled."""
+    """Check that a backfill has exactly one run for each tick in its range that no calendar excludes.
+
+    A cancelled backfill may stop early, but must leave no gaps.
+    """
     calendars = CalendarOracle(history)
     for state in history.states:
         runs = _runs_by_backfill(state)
@@ -89,7 +92,7 @@ def _is_stuck(history: History, runs: list[Run]) -> bool:
 
 
 def backfills_match_requests(history: History) -> Iterator[Violation]:
-    """Check that every acknowledged backfill is stored as requested, and that no other exists, even from a dry run."""
+    """Check that acknowledged backfills are stored as requested, and that no unrequested backfill exists."""
     requested = [op for op in history.operations if op.kind == "backfill" and op.result != "fail"]
     ranges = {op.backfill_range for op in requested}
     for state in history.states:
@@ -135,7 +138,7 @@ def dry_runs_are_accurate(history: History) -> Iterator[Violation]:
 
 
 def cancelled_backfills_stop(history: History) -> Iterator[Violation]:
-    """Check that a backfill cancellation is durable, and that no run is then created or dispatched unless redriven."""
+    """Check that a cancelled backfill stays cancelled, and creates or dispatches no more runs, except redrives."""
     cancelled: dict[str, int] = {}
     redriven: set[str] = set()
     for entry in history.truth:
@@ -241,7 +244,10 @@ def overrides_match_requests(history: History) -> Iterator[Violation]:
 
 
 def waiting_runs_are_not_skipped(history: History) -> Iterator[Violation]:
-    """Check that a run with its own `allow` or `queue_all` policy is skipped for an overlap only by `replace`."""
+    """Check that a run whose overlap policy is overridden to `allow` or `queue_all` is not skipped for an overlap.
+
+    The exception is a run that is replaced by another run with the `replace` policy.
+    """
     latest = latest_state(history)
     jobs, runs = latest.jobs, latest.runs
     requested = {op.subject: op.overlap_policy for op in history.operations if op.kind in ("run_now", "backfill")}

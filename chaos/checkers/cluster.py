@@ -25,9 +25,9 @@ RESUME_KILL_S = 1.0
 RELEASE_S = 15.0
 """Time after healing for the resources used by a backlog to be released."""
 WARM_UP_S = 5.0
-"""Start-up period that is excluded from the baseline, because a new process uses less."""
+"""Start-up period that the resource usage baseline excludes, because a new process uses fewer resources."""
 EXTRA_DESCRIPTORS_MAX = 24
-"""Allowance for client connections that happen to be open."""
+"""Extra file descriptors tolerated, for client connections that happen to be open."""
 EXTRA_THREADS_MAX = 8
 EXTRA_RSS_BYTES_MAX = 128 * 1024 * 1024
 DISK_BYTES_MAX = 2 * 1024 * 1024 * 1024
@@ -131,7 +131,7 @@ def no_resource_leaks(history: History) -> Iterator[Violation]:
 
 
 def comparable_samples(history: History) -> int:
-    """Count the samples after healing, or return 0 if there is no baseline to compare them with."""
+    """Count the resource samples taken after healing, or return 0 if none was taken before the faults."""
     return len(_after(history, history.samples)) if _before(history, history.samples) else 0
 
 

@@ -33,7 +33,8 @@ HELD = (RunState.CLAIMED, RunState.RUNNING)
 def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
     """Check that runs of a job that forbids overlap are never active together, including during backoff.
 
-    A run with its own `allow` policy is exempt. It may also be dispatched before a run that was released no later.
+    A run whose policy is overridden to `allow` is exempt. It also does not block runs released at or before its own
+    release time.
     """
     allowed = _allowed(history)
     by_job: defaultdict[str, list[Span]] = defaultdict(list)
@@ -125,7 +126,7 @@ def _allowed(history: History) -> set[str]:
 
 
 def exclusive_jobs(history: History) -> set[str]:
-    """Return the IDs of the unchanged jobs that allow only one run at a time."""
+    """Return the IDs of the jobs that allow only one run at a time and were never changed."""
     return {
         job.job_id
         for state in history.states
@@ -293,7 +294,7 @@ def _order_violations(missed: Span, spans: list[Span], runs: Mapping[str, Run]) 
 
 
 def _catching_up(jobs: Mapping[str, Job]) -> set[str]:
-    """Return the IDs of the unchanged `catch_up` jobs that have no misfire window."""
+    """Return the IDs of the `catch_up` jobs that have no misfire window and were never changed."""
     return {
         job.job_id
         for job in jobs.values()

@@ -19,7 +19,7 @@ Covers three 4 s attempts, two backoffs of up to 2.2 s, a session TTL, an electi
 """
 WRITES = ("create", "delete", "run_now")
 LAG_MAX = 50
-"""Log entries by which final states may differ. Jobs keep firing while the states are read."""
+"""Maximum difference between the nodes' final log indexes. Jobs keep firing while the states are read."""
 LEADER_S = 5.0
 """Time after healing for all nodes to agree on a leader."""
 CAUGHT_UP_S = 30.0
@@ -109,11 +109,11 @@ def replicas_catch_up(history: History) -> Iterator[Violation]:
 
 
 def backlog_drains(history: History) -> Iterator[Violation]:
-    """Check that runs released before healing start within 30 s of it."""
+    """Check that every run released before the faults were healed starts within 30 s after healing."""
     first_s: dict[str, float] = {}
     for call in history.calls:
         first_s[call.run_id] = min(call.at_s, first_s.get(call.run_id, call.at_s))
-    # The most advanced node wins, because a run that waited for another run of its job gets a new release time.
+    # Use the most advanced node's record, because a run that waited for another run gets a new release time.
     states = sorted(history.states, key=lambda state: state.applied_index)
     runs = {run.run_id: run for state in states for run in state.runs.values()}
     for run_id, started_s in first_s.items():

@@ -28,7 +28,7 @@ from node.interface import JobRequest, RunState
 LOSSES_MAX = 10
 """The documented number of lost attempts after which a run ends dead."""
 TIMEOUT_SLACK_S = 1.0
-"""A caller's timeout starts before the target sees the call, so the target measures a shorter time."""
+"""Tolerance for timeouts measured at the target, which sees a call only after the caller's timer has started."""
 
 
 @dataclass(kw_only=True, slots=True)
@@ -43,13 +43,13 @@ class _Claim:
 
     @property
     def is_lost(self) -> bool:
-        """True if no result was accepted, which includes a claim that is still held."""
+        """True if no result was accepted for this claim, even if the claim is still held."""
         return self.report is None or (isinstance(self.report, Finished) and self.report.outcome == "lost")
 
 
 @dataclass(kw_only=True, slots=True)
 class _Cycle:
-    """The claims that share one retry budget: those of a run until it is redriven."""
+    """The claims of a run that share one retry budget. Each redrive starts a new cycle."""
 
     run_id: str
     definitions: Sequence[JobRequest]
@@ -63,8 +63,8 @@ class _Cycle:
 def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
     """Check that a run is dead only after 1 + `max_retries` calls failed or timed out at the target.
 
-    The exceptions are ten lost attempts, a lost `at_most_once` attempt whose start was committed, and a requested
-    `run_timeout_s`.
+    A run may die earlier if it lost ten attempts, lost an `at_most_once` attempt whose start was committed, or exceeded
+    the job's `run_timeout_s`.
     """
     last_cycles = {cycle.run_id: cycle for cycle in _cycles(history)}
     requested = requested_definitions(history)
@@ -123,7 +123,10 @@ def _may_end_lost(cycle: _Cycle) -> bool:
 
 
 def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
-    """Return whether the attempt may count as the job's own failure. `attempts.py` checks what follows a 202."""
+    """Return whether the attempt may count against `max_retries`.
+
+    An attempt that got a 202 response always may; `attempts.py` checks its result.
+    """
     if _timed_out_while_paused(history, claim):
         return True
     if claim.call is None:
@@ -136,7 +139,7 @@ def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
 
 
 def _timed_out_while_paused(history: History, claim: _Claim) -> bool:
-    """Return whether the attempt timed out while its node was suspended, which is independent of the target."""
+    """Return whether the attempt timed out while its node was suspended, even if the target responded in time."""
     report = claim.report
     if not history.preemptive_pauses or not isinstance(report, Finished) or report.outcome != "timed_out":
         return False
@@ -149,7 +152,7 @@ def _timed_out_while_paused(history: History, claim: _Claim) -> bool:
 
 
 def _cycles(history: History) -> Iterator[_Cycle]:
-    """Yield the cycles of each run in order, for every job whose definition is known."""
+    """Yield the retry cycles of each run in order, for every job whose definition is known."""
     requested = requested_definitions(history)
     calls = {(call.run_id, call.token): call for call in history.calls}
     ends = {(end.run_id, end.token): end for end in history.call_ends}

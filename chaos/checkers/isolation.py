@@ -26,7 +26,7 @@ RSS_BYTES_MAX = 512 * 1024 * 1024
 
 
 def bystander_ticks_are_on_time(history: History) -> Iterator[Violation]:
-    """Check that outside faults, every tick of the well-behaved team reaches its target within 2 s."""
+    """Check that in fault-free periods, every tick of the well-behaved team reaches its target within 2 s."""
     arrived_ms = {
         (call.job_id, round(datetime.fromisoformat(call.due_at).timestamp() * 1000)): history.wall_ms(call.at_s)
         for call in first_deliveries(history)
@@ -59,7 +59,7 @@ def bystander_ticks(history: History) -> list[tuple[str, int]]:
 
 
 def bystander_requests_succeed(history: History) -> Iterator[Violation]:
-    """Check that outside faults, requests of the other team and the admin succeed on the first try within 2 s."""
+    """Check that in fault-free periods, non-hostile requests succeed on the first try within 2 s."""
     for op in bystander_requests(history):
         took_s = op.ended_s - op.invoked_s
         if op.result != "ok" or op.tries > 1 or took_s > ON_TIME_S:
@@ -68,7 +68,7 @@ def bystander_requests_succeed(history: History) -> Iterator[Violation]:
 
 
 def bystander_requests(history: History) -> list[Operation]:
-    """Return the other clients' requests that were sent during the attack, in a fault-free window."""
+    """Return the non-hostile requests that were sent during the attack, in a fault-free period."""
     started_s = _attack_started_s(history)
     return [
         op
@@ -81,7 +81,7 @@ def bystander_requests(history: History) -> list[Operation]:
 
 
 def attacks_harm_no_node(history: History) -> Iterator[Violation]:
-    """Check that no session ends outside faults, no attack gets a 500, and no process exceeds 512 MiB."""
+    """Check that no session ends in a fault-free period, no attack gets a 500, and no process exceeds 512 MiB."""
     started_s = _attack_started_s(history)
     for entry in history.truth:
         if isinstance(entry, SessionEnded) and any(
@@ -98,7 +98,7 @@ def attacks_harm_no_node(history: History) -> Iterator[Violation]:
 
 
 def valid_floods_are_accepted(history: History) -> Iterator[Violation]:
-    """Check that the hostile team's valid jobs are accepted and that some run. A rejected attack proves nothing."""
+    """Check that the hostile team's valid jobs are accepted and some run; otherwise isolation was not tested."""
     floods = [op for op in history.operations if op.kind == "flood"]
     for name, detail in {op.name: op.detail for op in floods if op.error_status in range(400, 500)}.items():
         yield Violation("tenant-isolation", f"a valid job of attack {name} was rejected: {detail}")

@@ -22,7 +22,7 @@ from chaos.history.queries import first_deliveries, is_recorded, latest_state, r
 from node.interface import FINAL_STATES, Job, RunKind, RunState
 
 AUTO_ACTION_S = 15.0
-"""Time for an auto-delete or auto-pause after its cause or after healing. Both are applied on session renewal."""
+"""Time allowed for an auto-delete or auto-pause after its cause or after healing. It waits for a session renewal."""
 SUPERSEDED = "superseded"
 """Skip reason of a run that an update or a deletion withdrew."""
 
@@ -135,7 +135,7 @@ def _interval_ms(job: Job) -> int:
 
 
 def _completed_long_ago(history: History, state: FinalState, job: Job) -> bool:
-    """Return whether the job completed more than AUTO_ACTION_S ago. A paused job still has ticks to come."""
+    """Return whether the job completed more than AUTO_ACTION_S ago. A paused job has not completed."""
     runs = runs_of(state, job.job_id)
     if job.paused_ms is not None or not runs or not all(run.state in FINAL_STATES for run in runs):
         return False
@@ -175,7 +175,7 @@ def _pause_violations(history: History, entry: JobAutoChanged) -> Iterator[Viola
 
 
 def _long_dead(history: History, state: FinalState, job: Job) -> list[int]:
-    """Return the finish times of the job's runs that died more than AUTO_ACTION_S ago, or none if a run succeeded."""
+    """Return the finish times of the job's runs that died over AUTO_ACTION_S ago; empty if any run succeeded."""
     runs = runs_of(state, job.job_id)
     if any(run.state is RunState.SUCCEEDED for run in runs):
         return []

@@ -64,7 +64,10 @@ class Linearized(Generic[State, Act]):
 
 @dataclass(frozen=True, slots=True)
 class _Configuration(Generic[State]):
-    """A possible state, with the pending calls that have taken effect: `done` will return, and `lost` never will."""
+    """A possible state, with the pending calls that have already taken effect.
+
+    `done` holds the calls that will return later, and `lost` the calls that never return.
+    """
 
     state: State
     done: frozenset[int]
@@ -74,7 +77,10 @@ class _Configuration(Generic[State]):
 def linearize(
     calls: Sequence[Call[Act]], model: Model[State, Act], configurations_max: int = CONFIGURATIONS_MAX
 ) -> Linearized[State, Act]:
-    """Search for a valid order of `calls`. Calls that touch in time are concurrent. No model state may be None."""
+    """Search for a sequential order of `calls` that `model` allows. The model must not use None as a state.
+
+    A call that starts at the instant another returns is concurrent with it.
+    """
     search = _Search(calls, model, configurations_max)
     for number, returns in _events(calls):
         if not returns:

@@ -14,7 +14,7 @@ DELIVERY_S = 15.0
 Covers a session renewal, the leader's polling twice a second, and a rejected first try.
 """
 CLOCK_SKEW_S = 12.0
-"""Maximum clock skew between nodes. Timestamps that are further apart are in true order."""
+"""Maximum clock skew between nodes. Only timestamps further apart than this show which event came first."""
 FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
 NOTIFIED_SKIPS = (SkipReason.OVERLAP.value, SkipReason.MISFIRE.value, SkipReason.DEADLINE.value)
 EventKey = tuple[str, str, int | None]
@@ -93,7 +93,7 @@ def _is_long_ago(history: History, at_ms: int) -> bool:
 
 
 def recoveries_are_notified(history: History) -> Iterator[Violation]:
-    """Check that a success after a notified failure is notified as a recovery, and that no other success is."""
+    """Check that a recovery notification is sent if, and only if, a run succeeds after a notified failure."""
     for state in history.states:
         for job, notify in _subscribed(history, state):
             if "recovered" not in notify.on:
@@ -140,7 +140,7 @@ def _failed_ms(history: History, state: FinalState, run_id: str) -> float:
 
 
 def no_spurious_notifications(history: History) -> Iterator[Violation]:
-    """Check that every notification was subscribed to and is true, and that duplicates are identical."""
+    """Check that every notification reports a real, subscribed event, and that duplicates are identical."""
     latest = latest_state(history)
     first: dict[str, Notification] = {}
     redriven = _redriven(history)

@@ -35,10 +35,10 @@ def cancels_are_durable(history: History) -> Iterator[Violation]:
 
 
 def cancelled_runs_stop(history: History) -> Iterator[Violation]:
-    """Check that once a cancellation is effective, no attempt starts and the running attempt has been killed.
+    """Check that once a cancellation is acknowledged as effective, no attempt of the run starts or is still running.
 
-    A suspended node kills it on resuming. Requests that a killed node had already sent are exempt, and so is a
-    completed attempt whose 202 response is still in flight.
+    A suspended node may kill its attempt when it resumes. Requests that a killed node had already sent are exempt, and
+    so is a completed attempt whose 202 response is still in flight.
     """
     effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
     for call in history.calls:
@@ -113,7 +113,7 @@ def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
 
 
 def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, TargetCall]]:
-    """Yield each effective change with each of its job's first deliveries that started after the acknowledgement."""
+    """Yield (change, call) for each run that first reached its target after a change to its job was effective."""
     effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
     for call in first_deliveries(history):
         effects[call.job_id].append(call)
@@ -131,7 +131,10 @@ def _next_change_s(history: History, change: Operation) -> float:
 
 
 def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
-    """Check that a redriven run is dispatched as a later attempt with a higher token, unless it is dropped or waits."""
+    """Check that a redriven run is dispatched again with a higher attempt number and fencing token.
+
+    A run that is skipped, cancelled or still waiting is exempt.
+    """
     runs = latest_state(history).runs
     last: dict[str, tuple[int, int]] = {}
     pending: dict[str, Redriven] = {}

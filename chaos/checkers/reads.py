@@ -78,7 +78,7 @@ def _unless_known(state: Holder, act: Act) -> Holder | None:
 
 
 def _changed(state: Holder, act: Act) -> Holder | None:
-    """Apply a change. It raises the version by one, or leaves it if the job was already in that state."""
+    """Apply a change to the job. The version rises by one, or stays the same if the change had no effect."""
     holder, version = state
     if holder.startswith("?") and act.known and act.version is not None:
         return (act.job_id or holder, act.version)
@@ -274,7 +274,7 @@ def same_index_reads_agree(history: History) -> Iterator[Violation]:
 
 
 def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
-    """Check that an acknowledged run stays readable until it is pruned, and never regresses.
+    """Check that an acknowledged run stays readable until it is pruned, and that reads never show it going backwards.
 
     Its token never decreases, and a terminal state never changes, except that a dead run may be redriven.
     """

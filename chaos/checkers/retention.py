@@ -79,7 +79,10 @@ def pruned_runs_stay_deleted(history: History) -> Iterator[Violation]:
 
 
 def expired_runs_are_pruned(history: History) -> Iterator[Violation]:
-    """Check that no expired run outlives a retention scan, unless it marks the job's position in its schedule."""
+    """Check that a retention scan prunes every expired run.
+
+    A job's latest scheduled runs may be kept, because they record how far its schedule has advanced.
+    """
     since_s = max(history.leader_agreed_s or history.end_s, history.healed_s)
     scanned_s = history.end_s - SCAN_S
     if scanned_s < since_s:

@@ -28,7 +28,7 @@ CLOCK_SKEW_MS = 4_000
 """Maximum error of the node clocks that determine a job's first tick."""
 WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
 CALENDAR_LAG_S = 20.0
-"""Time for which a replaced calendar may still apply: the longest that an earlier proposal can be pending."""
+"""Time for which a replaced calendar may still apply, because a proposal that used it can be pending this long."""
 _DEFAULTED = ("tz", "misfire_policy")
 """Fields that the server chooses when the request omits them."""
 
@@ -51,7 +51,10 @@ def one_run_per_tick(history: History) -> Iterator[Violation]:
 
 
 def _fires(history: History) -> list[Fired]:
-    """Return the accepted Fires. `max_runs` may cut one short after its first tick; the next Fire then shows where."""
+    """Return the Fired events, without the ticks that `max_runs` prevented from firing.
+
+    The job's next Fired event starts at the first such tick.
+    """
     limited = {job.job_id for job in latest_state(history).jobs.values() if job.max_runs is not None}
     next_start_ms: dict[tuple[str, int], int] = {}
     fires = []
@@ -103,7 +106,7 @@ def _tick_violations(history: History, state: FinalState, job: Job, first_ms: in
         until_ms = max(recorded, default=0)
     elif job.paused_ms is not None and job.first_due_ms is not None:
         until_ms = min(until_ms, job.first_due_ms - 1)
-    # An update, timestamped by another clock, may reach a tick that the create treated as past.
+    # An update is timestamped by another node's clock, so it may fire a tick from before the job's first tick.
     earliest_ms = first_ms if job.version == 1 else min(first_ms, start_ms - CLOCK_SKEW_MS)
     expected = {tick for tick in ticks if first_ms <= tick <= until_ms}
     for due_ms in sorted(expected - recorded.keys()):
@@ -154,7 +157,7 @@ def _is_first(first_ms: int | None, ticks: set[int], start_ms: int) -> bool:
 
 
 def _ticks_in(state: FinalState, job_id: str, ticks: set[int]) -> Iterator[int]:
-    """Yield the tick of each record. A withdrawn run counts only if no other record covers its tick."""
+    """Yield the tick of each run record. A withdrawn run counts only if no other record covers its tick."""
     runs = [run for run in state.runs.values() if run.job_id == job_id and run.kind is RunKind.SCHEDULED]
     single = {run.due_ms for run in runs if run.until_ms in (None, run.due_ms)}
     recorded = [tick for run in runs if not _was_withdrawn(run) for tick in _ticks_of(run, ticks, single)]
@@ -171,9 +174,9 @@ def _was_withdrawn(run: Run) -> bool:
 
 
 def _ticks_of(run: Run, ticks: set[int], single: set[int]) -> Iterator[int]:
-    """Yield the ticks that a record covers. A skipped range covers those without their own record (`single`).
+    """Yield the ticks that a run record covers. A skipped range omits `single`, the ticks with their own record.
 
-    If the range's count is wrong, also yield its negated start time as a marker.
+    If the range's `count` is wrong, also yield `-due_ms`, so that the caller reports a violation.
     """
     if run.until_ms in (None, run.due_ms):
         yield run.due_ms

@@ -16,7 +16,7 @@ from node.interface import FINAL_STATES, SkipReason
 BOUND_MS = 6_000
 """Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""
 AGREEING = 3
-"""Sessions needed to outvote one wrong clock."""
+"""Number of nodes with a session that are needed to outvote one wrong clock."""
 LEFT_ALONE_S = 25.0
 """Minimum time for which a node must be the only one left before the cluster trusts its clock."""
 AGREED_S = 3.0
@@ -27,7 +27,7 @@ DELAY_P99_MAX_S = 2.0
 ENFORCED_S = 15.0
 """Time to enforce a deadline after it passes or after healing. Covers cluster clock lag and killing the attempt."""
 CLOCK_SKEW_S = 12.0
-"""Maximum lag of the deciding clock. A restarted node may be 10 s off until it hears from the others."""
+"""Maximum lag of the clock that enforces a deadline. A restarted node may be 10 s off until it hears its peers."""
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
@@ -88,8 +88,8 @@ def no_early_starts(history: History) -> Iterator[Violation]:
 def untrusted_clock_windows(history: History) -> list[tuple[float, float]]:
     """Return the (start, end) times, in seconds, during which one wrong clock may set the cluster time.
 
-    A window opens when only one node has a session: immediately if it is the first, otherwise after `LEFT_ALONE_S`. It
-    closes when three nodes have sessions, because two that disagree keep the previous cluster time.
+    A window opens when the first node opens a session, or `LEFT_ALONE_S` after all sessions but one have ended. It
+    closes once three nodes have sessions, because two nodes that disagree keep the previous cluster time.
     """
     times: list[tuple[float, float]] = []
     live: dict[str, int] = {}

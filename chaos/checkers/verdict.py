@@ -73,7 +73,7 @@ GUARANTEES: Mapping[str, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A checker, its guarantee, and a count of the items that it examines. A count of zero proves nothing."""
+    """A checker, its guarantee, and a function that counts the items examined. With none, the check is not exercised."""
 
     guarantee: str
     checker: Checker
@@ -288,7 +288,7 @@ class GuaranteeVerdict:
 
     @property
     def status(self) -> Status:
-        """ "valid" only if something was examined and every search finished."""
+        """The guarantee's status. It is "valid" only if something was examined and no checker gave up."""
         if any(violation.decided for violation in self.violations):
             return "violated"
         if self.violations:

@@ -16,11 +16,11 @@ SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
 """Time after a restart for the node's old session to expire and its buckets to move."""
 HISTORY_EVERY_S = 25.0
-"""Retention keeps a finished run for at least a minute, so the client sees the final state of every record."""
+"""Interval between history reads. Finished runs are kept for at least a minute, so no final state is missed."""
 COMMIT_LATENCIES = 16
-"""A change commits within this many log latencies, including the retries after a race with the ticker."""
+"""Maximum time to commit a change, in multiples of the log latency. It includes retries after ticker races."""
 WARM_UP_S = 4.0
-"""After an outage a node uses the stored clock until it hears its peers, so it would backdate requests."""
+"""Time to wait after an outage. Until a node hears its peers, it timestamps requests with an old, stored time."""
 OBSERVE_S = 9.0
 DRAIN_S = 30
 
@@ -59,7 +59,7 @@ class Client:
             self._perform(step.verb, path, step.body)
 
     def finish(self) -> None:
-        """Remove every obstacle, let the jobs run, then pause them and wait for their runs. Raises Failed."""
+        """End the scenario: remove quotas and `run_on`, run all jobs briefly, pause them and wait. Raises Failed."""
         cluster, jobs = self._cluster, self._model.jobs.values()
         while self._model.has_fault(cluster.now_ms, cluster.now_ms):
             self._wait_until(cluster.now_s + 1)
@@ -85,7 +85,7 @@ class Client:
         cluster.run(max(0, at_s - cluster.now_s))
 
     def _resolve(self, subject: str) -> str | None:
-        """Replace the reference in a path with an ID; None if it refers to nothing."""
+        """Replace a reference such as `{a}` in a path with its ID. Return None if the object does not exist."""
         found = REFERENCE.search(subject)
         if found is None:
             return subject
@@ -144,7 +144,7 @@ class Client:
             job.fence(self._cluster.now_ms)
 
     def _notice_automatic_changes(self, job: JobModel) -> None:
-        """A job may pause or delete itself, but only if its definition says so."""
+        """Record an auto-pause or auto-delete. Raises Failed if the job changed in a way its definition forbids."""
         if job.deleted:
             return
         (status, shown), when = self._send("GET", f"/v1/jobs/{job.job_id}")
@@ -152,7 +152,7 @@ class Client:
         if status == 404 and current["after_completion"] == "delete":
             job.delete(when)
         elif status == 200 and shown["state"] == "paused" and current.paused is None and current["pause_on_failure"]:
-            # The stamp is the time at which the proposal was sent, which an outage may have delayed.
+            # `paused_at` is when the pause was proposed. An outage may have delayed its commit.
             paused_ms = unix_ms(shown["paused_at"])
             is_delayed = self._model.has_fault(paused_ms, paused_ms)
             job.pause(Span(paused_ms, when.last_ms if is_delayed else paused_ms + 100))
@@ -182,7 +182,7 @@ class Client:
     def _send(
         self, verb: str, path: str, body: Json | None = None, headers: Mapping[str, str] | None = None
     ) -> tuple[Response, Span]:
-        """Return the response, and the span in which a write was committed."""
+        """Return the response, and the time span within which a write must have been committed."""
         cluster = self._cluster
         while cluster.leader is None or len(cluster.serving) < 2 or cluster.now_s < cluster.quorum_since_s + WARM_UP_S:
             cluster.run(0.05)

@@ -1,7 +1,7 @@
 """Generate a scenario from a seed.
 
-Each seed uses a random subset of the job fields and operations (swarm testing). A few features that meet often find
-more bugs than all features that meet rarely, and they leave the oracle fewer excuses for a skipped tick.
+Each seed uses a random subset of the job fields and operations (swarm testing). With fewer features per scenario, they
+interact more often, and the oracle has to accept fewer reasons for a skipped tick.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from node.base.clock import rfc3339
 from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
 
 START_S = 4
-"""The cluster is ready by then."""
+"""Start time of a scenario's steps, which gives the cluster time to become ready."""
 TEAMS = ("default", "other")
 SECRET = "${secret:key}"
 GAPS_S = (0, 0, 0, 1, 1, 1, 2, 3, 6, 9)
 LONG_GAP_S = 130
-"""Long enough for the default misfire grace to pass and for retention to prune."""
+"""A gap between steps that is long enough for the default misfire grace to pass and for retention to prune."""
 OFFSETS_S = (-0.05, -0.009, -0.005, -0.001, 0, 0.001, 0.004, 0.05, 0.3, 0.5)
-"""Distances from a whole second, at which ticks are due."""
+"""Offsets of steps from a whole second. Ticks are due on whole seconds, so small offsets race with them."""
 
 
 class Draw(Random):
@@ -100,7 +100,7 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "keep_days": _one_of(0.00001, 1),
     "idempotency_key": _one_of("k1", "k2"),
 }
-"""A generator for each field of a job. A test fails when one is missing."""
+"""A value generator for each job field. A test fails if a field has no generator."""
 
 THEMES = (
     ("misfire_policy", "misfire_grace_s", "misfire_window_s", "jitter_s", "exclude_calendars"),

@@ -62,7 +62,7 @@ def check(driver: Driver) -> None:
 
 
 def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
-    """Check that each unfinished run is in exactly the index that advances it, and finished runs are in none."""
+    """Check that each unfinished run is in the one index for its state, and that finished runs are in no index."""
     waiting = {split_waiting_key(key)[3] for key in driver.table("waiting")}
     timers = {split_due_key(key)[2]: value for key, value in driver.table("timers").items()}
     claims = {key.split(b"\0", 1)[1][8:].decode(): value for key, value in driver.table("claims").items()}

@@ -17,7 +17,7 @@ FINAL = ("succeeded", "dead", "cancelled", "skipped")
 
 
 class Finding(NamedTuple):
-    """A violated expectation. Shrinking preserves `check`."""
+    """A violated expectation. A shrunk scenario must still fail with the same `check`."""
 
     check: str
     detail: str
@@ -33,18 +33,18 @@ class Span(NamedTuple):
 
 @dataclass(kw_only=True)
 class Revision:
-    """A job between two changes."""
+    """One version of a job. Each update, pause or resume starts a new revision."""
 
     version: int
     definition: Json
     """The job's fields, after the client has verified them against its request."""
     jitter_ms: int
     started: Span
-    """The span in which the change was committed."""
+    """The time span within which this revision was committed."""
     ticks_after: Span
-    """Its ticks start after some time in this span."""
+    """Bounds on the time after which ticks belong to this revision. The client cannot know the exact time."""
     paused: Span | None = None
-    """The span in which the pause started."""
+    """The time span within which the job was paused, or None if it is active."""
     ended: Span = Span(inf, inf)  # noqa: RUF009 (immutable)
     fenced_ms: float = inf
     """The time at which a later change was acknowledged as effective."""
@@ -72,7 +72,7 @@ class JobModel:
     revisions: list[Revision] = field(default_factory=list)
     deleted: bool = False
     runs: dict[str, Json] = field(default_factory=dict)
-    """Every record that the history ever listed, as last seen, by run ID."""
+    """The last seen state of every run that the job's history ever listed, by run ID."""
     pruned: set[str] = field(default_factory=set)
     manual_runs: list[str] = field(default_factory=list)
     backfills: list[Json] = field(default_factory=list)
@@ -125,7 +125,7 @@ class JobModel:
         self.current.ended, self.deleted = when, True
 
     def fence(self, at_ms: int) -> None:
-        """Record that the last change was acknowledged as effective."""
+        """Record that the last change was acknowledged as effective: earlier revisions may start no more runs."""
         for revision in self.revisions if self.deleted else self.revisions[:-1]:
             revision.fenced_ms = min(revision.fenced_ms, at_ms)
 

@@ -64,7 +64,7 @@ class _JobOracle:
             covered.update(ticks)
             if not ticks <= possible:
                 yield Finding("invented-tick", f"{second(min(ticks - possible))} has a record but is not a tick")
-            # A range counts a tick again after the tick's own record was pruned.
+            # A skipped range's count may include ticks whose own records have been pruned.
             if not 0 <= run.get("count", 1) - len(ticks) <= len(self.job.pruned):
                 yield Finding("range-count", f"the range at {second(due_ms)} counts {run['count']}, not {len(ticks)}")
         for tick, count in covered.items():
@@ -79,7 +79,7 @@ class _JobOracle:
         return self.job.revisions[int(run["job_version"]) - 1]
 
     def _ticks_of(self, run: Json) -> set[int]:
-        """Return the ticks that a record stands for. A range omits those with their own record."""
+        """Return the ticks that a run record covers. A skipped range omits the ticks that have their own record."""
         due_ms = unix_ms(run["due_at"])
         if "until_at" not in run:
             return {due_ms}
@@ -94,7 +94,7 @@ class _JobOracle:
         return revision.ticks(revision.ticks_after.last_ms + 1, end_ms - revision.jitter_ms - 1)
 
     def _had_time_to_record(self, revision: Revision, tick: int) -> bool:
-        """Return False if the job was deleted or permanently paused while the ticker was legitimately behind."""
+        """Return False if the job was deleted or paused for good before the ticker had time to record the tick."""
         return any(
             later.ended.first_ms > max(later.started.last_ms, tick) + 2 * PROMPT_MS
             and not self.model.has_fault(later.ended.first_ms, later.ended.first_ms)
@@ -107,10 +107,10 @@ class _JobOracle:
         missed = self.model.faults or any(one.resumed_from == "paused_at" for one in self.active)
         return revision["misfire_policy"] == "catch_up" and bool(missed)
 
-    # max_runs is exact.
+    # No more than max_runs ticks execute.
 
     def _limited_since(self, revision: Revision) -> Revision:
-        """Return the revision that set max_runs. Counting starts there."""
+        """Return the revision from which runs count towards this revision's max_runs."""
         while revision.version > 1 and self.job.revisions[revision.version - 2]["max_runs"] is not None:
             revision = self.job.revisions[revision.version - 2]
         return revision
@@ -123,7 +123,10 @@ class _JobOracle:
                     yield Finding("max-runs", f"{executed} ticks executed with max_runs {revision['max_runs']}")
 
     def _executed(self, first: Revision, last: Revision) -> int:
-        """Count the ticks that these revisions certainly started, except older ones redelivered from a lost node."""
+        """Count the ticks that certainly started from revision `first` to `last`.
+
+        Older ticks are not counted if they may have been redelivered after a node loss.
+        """
         since_ms = 0 if first.version == 1 else self.job.revisions[first.version - 2].fenced_ms
         return sum(
             since_ms < call.at_ms < last.ended.first_ms
@@ -133,7 +136,7 @@ class _JobOracle:
         )
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
-        """Return True if enough other ticks executed or were waiting for max_runs to stop the schedule at this tick."""
+        """Return True if the job may have reached max_runs before this tick, counting executed and waiting runs."""
         at_ms = max(tick + revision.jitter_ms, revision.started.last_ms)
         others = [run for due_ms, run in self.records.items() if due_ms != tick]
         for limited in self.job.revisions:
@@ -172,7 +175,7 @@ class _JobOracle:
     # The target received only calls that the client requested.
 
     def _first_attempt(self, run: Json) -> list[Call]:
-        """Return a run's first call, if any, unless it may retry an attempt that never reached the target."""
+        """Return the run's first target call in a list, or an empty list if that call may be a retry or a redrive."""
         calls = self.calls[run["run_id"]][:1]
         is_retry = calls and self.needs_secret and calls[0].assignment.attempt > 1
         return [] if is_retry or self._redrives(run) else calls
@@ -285,7 +288,7 @@ class _JobOracle:
         )
 
     def _owes(self, revision: Revision, tick: int, skipped_ms: int) -> bool:
-        """Return True if the revision had to run a tick that was skipped at `skipped_ms`."""
+        """Return True if the revision should have run the tick, so skipping it at `skipped_ms` was wrong."""
         release_ms = tick + revision.jitter_ms
         if tick <= revision.ticks_after.last_ms or not revision.ticks(tick, tick):
             return False
@@ -311,7 +314,7 @@ class _JobOracle:
         return has_quota or revision["run_on"] == {"host": "missing"} or self._has_overlap_limit()
 
     def _may_be_unfinished(self, run: Json) -> bool:
-        """Return True if the run waits for its time, its target or another run. No quotas or faults remain."""
+        """Return True if the run may still be waiting for a timer, its target or another run when the scenario ends."""
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
         if run.get("parked"):
             return any(other["state"] not in FINAL and not other.get("parked") for other in self.job.runs.values())
@@ -326,7 +329,7 @@ class _JobOracle:
         return has_policy or bool(job.ever("max_concurrent")) or "catch_up" in job.ever("misfire_policy")
 
     def _has_rival(self, run: Json) -> bool:
-        """Return True if another run of the job was unfinished at some time during this one."""
+        """Return True if another run of the job may have been unfinished at the same time as `run`."""
         return any(
             unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
             for other in self.job.runs.values()
@@ -335,8 +338,9 @@ class _JobOracle:
         ) or self._is_disturbed(run)
 
     def _origins(self, run: Json) -> list[Revision]:
-        """Return the revisions that may have set a run's limits. A retry that outlives its definition shows a later
-        one.
+        """Return the revisions from which a run may have taken its retry limit.
+
+        A run reports a later `job_version` if its original definition was discarded or `run_on` has changed.
         """
         shown = self._revision_of(run)
         return [

@@ -111,7 +111,7 @@ def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
         yield Finding("tables", _describe(error))
     with cluster.read_view() as view:
         counters = view.counters()
-        # Repair starts after ten minutes, later than most scenarios end, so query what it would fix.
+        # Most scenarios end before automatic repair starts (after ten minutes), so look for stuck rows directly.
         broken = [
             place for place in get_args(RepairTable) if view.find_stuck(place, None, rows_max=10**6, keys_max=1).keys
         ]

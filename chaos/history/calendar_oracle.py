@@ -30,7 +30,7 @@ class CalendarOracle:
         )
 
     def may_be_allowed(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
-        """Return whether each of the job's calendars had a version in that period that allows the tick."""
+        """Return whether each of the job's calendars allowed the tick at some time between `from_s` and `until_s`."""
         return all(
             not versions or any(not is_excluded(version, job.tz, due_ms) for version in versions)
             for versions in (list(self._in_effect(name, from_s, until_s)) for name in job.exclude_calendars)

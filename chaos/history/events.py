@@ -20,7 +20,7 @@ PROCESS_NAMES = {"node": "node", "log": "Raft"}
 OBSERVATION_LAG_S = 1.0
 """Maximum delay with which a live test observes that an entry was applied."""
 RESUME_GRACE_S = 0.5
-"""Time after a node resumes in which it may finish a step that it was suspended in."""
+"""Time after a suspended node resumes during which it may still finish the interrupted step."""
 EARLY_S = 0.1
 """Clock error tolerated when deciding whether a run was due before its node was suspended."""
 
@@ -55,7 +55,7 @@ class Observation:
     stale_s: float
     jobs: Mapping[str, tuple[str, int]]
     complete: bool = True
-    """list: there were no further pages, so a job that is absent did not exist."""
+    """list: True if there were no further pages, so a job that is not listed did not exist."""
     run: tuple[str, int] | None = None
     """read_run: the run's state and token, or None if it was not found."""
 
@@ -113,7 +113,7 @@ class Operation:
     version: int | None = None
     """pause, resume, update: the job's resulting version."""
     effective: bool | None = None
-    """pause, resume, update, delete: runs of earlier definitions can no longer start. cancel: the run has ended."""
+    """True if the change has taken effect: the job's earlier definitions start no runs, or a cancelled run ended."""
     token: int | None = None
     """complete, heartbeat: the fencing token."""
     outcome: str | None = None
@@ -240,7 +240,7 @@ class Finished:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Withdrawn:
-    """Return of an unstarted claim. `code` is the state machine's result."""
+    """A node gave back a claim without starting it. `code` is the state machine's result."""
 
     index: int
     run_id: str
@@ -537,9 +537,9 @@ class History:
         return self.epoch_ms + round(at_s * 1000)
 
     def is_preempted_start(self, node: str, at_s: float, release_ms: int) -> bool:
-        """Return whether a start may have passed its lease check just before the node was suspended.
+        """Return whether a target call at `at_s` may have passed its lease check just before the node was suspended.
 
-        That requires the run to have been due before the suspension. Such a start is exempt from lease safety.
+        This is possible only if the run was due before the suspension. Such a call does not violate lease safety.
         """
         return self.preemptive_pauses and any(
             outage.node == node

@@ -24,9 +24,10 @@ def runs_of(state: FinalState, job_id: str) -> list[Run]:
 
 
 def requested_definitions(history: History, *, current: bool = False) -> dict[str, list[JobRequest]]:
-    """Map job id to the definitions that clients sent and that took effect or may have, oldest first.
+    """Map each job ID to the requested definitions that took effect or may have, oldest first.
 
-    With `current`, leave out those that an acknowledged update replaced. A job whose create got no response is absent.
+    If `current` is true, omit definitions that an acknowledged update replaced. A job whose create got no response is
+    absent.
     """
     sent = [op for op in history.operations if op.definition is not None and op.result != "fail"]
     sent.sort(key=lambda item: item.invoked_s)
@@ -62,7 +63,7 @@ def jobs_with_constant(history: History, *fields: str) -> list[Job]:
 def first_deliveries(history: History) -> list[TargetCall]:
     """Return the first call that a target received for each run, whatever its attempt number or token.
 
-    A call after a redrive is not among them: a client requested it.
+    Calls after a redrive are excluded, because a client requested them.
     """
     redriven: set[str] = set()
     after_redrive: set[tuple[str, int]] = set()

@@ -53,7 +53,7 @@ def _naive(at_ms: int, zone: ZoneInfo) -> datetime:
 
 
 def _is_repeated(at_ms: int, zone: ZoneInfo) -> bool:
-    """Return whether the time is in the second pass of a repeated hour."""
+    """Return whether this local time is occurring for the second time, after the clocks went back."""
     return _wall(at_ms, zone).fold == 1
 
 

@@ -19,10 +19,10 @@ from chaos.workload.hostile import ADMIN, HostileWorkload
 from chaos.workload.requests import Call, NodeUnreachable, Requests
 
 SLOTS_PER_NODE = 256
-"""The default of `horae serve`."""
+"""Attempts that a node runs at once. Matches the default of `horae serve`."""
 SELECTORS = 2000
 INFLATED_BYTES = 31 * 1024 * 1024
-"""Just under the size limit of a batch; about 32 KB on the wire."""
+"""Decompressed size of an attack's body: just under the size limit of a batch, and about 32 KB compressed."""
 UNFINISHED_POSTS = 300
 HOLD_S = 5.0
 

@@ -29,7 +29,7 @@ from chaos.live.node import LiveNode, before_exec
 from chaos.truth.replica_log import Replica, SharedLog
 
 RAFT_LOG_MIB = 1
-"""The minimum, so that a node that was down for long needs a snapshot, which is the riskiest path."""
+"""The smallest Raft log size, so that a node that was down for long must recover from a snapshot."""
 LOG_POLL_S = 0.2
 """Poll interval for the Raft logs. Checks that compare a time with the log have this much tolerance."""
 STATUS_EVERY_S = 0.3

@@ -8,7 +8,7 @@ from pathlib import Path
 from chaos.live.network import command
 
 DISK_BYTES = 256 * 1024 * 1024
-"""Far more than a node needs during a run."""
+"""Size of the disk image. It is far more than a node needs, so only the nemesis fills it."""
 FILLER = "filler"
 PIECE_BYTES = 8 * 1024 * 1024
 PIECE_BYTES_MIN = 4096

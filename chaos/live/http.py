@@ -1,4 +1,4 @@
-"""HTTP requests to one node, with failures classified as definite or indefinite."""
+"""HTTP requests to one node. Each failure says whether the request may still have taken effect."""
 
 from __future__ import annotations
 
@@ -62,10 +62,10 @@ class NodeHttp:
 
 
 def open_session() -> aiohttp.ClientSession:
-    """Return a session that uses one connection per request and counts each send.
+    """Return a session that uses one connection per request and counts how often each request is sent.
 
-    aiohttp silently retries a PUT or DELETE whose connection broke. The count shows that the first may have been
-    applied.
+    aiohttp silently retries a PUT or DELETE whose connection broke. A count above one means that an earlier try may
+    have been applied.
     """
 
     async def count_send(

@@ -31,7 +31,7 @@ EXIT_EXPECTED_S = 5.0
 
 
 class Nemeses:
-    """The executor of a fault schedule. Each fault has its own generator, seeded from the seed and its number."""
+    """Runs a fault schedule. Each fault has its own random generator, seeded from the seed and the fault's number."""
 
     def __init__(self, cluster: LiveCluster, schedule: Iterable[PlannedFault], seed: int) -> None:
         self.injected: list[Fault] = []
@@ -143,7 +143,7 @@ async def pause(cluster: LiveCluster, planned: PlannedFault, rng: random.Random)
 
 @asynccontextmanager
 async def restart(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Send SIGTERM. In the variant, send SIGKILL while the node drains."""
+    """Send SIGTERM. If the fault's `variant` is set, also send SIGKILL while the node drains."""
     victims = victims_of(cluster, planned, rng)
     for node in victims:
         node.terminate()
@@ -242,7 +242,7 @@ def _split(cluster: LiveCluster, rng: random.Random, alone: str | None = None) -
 
 @asynccontextmanager
 async def partition(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Cut off one node or, in the variant, half of the cluster."""
+    """Cut off one node, or half of the cluster if the fault's `variant` is set."""
     one = None if planned.variant else rng.choice(list(cluster.nodes))
     left, right = _split(cluster, rng, one)
     what = f"{'+'.join(left)} | {'+'.join(right)} {planned.lasts_s:.1f} s"
@@ -261,7 +261,7 @@ async def isolate_leader(cluster: LiveCluster, planned: PlannedFault, rng: rando
 
 @asynccontextmanager
 async def one_way(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Drop a node's outbound traffic or, in the variant, its inbound traffic, at either end of the link."""
+    """Drop a node's outbound traffic, or its inbound traffic if the fault's `variant` is set."""
     [node] = victims_of(cluster, planned, rng)[:1]
     far = [name for name in cluster.nodes if name != node.name]
     rng.shuffle(far)

@@ -30,7 +30,7 @@ class CommandFailed(Exception):
 
 @dataclass(frozen=True, kw_only=True, slots=True, order=True)
 class Cut:
-    """A block on traffic from `source` to `target`. `at` is the end that has the rule; `how` drops or resets."""
+    """A firewall rule that blocks traffic from `source` to `target`. `at` selects the node that has the rule."""
 
     source: str
     target: str
@@ -128,7 +128,7 @@ class BridgedNetwork:
         return enter
 
     async def cut(self, cuts: Iterable[Cut]) -> None:
-        """Add the rules for `cuts`. Like `heal`, it finishes even if cancelled; a partial change would leak a rule."""
+        """Add the iptables rules for `cuts`. This finishes even if cancelled, so that no rule is left untracked."""
         await asyncio.shield(self._change("-A", cuts))
 
     async def heal(self, cuts: Iterable[Cut]) -> None:
@@ -170,4 +170,4 @@ async def _free_prefix() -> str:
     for prefix in (*PREFIXES[start:], *PREFIXES[:start]):
         if f" {prefix}." not in in_use:
             return prefix
-    raise CommandFailed("no private network is free on this machine")
+    raise CommandFailed(f"all {len(PREFIXES)} test subnets are in use; check `ip addr` for leftover bridges")

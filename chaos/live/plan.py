@@ -37,10 +37,10 @@ whether a rolling restart loses quorum.
 """
 
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
-"""Pause lengths around the heartbeat and election timeouts and the session's suspect, fence, kill and TTL limits."""
+"""Pause durations, chosen to fall just below and above the Raft and session timeouts."""
 DOWNTIMES_S = (0.0, 0.0, 2.0, 8.0)
 CUTS_S = (0.5, 2.0, 5.0, 8.0, 15.0)
-"""Cut lengths around the heartbeat, election and connection timeouts and the session TTL."""
+"""Partition durations, chosen around the heartbeat, election and connection timeouts and the session TTL."""
 OFFSETS_S = (1.0, 3.0, 30.0, 300.0, 3600.0)
 PERIODS_S = (0.2, 0.7, 2.0)
 GAPS_S = (0.3, 1.0, 3.0)
@@ -69,9 +69,9 @@ class PlannedFault:
 
 
 def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list[PlannedFault]:
-    """Return a schedule of faults, some overlapping.
+    """Return a random schedule of faults, some overlapping. All kinds occur about equally often.
 
-    All kinds occur about equally often. The density is also drawn, because similar runs find the same bugs.
+    The fault frequency also varies by seed, because similar runs find the same bugs.
     """
     rng = random.Random(f"live {seed}")
     gap_s = rng.choice(GAPS_S)

@@ -43,7 +43,7 @@ CLIENTS = 3
 JOBS_PER_CLIENT = 4
 CALL_EVERY_S = (0.2, 0.5, 1.5)
 SETTLES_S_MIN = 25.0
-"""Minimum time from healing to the end, so that delays after recovery can show."""
+"""Minimum time from healing to the end of the run, so that start delays after recovery can be measured."""
 SETTLES_S_MAX = 45.0
 """Maximum time from healing to the end. The checkers decide whether any remaining work is legitimate, such as the queue
 of a job that forbids overlap.
@@ -126,7 +126,7 @@ class LiveRun:
         async with self._cluster as cluster:
             nemeses = Nemeses(cluster, schedule, self._plan.seed)
             if not await cluster.wait_ready(READY_S):
-                raise TimeoutError(f"the nodes were not ready {READY_S:g} s after their start")
+                raise TimeoutError(f"the nodes did not become ready within {READY_S:g} s; check their logs")
             session = await cluster.log_in()
             work = await self._start_hostile_workload(session) if self._plan.hostile else self._start_workload(session)
             await nemeses.run(cluster.now() + self._plan.duration_s)
@@ -254,7 +254,7 @@ class LiveRun:
         return states
 
     def _contained_errors(self) -> list[str]:
-        """Find quarantines and other contained exceptions in the nodes' logs."""
+        """Search the nodes' logs for quarantines and other exceptions that were caught without a crash."""
         logs = sorted(self._cluster.root.glob("*.log"))
         return [f"{log.name} reports an internal error" for log in logs if b"internal error in " in log.read_bytes()]
 

@@ -25,7 +25,7 @@ from node.base.clock import SystemClock
 
 ENTRY = "from chaos.live.sink import main; main()"
 HANG_S = 60.0
-"""Longer than any attempt timeout in the workload."""
+"""Duration of a call that hangs. It is longer than any attempt timeout in the workload."""
 SUCCEEDED, FAILED = 200, 500
 BACKLOG = 1024
 RECEIVERS = ("/bell", "/flaky")
@@ -112,7 +112,7 @@ def duration_s(script: str, rng: random.Random) -> float:
 
 
 class Sink:
-    """The request handlers. Each call's generator is seeded from the call's identity, not its arrival order."""
+    """The request handlers. Random behaviour is seeded per call, so it does not depend on arrival order."""
 
     def __init__(self, record: Record, seed: str) -> None:
         self._record = record

@@ -18,7 +18,7 @@ LEFT, RIGHT, TOP, BOTTOM = 62.0, 10.0, 10.0, 24.0
 BOUNDS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """Upper bounds of the histogram buckets. One more bucket holds larger values."""
 POINTS_MAX = 400
-"""Points per line; more would not be visible."""
+"""Maximum number of points per chart line; more would not be visible."""
 
 
 def delay_histogram(history: History) -> Element:

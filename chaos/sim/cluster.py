@@ -40,14 +40,14 @@ CLIENTS = 2
 READERS = 1
 READ_EVERY_S = 0.3
 HOSTILE_SELECTORS = 100
-"""Fewer than in a live run: CPU time is not simulated, so more would show nothing new."""
+"""Distinct `run_on` values of the hostile team. CPU time is not simulated, so more would show nothing new."""
 FAULTS_S_MAX = 600.0
 LEADER_POLL_S = 0.05
 WORKER_JOIN_S = (0.5, 8.0)
 """Earliest and latest time at which the worker joins."""
 SETTLED_POLL_S = 0.1
 BUSY_LOOP_CALLBACKS = 20_000
-"""Callbacks per LEADER_POLL_S that indicate a busy loop. About 100 is normal."""
+"""Number of callbacks within LEADER_POLL_S above which a process is in a busy loop. About 100 is normal."""
 
 
 class BusyLoop(Exception):

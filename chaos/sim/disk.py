@@ -71,7 +71,7 @@ class SimulatedMachine:
         self._trace_event("damaged", how)
 
     def explains_errors(self) -> bool:
-        """Return True if an injected fault explains an exception from a process that uses this disk."""
+        """Return True if an injected disk fault could have caused an exception in a process that uses this disk."""
         return self.damaged or self.is_map_full or self.disk_fault is not None
 
     def maybe_fail_log_write(self) -> None:

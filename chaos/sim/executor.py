@@ -16,7 +16,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 FAILED = Outcome(kind=OutcomeKind.FAILED, status=500)
 LONG_OUTPUT = b"more\n" * 300_000
-"""Exceeds the run log limit of one attempt."""
+"""Output size that exceeds the run log limit of one attempt."""
 ACCEPTED = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
 TIMED_OUT = Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response before the timeout")
 

@@ -30,7 +30,7 @@ ROLLING_WAIT_S_MAX = 30.0
 """Seconds after which a rolling restart moves on, even if the previous node is not back."""
 IMMEDIATE_KILL_RATE = 0.25
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
-"""Pause lengths around the heartbeat and election timeouts and the session's suspect, fence, kill and TTL limits."""
+"""Pause durations, chosen to fall just below and above the Raft and session timeouts."""
 CHAIN_POLL_S = 0.01
 CHAIN_POLLS_MAX = 70
 
@@ -44,8 +44,8 @@ SMALL_OFFSET_S_MAX = 3.0
 JUMPS_S = tuple(sign * by_s for sign in (1, -1) for by_s in (0.2, 1.0, 3.0, 10.0, 60.0, 3600.0, 365 * 24 * 3600.0))
 """Clock offsets, from below the correction threshold up to a year."""
 OFFSET_SPACING_S = 10.0
-"""Minimum difference between large clock offsets. Peers remember a clock briefly after it is corrected, so two equal
-offsets could form a majority.
+"""Minimum difference between large clock offsets. Peers briefly remember a node's wrong clock after it is corrected, so
+the same offset on a second node could form a majority.
 """
 DRIFT_S = 8
 CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
@@ -55,7 +55,7 @@ TARGET_SLOWDOWN = 100.0
 WORKER = "w1"
 ZONES = ("a", "b")
 WORKER_TAGS = {"gpu": "yes"}
-"""Tags that only the worker has. If it is absent or may be removed, the first member has them too."""
+"""The worker's tags. If the worker is absent or may be removed, the first member has these tags too."""
 WORKER_CUTS_S = (0.3, 3.0, 9.0)
 WORKER_PAUSES_S = (0.5, 4.0, 9.0)
 REMOVAL_RATE = 0.4
@@ -71,7 +71,7 @@ class FaultInjector:
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster
         self.rng = self._rng_for("none yet")
-        """Generator of the fault being injected. Only that fault may draw from it, and not from a delayed step."""
+        """Random generator of the current fault. Do not use it in a delayed step: the next fault replaces it."""
         self.skewed_node: SimulatedNode | None = None
         """The only node whose wall clock may have a large offset."""
         self.injected: list[Fault] = []
@@ -80,7 +80,7 @@ class FaultInjector:
         return random.Random(f"fault {self.cluster.seed} {label}")
 
     def start(self, done: Callable[[], None]) -> None:
-        """Schedule the plan's faults, then `done`."""
+        """Schedule the plan's faults, and a call of `done` after the last one."""
         plan = self.cluster.plan
         at_s = 0.0
         for number in range(1, plan.steps + 1):
@@ -111,7 +111,10 @@ class FaultInjector:
         self.cluster.loop.call_later(delay_s, maybe, context=NO_PROCESS)
 
     def pick_node(self) -> SimulatedNode:
-        """Pick the leader half of the time, otherwise a random member. The draws do not depend on who leads."""
+        """Pick the leader half of the time, otherwise a random member.
+
+        It always draws the same random numbers, so the fault's other parameters do not depend on who leads.
+        """
         prefer_leader, which, name = self.rng.random() < 0.5, self.rng.random(), self.rng.choice(self.cluster.members)
         leaders = [node for node in self.cluster.nodes.values() if node.is_leader]
         if leaders and prefer_leader:
@@ -433,9 +436,7 @@ def damage(faults: FaultInjector) -> str:
 
 
 def _if_allowed(faults: FaultInjector, act: Callable[[], None]) -> str:
-    """Run `act` only if no other disk is lost. A write is only on a majority of disks, so a second loss could destroy
-    it.
-    """
+    """Run `act` only if all disks are intact: losing a second disk could destroy a committed write."""
     if _all_disks_intact(faults):
         act()
         return ""

@@ -51,7 +51,7 @@ class Endpoint(Protocol):
 
 
 class Queued(NamedTuple):
-    """A message on a throttled link. If the throttle ends, it arrives at `unthrottled_s` or immediately."""
+    """A message on a throttled link. If throttling ends early, it arrives at `unthrottled_s`, or now if that is past."""
 
     handle: VirtualHandle
     arrival_s: float
@@ -61,7 +61,7 @@ class Queued(NamedTuple):
 
 @dataclass(kw_only=True)
 class Connection:
-    """A connection between two nodes. Each end has its own number for it, or None after noticing its loss."""
+    """A connection between two nodes. `numbers` holds each end's ID for it, or None once that end sees it is lost."""
 
     ends: tuple[str, str]
     incarnations: dict[str, int]
@@ -71,7 +71,7 @@ class Connection:
     stalled: dict[str, list[Message]]
     """Messages to each end that are blocked by a cut."""
     former: dict[str, int]
-    """The original `numbers`, for late deliveries."""
+    """The initial `numbers`, kept to deliver late messages after the connection is lost."""
     recent: deque[tuple[str, Message]] = field(default_factory=lambda: deque(maxlen=RECENT))
     """The last messages sent, each with its destination."""
     busy_until_s: dict[str, float] = field(default_factory=dict)
@@ -212,7 +212,7 @@ class Network:
         self.reset_nth(rng.random())
 
     def reset_nth(self, which: float) -> None:
-        """Reset the connection at position `which`, from 0 to 1, in sorted order."""
+        """Reset one connection. `which` is its relative position, from 0 to 1, among the sorted connections."""
         if self.connections:
             pairs = sorted(self.connections)
             self._break(self.connections[pairs[int(which * len(pairs))]])
@@ -316,7 +316,7 @@ class Network:
                 self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=NO_PROCESS)
 
     def _time_out_links(self, links: set[Link]) -> None:
-        """Drop the connections on those of the links that are still cut."""
+        """Drop the connection of each given link that is still cut."""
         for connection in list(self.connections.values()):
             if any(link in self._cuts and link in links for link in (connection.ends, connection.ends[::-1])):
                 self._break(connection)

@@ -20,7 +20,7 @@ WORKER_KIND = "worker"
 FAULTS_PER_WORKER_FAULT = 3
 """Ratio of other faults to worker faults."""
 PRUNING_RATE = 0.05
-"""Fraction of seeds that run long enough to prune history. Finished runs stay a minute; the scan runs each minute."""
+"""Fraction of seeds that run long enough for retention to prune runs, which takes up to two minutes."""
 PRUNING_CALM_S = 70.0
 PRUNING_FAULT_EVERY_S = 6.0
 PRUNING_JOBS = 3
@@ -63,7 +63,7 @@ class Plan:
     faults: tuple[str, ...]
     """The fault kinds to draw from."""
     log_keep_entries: int
-    """Entries kept by log compaction. With few, a restarted node needs a snapshot."""
+    """Entries kept by log compaction. With a low value, a restarted node needs a snapshot."""
     snapshot_chunk_bytes: int
     calm_s: float
     """Minimum time from healing to the end."""

@@ -44,7 +44,9 @@ EDGES = (ANY, VOTE, ACKNOWLEDGEMENT, APPLY, LEASE, CLAIM, RESULT, APPEND)
 
 
 class CrashPoint(NamedTuple):
-    """A point at which to crash: a `moment` of the next Raft step that commits an `edge` (a vote, a claim, ...)."""
+    """A point at which to crash. `edge` selects the next Raft step that commits such a change (a vote, a claim, ...),
+    and `moment` selects when in that step.
+    """
 
     edge: str
     moment: str

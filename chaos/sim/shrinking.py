@@ -1,6 +1,6 @@
-"""Shrink a failing seed to the faults that it needs, by delta debugging (ddmin; Zeller and Hildebrandt, 2002).
+"""Find the smallest set of faults with which a seed fails, by delta debugging (ddmin; Zeller and Hildebrandt, 2002).
 
-A fault's parameters depend only on the seed and its number, so removing one does not change the others.
+A fault's parameters depend only on the seed and the fault's number, so removing one does not change the others.
 """
 
 from __future__ import annotations

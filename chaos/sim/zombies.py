@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from chaos.sim.cluster import SimulatedCluster
 
 ZOMBIE_RATE = 0.5
-"""Fraction of repeated claims that are raced by a report under the previous token."""
+"""Probability that a run's second or later claim is followed by a report under the previous fencing token."""
 
 
 def race_with_zombie(cluster: SimulatedCluster, claim: Claimed) -> None:

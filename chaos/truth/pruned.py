@@ -16,7 +16,7 @@ from statemachine.protocol.codec import decode_command, decode_event
 from statemachine.queries.read_view import ReadView
 
 TAG = b"prune_runs"
-"""Occurs in every encoded prune command. Searching for it avoids decoding the other commands."""
+"""Bytes that occur in every encoded prune command. Searching for them avoids decoding the other commands."""
 
 
 class PrunedRecords:

@@ -52,7 +52,7 @@ class TruthLog:
         self.reports: deque[bytes] = deque(maxlen=REPORTS_KEPT)
         """The most recent encoded Finish commands, for the `echo` fault."""
         self.failures: dict[int, str] = {}
-        """Exceptions that apply contained, by log index. Each one is a violation."""
+        """Exceptions that the state machine caught while applying an entry, by log index. Each one is a violation."""
         self.pruned_records = PrunedRecords()
         self.on_claimed: Callable[[Claimed], None] = lambda claim: None
         """Called when the first replica applies a claim."""
@@ -268,7 +268,8 @@ def _fired(index: int, at_s: float, item: c.FireItem) -> Fired:
 def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Sequence[Truth]:
     """Convert a state machine event to history events.
 
-    `commanded` has the jobs that commands in the same entry changed. An automatic change to one of them is missed.
+    `commanded` holds the IDs of the jobs that commands in the same entry changed. Changes to other jobs are recorded as
+    automatic.
     """
     match decode_event(event.body):
         case ev.JobUpdated(job_id=job_id, version=version) if job_id not in commanded:

@@ -64,7 +64,7 @@ def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
 
 
 class Backlog:
-    """The unfinished work that a chaos run waits for. It is polled often, so it rechecks the last run found first."""
+    """The unfinished work that a chaos test waits for. To keep polling cheap, it first rechecks the last run found."""
 
     def __init__(self) -> None:
         self._found: Run | None = None

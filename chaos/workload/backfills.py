@@ -13,7 +13,7 @@ CANCELLED_AT_ONCE = 0.3
 POLICIES: tuple[OverlapPolicy | None, ...] = (None, None, "allow", "skip", "queue_all", "replace")
 TICKS_MAX, LASTING_TICKS_MAX = 8, 2
 MANY, MANY_TICKS = 0.15, 90
-"""Fraction and size of the backfills of noop jobs that exceed the limit on outstanding runs."""
+"""Fraction of noop jobs' backfills that are large, and their tick count, which exceeds the outstanding run limit."""
 SINCE_S = (1.5, 20.0)
 """Bounds on how long ago a backfill's range ended. Some ranges overlap the job's lifetime."""
 

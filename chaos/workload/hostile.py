@@ -90,13 +90,13 @@ class HostileWorkload:
         )
 
     async def wait_before_faults(self) -> None:
-        """Return when every attack has run for FAULT_FREE_S, or the cluster is too slow to take the flood."""
+        """Wait until every attack has run for FAULT_FREE_S, or give up if the cluster accepts the flood too slowly."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self._flooded.wait(), FLOOD_S_MAX)
         await asyncio.sleep(FAULT_FREE_S)
 
     async def _flood_then_attack(self, flood: Iterator[JobRequest]) -> None:
-        """Flood first: the other attacks use up the team's request allowance, which would throttle the flood."""
+        """Create the flood of jobs, then start the other attacks, which would exhaust the team's rate limit."""
         await asyncio.gather(*(self._send("flood", flood) for _ in range(CONNECTIONS)))
         self._flooded.set()
         await asyncio.gather(*(self._repeat(name, call) for name, call in self._more_attacks.items()))
@@ -113,7 +113,7 @@ class HostileWorkload:
         return await requests.repeat("create", _create(definition), name=name, definition=definition)
 
     async def _probe(self, bystander: Requests) -> None:
-        """Add a lowest-priority job once the slots are taken, then keep writing as its team and as the admin."""
+        """Create a low-priority job for the well-behaved team once all slots are busy, then keep sending writes."""
         admin = self._open(ADMIN)
         await asyncio.sleep(ATTACK_EVERY_S)
         # A concurrency limit keeps its runs from being dispatched ahead of time: each needs a free slot when due.

@@ -22,7 +22,7 @@ WITH_HEARTBEATS = 0.4
 """Fraction of asynchronous jobs that require heartbeats."""
 HEARTBEAT_S = 5.0
 HEARTBEAT_ATTEMPT_S = 8.0
-"""Attempt timeout of jobs with heartbeats. It is longer, so they get only two attempts."""
+"""Attempt timeout of jobs with heartbeats. Because it is long, these jobs get only two attempts."""
 CONTESTED_NAMES = 0.2
 """Fraction of jobs that use a name that other clients also use."""
 CONTESTED_NAMES_MAX = 3
@@ -42,7 +42,7 @@ RUN_ON: tuple[dict[str, str], ...] = (*({},) * 9, {"zone": "a"}, {"zone": "b"}, 
 """Node selectors. Only some nodes have these tags."""
 KEEP_RUNS = (None, None, None, 1, 4)
 KEEP_DAYS = (None, None, None, 0.0005, 0.001)
-"""Retention settings. The day fractions are 43 s and 86 s."""
+"""Retention settings. The `keep_days` values equal 43 s and 86 s."""
 CRON = 0.15
 ONCE = 0.1
 """Fractions of jobs with a cron schedule and with a one-off time."""
@@ -55,7 +55,7 @@ LIMITED_PERIODS_S = (3, 5)
 SPECIAL = 0.3
 """Fraction of jobs that use one of the rarer policies."""
 AT_MOST_ONCE = 0.3
-"""Fraction of the ordinary jobs that must not be repeated after a node loss."""
+"""Fraction of the ordinary jobs that use `at_most_once` delivery."""
 STEADY_S = 2
 QUOTAS = (1, 2, 3, None)
 CRON_SCHEDULES: tuple[tuple[str, str], ...] = (

@@ -13,11 +13,11 @@ from chaos.workload.workload import Client
 from node.interface import HttpTarget, JobRequest
 
 LONG_ATTEMPT_S = 15.0
-"""Well above the session TTL plus an election, so that only a kill ends the attempt before its session ends."""
+"""Attempt duration. It exceeds the session TTL plus an election, so a partitioned node must kill the attempt."""
 CHANGE_EVERY_S = 1.3
-"""Long enough for the next tick to be claimed, and out of phase with the ticks."""
+"""Interval between job changes. It lets the next tick be claimed, and is not a multiple of the tick interval."""
 EDITOR_CLIENTS = 4
-"""Clients that change jobs. Several, because one that calls the isolated node waits out the whole lease."""
+"""Number of clients that change jobs. Several are needed, because a call to the isolated node blocks its client."""
 
 
 async def run_long_job(client: Client) -> None:

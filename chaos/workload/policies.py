@@ -94,7 +94,7 @@ class PolicyJobGenerator:
         }
 
     def _always_fails(self, now_s: float) -> dict[str, Any]:
-        """Return a job whose runs all die, so that it pauses itself, again after each resume."""
+        """Return a job whose runs all end dead, so that it pauses itself again after every resume."""
         return {
             "schedule": f"@every {self._dice.choice([1, 2])}s",
             "target": HttpTarget(url=f"http://sink.example/{ALWAYS_FAILS}"),

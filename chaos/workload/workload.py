@@ -26,10 +26,10 @@ from node.interface import (
 )
 
 LIFTS_MAX = 5
-"""Maximum number of requests to remove the quota before a client stops."""
+"""Maximum number of tries to remove the team's quota when a client stops."""
 SINCE: tuple[ResumeFrom, ...] = ("now", "paused_at")
 REACTS = 0.3
-"""Fraction of the requests that meet a failed node after which the client throttles and pauses."""
+"""Probability that a client calls `throttle_and_pause` after a request hits a failed node."""
 MISUSED = 0.5
 """Fraction of reused idempotency keys that are sent with a different request."""
 UNFINISHED = tuple(state for state in RunState if state not in FINAL_STATES)
