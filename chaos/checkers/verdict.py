@@ -73,7 +73,7 @@ GUARANTEES: Mapping[str, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A checker, its guarantee, and a function that counts the items examined. With none, the check is not exercised."""
+    """A checker, its guarantee, and a function that counts the items examined. Zero means "not exercised"."""
 
     guarantee: str
     checker: Checker

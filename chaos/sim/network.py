@@ -51,7 +51,7 @@ class Endpoint(Protocol):
 
 
 class Queued(NamedTuple):
-    """A message on a throttled link. If throttling ends early, it arrives at `unthrottled_s`, or now if that is past."""
+    """A throttled message. If throttling ends early, it arrives at `unthrottled_s`, or now if that is past."""
 
     handle: VirtualHandle
     arrival_s: float

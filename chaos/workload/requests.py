@@ -132,7 +132,7 @@ class Requests:
         return None
 
     def _record_rejection(self, operation: Operation, error: HoraeError, unknown: bool) -> None:
-        """Record a rejected request. A 404 on a read is a success; on a local read it cannot be checked for staleness."""
+        """Record a rejection. A 404 on a read is a success; on a local read it cannot be checked for staleness."""
         if operation.kind in READS and error.status == NOT_FOUND:
             self._record(operation, result="ok", observed=None if operation.local else FOUND_NOTHING)
             return
