@@ -80,7 +80,6 @@ async def _stop(process: asyncio.subprocess.Process, *, timeout_s: float = 0.0) 
 
 
 def _described(code: int) -> str:
-    """Describe an exit code."""
     if code >= 0:
         return f"exit code {code}"
     name = signal.Signals(-code).name

@@ -26,27 +26,27 @@ class RaftConfig:
     apply_slice_s: float = 0.03
     """Time budget for applying entries in one tick, so that applying cannot starve heartbeats."""
     apply_slice_max_s: float = 0.08
-    """The apply budget grows to the duration of the last commit, up to this limit. With 80 ms commits, a fixed 30 ms
-    budget left a lagging node a quarter of its time for applying, and it never caught up.
+    """Upper limit of the apply budget, which grows to match the duration of the last commit. With a fixed budget, a
+    node with a slow disk spends most of its time committing and never catches up.
     """
     tick_wait_max_s: float = 0.25
     """Maximum interval between two ticks."""
 
     command_bytes_max: int = 240 * 1024
-    """Maximum size of one command. It must fit in an envelope."""
+    """Maximum size of one command. It must be below `envelope_bytes_max`."""
     envelope_bytes_max: int = 256 * 1024
-    """Maximum size of one log entry, which is an envelope of commands."""
+    """Maximum size of an envelope: the encoded batch of commands that forms one log entry."""
     envelope_commands_max: int = 1024
     append_batch_bytes: int = MIB
-    """Size of one append_entries, exceeded by at most one entry. Larger than an envelope: entries are never split."""
+    """Target size of one append_entries message. It must exceed `envelope_bytes_max`, as entries are never split."""
     in_flight_bytes_max: int = 4 * MIB
     """Maximum unacknowledged entry bytes per follower."""
     result_bytes_max: int = MIB
-    """Maximum reply size that the leader returns for a forwarded proposal. Above it, the proposer takes the replies
-    from its own apply.
+    """Maximum size of the replies that the leader sends back for a forwarded proposal. Larger replies are not sent: the
+    proposing node gets them when it applies the entry itself.
     """
     journal_cache_bytes: int = 16 * MIB
-    """Cache of recent entries, so that up-to-date followers cause no disk reads."""
+    """Size of the cache of recent entries, which lets the leader serve up-to-date followers without disk reads."""
 
     proposals_in_flight_max: int = 6
     """Maximum proposals in flight per lane: enough to fill the pipeline, few enough for batches to form."""
@@ -55,7 +55,7 @@ class RaftConfig:
     heartbeats and urgent proposals.
     """
     lane_bytes_min: int = 64 * 1024
-    """Lower bound of a lane's flow control window: about 0.1 s of applying, summed over three nodes."""
+    """Lower bound of a lane's flow control window. Three nodes' windows of this size take about 0.1 s to apply."""
     lane_bytes_max: int = 384 * 1024
     """Upper bound of a lane's flow control window."""
     work_target_s: float = 0.5
@@ -73,7 +73,7 @@ class RaftConfig:
     proposals_pending_max: int = 64
     """Maximum local proposals without a result."""
     appended_bytes_max: int = 2 * MIB
-    """Bytes that a leader appends in one tick, exceeded by at most one proposal. Heartbeats wait for the commit."""
+    """Approximate limit on the bytes that a leader appends per tick, because a long disk write delays heartbeats."""
     forwarded_waiting_max: int = 1024
     """Maximum proposals queued for the leader's next tick. The rest are dropped, and their nodes resend them."""
     reads_pending_max: int = 4096
@@ -86,10 +86,10 @@ class RaftConfig:
     log_keep_entries: int = 1_000_000
     """Number of entries above which the log is compacted, regardless of its size."""
     log_keep_follower_factor: int = 2
-    """Retention multiplier while a responsive follower still needs the entries."""
+    """Factor by which the log may exceed its size and entry limits while a responsive follower needs old entries."""
     log_keep_snapshot_factor: int = 8
-    """Retention multiplier during a snapshot transfer and until the recipient has caught up. It is bounded so that a
-    follower that dies meanwhile cannot fill the disk.
+    """Factor by which the log may exceed its size and entry limits until a snapshot's recipient has caught up. It is
+    bounded so that a follower that dies meanwhile cannot fill the disk.
     """
     compaction_entries_max: int = 512
     """Maximum entries compacted in one tick: less than a millisecond of work."""
@@ -106,7 +106,7 @@ class RaftConfig:
     connection.
     """
     snapshot_lifetime_s: float = 1800.0
-    """Maximum time that a snapshot stays open. It is a read transaction, so LMDB cannot reuse pages meanwhile."""
+    """Maximum time that a snapshot stays open. Its read transaction prevents LMDB from reusing freed pages."""
 
     def validate(self) -> None:
         """Raise ValueError naming the first violated constraint."""
@@ -168,7 +168,7 @@ class RaftConfig:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Identity:
-    """The identity of this node. The store records the cluster and node IDs and does not open with different ones."""
+    """This node's ID, cluster and members. A data directory created with another node or cluster ID is rejected."""
 
     node: str
     members: tuple[str, ...]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class LogError(Exception):
-    """Base class. If `definite` is true, the operation had no effect and never will; otherwise it may have."""
+    """Base class of log errors. `definite` is true if the operation certainly had no effect and never will."""
 
     definite = True
 

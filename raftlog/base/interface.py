@@ -33,9 +33,9 @@ class Lane(IntEnum):
     """
 
     URGENT = 0
-    """Few, small and time-critical: leases, and a bounded number of start requests."""
+    """Small, time-critical commands: lease commands and a limited number of requests to start an attempt."""
     WORK = 1
-    """The node's own work, which cannot be delayed for long."""
+    """Commands that the node itself generates, as opposed to client requests. They tolerate only short delays."""
     CLIENT = 2
     """Client requests. They are throttled first: by higher latency, then by LogOverloaded."""
 
@@ -102,8 +102,10 @@ class Applier(Protocol):
         ...
 
     def unreplayable_index(self, transaction: Transaction, after: int) -> int | None:
-        """Return the last index above `after` whose entry other nodes must not replay, if there is one. The log is
-        compacted up to it, so a node that lacks the entry receives a snapshot."""
+        """Return the last index above `after` whose entry other nodes must not replay, if there is one.
+
+        The log is compacted up to that index, so a node that lacks the entry receives a snapshot instead.
+        """
         ...
 
     def incarnation_of(self, transaction: Transaction, node: str) -> int:
@@ -148,7 +150,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     applied_index: int
     last_index: int
     quorum: bool
-    """True if a quorum (on a leader) or the leader (on a follower) was heard from within `leader_fallback_s`."""
+    """True if this leader heard from a quorum, or this follower from its leader, within `leader_fallback_s`."""
     members: tuple[str, ...]
     """The committed membership."""
     proposals_pending: int = 0
@@ -169,7 +171,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     low_disks: tuple[str, ...] = ()
     """Members known to be low on disk space."""
     rejects_clients: bool = False
-    """True if Lane.CLIENT is rejected because this node, or too many members, is low on disk space."""
+    """True if client writes are rejected because this node, or too many members, is low on disk space."""
 
 
 EventListener = Callable[[int, Sequence[bytes]], None]

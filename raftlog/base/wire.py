@@ -15,13 +15,13 @@ Message = dict[str, Any]
 """A message between nodes. replica/ready.py lists the types and their fields."""
 
 FRAME_BYTES_MAX = 4 * 1024 * 1024
-"""Limit between authenticated nodes: a 1 MiB append_entries plus one more entry, with a wide margin."""
+"""Maximum frame size between authenticated nodes. It is well above the largest append_entries message."""
 HANDSHAKE_FRAME_BYTES_MAX = 4 * 1024
-"""Limit before authentication. It bounds the memory that an unauthenticated peer can consume."""
+"""Maximum frame size before authentication. It limits the memory that an unknown peer can consume."""
 LOCAL_FRAME_BYTES_MAX = 64 * 1024 * 1024
-"""Limit on the Unix socket, which carries the replies and events of one tick."""
+"""Maximum frame size on the Unix socket between the node process and the Raft process."""
 COMPACT_BYTES_MIN = 64 * 1024
-"""Minimum consumed bytes that justify moving the rest of the buffer."""
+"""Number of parsed bytes at which the parser removes them from its buffer, which requires a copy."""
 
 _LENGTH = struct.Struct(">I")
 
@@ -107,4 +107,4 @@ def unpack(content: bytes) -> Any:
 
 
 def _reject_extension(code: int, data: bytes) -> Any:
-    raise ValueError(f"extension type {code}")
+    raise ValueError(f"unsupported msgpack extension type {code}")

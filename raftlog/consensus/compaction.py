@@ -30,8 +30,8 @@ class Compactor:
     ) -> None:
         """Compact a bounded number of entries. Called once per tick.
 
-        The callables return the highest index that may be compacted without affecting, respectively, followers that
-        replicate from the log and snapshot recipients; infinity if there are none.
+        `for_followers` returns the lowest index that responsive followers still need, and `for_snapshots` the lowest
+        that snapshot recipients need. Each returns infinity if there is no such node.
         """
         if (self._journal.last_index, applied_index) == self._seen:
             return

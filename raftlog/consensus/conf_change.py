@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 
 class ConfChanges(Snapshots):
-    """The membership layer of `Core`. It must not define properties; see `Core`."""
+    """The membership layer of `Core`. Do not add `@property`: PySyncObj reads every attribute before initialization."""
 
     _pending_change: tuple[int, Members] | None = None
     """The (term, members) to append in the next tick, if this node is still the leader in that term."""
@@ -29,7 +29,7 @@ class ConfChanges(Snapshots):
     # Queries and requests.
 
     def has_applied_own_term(self) -> bool:
-        """Return True once this leader has applied its no-op, so its commit index covers all acknowledged writes."""
+        """Return True once this leader has applied the first entry of its term, and therefore all earlier writes."""
         return self.is_leader() and self.applied_index() >= int(self._SyncObj__noopIDx)
 
     def committed_members(self) -> tuple[str, ...]:
@@ -53,7 +53,7 @@ class ConfChanges(Snapshots):
         if not self._could_commit(members):
             lagging = ", ".join(member for member in members if not self._is_caught_up(member))
             raise MembershipChangeRejected(
-                f"the change would leave no quorum without {lagging}; start or remove that node first"
+                f"the change would leave no quorum without {lagging}; start or remove the lagging nodes first"
             )
         self._pending_change = self.term(), members
 
@@ -130,7 +130,7 @@ class ConfChanges(Snapshots):
         self._followers[node.id].members = message["members"]
 
     def _check_initial_members(self, peer: str, initial_members: Members) -> None:
-        """Reject a peer with different initial members, because each group could form its own quorum."""
+        """Raise MessageRejected if `peer` was bootstrapped with different members, which could cause split brain."""
         own = self._journal.membership.initial_members
         if self._joining.has_joined() and initial_members.keys() != own.keys():
             raise MessageRejected(
@@ -141,7 +141,7 @@ class ConfChanges(Snapshots):
     def _may_count(self) -> bool:
         """Return True if this node's acknowledgements may count toward a quorum.
 
-        Those of a worker that uses a member's ID must not: it never campaigns, so entries committed with its help could
+        A worker that uses a member's ID must not count. It never campaigns, so entries committed with its help could
         leave the cluster without an electable node.
         """
         return self._joining.has_joined() and not (self._is_learner and self._node in self._members)
@@ -157,9 +157,10 @@ class ConfChanges(Snapshots):
             self._sync_membership()
 
     def _must_withhold_entries(self, peer: PeerNode) -> bool:
-        """Return True if `peer` is being removed and must not receive entries until the removal is committed.
+        """Return True if `peer` must receive no entries, because it is not a member and a change is uncommitted.
 
-        Otherwise it could be the only node with the entry, and would neither campaign nor vote for a shorter log.
+        Otherwise a node being removed could hold the only copy of its removal. It would then neither campaign nor vote
+        for a node with a shorter log, which could block elections.
         """
         return peer.id not in self._members and self._has_uncommitted_change()
 

@@ -95,7 +95,7 @@ class Core(ConfChanges):
     # Read index.
 
     def next_append_seq(self) -> int:
-        """Return the sequence number of the next append_entries. A quorum's echo of it confirms leadership."""
+        """Return the sequence number that the next append_entries message will carry."""
         return self._append_seq + 1
 
     def is_echoed(self, seq: int) -> bool:
@@ -104,7 +104,7 @@ class Core(ConfChanges):
         return 1 + echoes >= self._majority
 
     def _confirmed_seq(self) -> int:
-        """Return the highest sequence number that a quorum has echoed."""
+        """Return the highest append_entries sequence number to which a quorum has responded."""
         echoed = sorted([self._followers[peer.id].echoed_seq for peer in self._peers], reverse=True)
         return self._append_seq if self._majority == 1 else echoed[self._majority - 2]
 
@@ -135,7 +135,7 @@ class Core(ConfChanges):
         self._snapshots_in.step(self.commit_index())
 
     def send_pending_appends(self, read_seq: int) -> None:
-        """Send append_entries to each follower that lacks entries, the commit index or sequence number `read_seq`."""
+        """Send append_entries to followers that lack entries or the commit index, or must confirm a pending read."""
         if not self.is_leader():
             return
         for peer in self._known.values():
@@ -184,7 +184,7 @@ class Core(ConfChanges):
             term = self._journal.entry(previous_index)[2]
             if term != message["prevLogTerm"]:
                 raise LogFatalError(
-                    f"entry {previous_index} is committed in term {term}, but {node.id} has another term"
+                    f"entry {previous_index} is committed in term {term}, but leader {node.id} has a conflicting entry"
                 )
 
     def _reject_stale_leader(self, node: PeerNode) -> None:

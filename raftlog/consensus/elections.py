@@ -71,7 +71,7 @@ class PreVotes:
 
 
 class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untyped
-    """The election layer of `Core`. It must not define properties; see `Core`."""
+    """The election layer of `Core`. Do not add `@property`: PySyncObj reads every attribute before initialization."""
 
     _SyncObj__raftState: int
     _SyncObj__raftCurrentTerm: int
@@ -126,7 +126,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         return peer in self._known and self._known[peer] in self._SyncObj__connectedNodes
 
     def has_quorum(self) -> bool:
-        """Return True if a quorum (on a leader) or the leader (elsewhere) was heard within `leader_fallback_s`."""
+        """Return True if this leader heard from a quorum, or this follower from its leader, in `leader_fallback_s`."""
         oldest = self._clock() - self._config.leader_fallback_s
         if not self.is_leader():
             return self.leader() is not None and self._heard_leader_at > oldest
@@ -223,9 +223,10 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         return self.is_leader() or (self.leader() is not None and has_recent_contact)
 
     def _on_vote_request(self, node: PeerNode, message: Message) -> None:
-        """Pass a vote request to PySyncObj, or ignore it, including its higher term.
+        """Pass a vote request to PySyncObj, or ignore it without adopting its term.
 
-        It is ignored if this node has not joined ("wiped-disk vote") or has an active leader ("disruptive node").
+        A request is ignored if this node is still catching up from an empty disk ("wiped-disk vote"), or if it has an
+        active leader and the request is not part of a leadership transfer ("disruptive node").
         """
         if not self._joining.has_joined() or (self._has_active_leader() and not message["transfer"]):
             return
@@ -251,7 +252,8 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
     def _on_pre_vote_response(self, node: PeerNode, message: Message) -> None:
         """Count a granted pre-vote, or adopt the responder's higher term.
 
-        The responder may have a higher term but an older log. No node could win unless this one adopts that term.
+        If the responder has a higher term but an older log, no node can win an election until this node adopts that
+        term.
         """
         if self._has_active_leader():
             return

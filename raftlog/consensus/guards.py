@@ -38,7 +38,7 @@ _NUMBERS: Final[dict[str, tuple[str, ...]]] = {
     "barrier": ("id",),
     "barrier_result": ("id", "index"),
 }
-"""The accepted message types and their integer fields. All others are rejected ("unsafe remote commands")."""
+"""The accepted message types, each with its integer fields. Other types are rejected ("unsafe remote commands")."""
 
 
 def check_message(message: Message, config: RaftConfig) -> None:
@@ -49,9 +49,9 @@ def check_message(message: Message, config: RaftConfig) -> None:
     for name in _NUMBERS[kind]:
         number = message.get(name)
         if type(number) is not int or not 0 <= number <= NUMBER_MAX:
-            raise MessageRejected(f"{kind}: invalid {name} {number!r}")
+            raise MessageRejected(f"{kind}: {name} must be a non-negative 64-bit integer, not {number!r}")
     if "founders" in message and not is_members(message["founders"]):
-        raise MessageRejected(f"{kind}: invalid initial members")
+        raise MessageRejected(f"{kind}: the initial members must be a map of node IDs to addresses")
     check_content = _CONTENTS.get(kind)
     if check_content is not None:
         check_content(message, config)
@@ -60,12 +60,12 @@ def check_message(message: Message, config: RaftConfig) -> None:
 def _check_append(message: Message, config: RaftConfig) -> None:
     entries = message.get("entries")
     if not isinstance(entries, list) or message["prevLogTerm"] > message["term"]:
-        raise MessageRejected("append_entries: entries is missing, or prevLogTerm exceeds term")
+        raise MessageRejected(f"append_entries: entries must be a list, and prevLogTerm at most term {message['term']}")
     index, term = message["prevLogIdx"], message["prevLogTerm"]
     for entry in entries:
         index += 1
         if not _is_entry(entry, index, config) or not term <= entry[2] <= message["term"]:
-            raise MessageRejected(f"append_entries: invalid entry {index}")
+            raise MessageRejected(f"append_entries: entry {index} is malformed, too large or out of order")
         term = entry[2]
 
 
@@ -78,7 +78,10 @@ def _is_entry(entry: Any, index: int, config: RaftConfig) -> bool:
 
 
 def is_payload(payload: bytes, config: RaftConfig) -> bool:
-    """Return True if the payload is small enough never to be split and has a type that is applied without pickle."""
+    """Return True if an entry's payload is within the size limit and is a proposal, no-op or membership change.
+
+    PySyncObj would split a larger payload, and would unpickle other types.
+    """
     if len(payload) > config.envelope_bytes_max + len(REGULAR):
         return False
     return payload[:1] == REGULAR or payload == NO_OP or decode_change(payload) is not None
@@ -88,7 +91,7 @@ def _check_append_response(message: Message, config: RaftConfig) -> None:
     if not all(type(message.get(name)) is bool for name in ("reset", "success", "joined")):
         raise MessageRejected("next_node_idx: reset, success and joined must be booleans")
     if message["next_node_idx"] < 1:
-        raise MessageRejected("next_node_idx: the index must be at least 1")
+        raise MessageRejected("next_node_idx: the next log index that the follower requests must be at least 1")
 
 
 def _check_vote_request(message: Message, config: RaftConfig) -> None:
@@ -110,27 +113,30 @@ def _check_result(message: Message, config: RaftConfig) -> None:
 def _check_propose(message: Message, config: RaftConfig) -> None:
     envelope = message.get("envelope")
     if type(envelope) is not bytes or len(envelope) > config.envelope_bytes_max:
-        raise MessageRejected("propose: envelope is missing or exceeds envelope_bytes_max")
+        raise MessageRejected(f"propose: the encoded proposal is missing or exceeds {config.envelope_bytes_max} bytes")
 
 
 def _check_offer(message: Message, config: RaftConfig) -> None:
     if message["index"] < 1 or message["index_term"] > message["term"]:
-        raise MessageRejected("snapshot_offer: index is below 1, or index_term exceeds term")
+        raise MessageRejected(
+            f"snapshot_offer: the snapshot's last index {message['index']} must be at least 1, and its last term "
+            f"{message['index_term']} must not be newer than the sender's term {message['term']}"
+        )
     if message.get("members") is not None:
         _check_members(message, config)
 
 
 def _check_members(message: Message, config: RaftConfig) -> None:
     if not is_members(message.get("members")):
-        raise MessageRejected(f"{message['type']}: invalid members")
+        raise MessageRejected(f"{message['type']} message: 'members' must be a non-empty map of node IDs to addresses")
 
 
 def _check_chunk(message: Message, config: RaftConfig) -> None:
     data, digest = message.get("data"), message.get("digest")
     if type(data) is not bytes or len(data) > config.snapshot_chunk_bytes_max:
-        raise MessageRejected("snapshot_chunk: data is missing or exceeds snapshot_chunk_bytes_max")
+        raise MessageRejected(f"snapshot_chunk: data is missing or exceeds {config.snapshot_chunk_bytes_max} bytes")
     if type(digest) is not bytes or len(digest) not in (0, SNAPSHOT_DIGEST_BYTES):
-        raise MessageRejected("snapshot_chunk: invalid digest")
+        raise MessageRejected(f"snapshot_chunk: the digest must be empty or {SNAPSHOT_DIGEST_BYTES} bytes long")
 
 
 def _check_snapshot_response(message: Message, config: RaftConfig) -> None:
@@ -159,7 +165,7 @@ def forwarded_proposal(peer: str, envelope: bytes) -> Proposal:
     except EnvelopeMalformed as malformed:
         raise MessageRejected(f"propose: {malformed}") from malformed
     if proposal.node != peer:
-        raise MessageRejected(f"propose: the proposal belongs to another node, {proposal.node!r}")
+        raise MessageRejected(f"propose: node {peer!r} sent a proposal that belongs to node {proposal.node!r}")
     return proposal
 
 
@@ -193,7 +199,7 @@ def is_new_rejection(message: Message, rejection_floor: int) -> bool:
 
 
 def next_index_after_ack(success_next: int, before: int) -> int:
-    """Return the next index after an acknowledgement, without resending entries in flight ("next-index rewind")."""
+    """Return the next index to send. It never decreases, or entries in flight would be resent ("next-index rewind")."""
     return max(success_next, before)
 
 
@@ -208,7 +214,7 @@ def digests_match(received_digest: bytes, sent_digest: bytes) -> bool:
 
 
 def is_newer_snapshot(index: int, commit_index: int) -> bool:
-    """Return True if the snapshot is ahead of this node. An older one would undo entries ("stale snapshot")."""
+    """Return True if the snapshot is past the commit index. An older snapshot would undo entries ("stale snapshot")."""
     return index > commit_index
 
 
@@ -222,18 +228,18 @@ def next_index_after_snapshot(index: int, last_index: int) -> int:
 
 
 def compaction_limit(limit: float, needed_index: float) -> float:
-    """Limit compaction to what a follower no longer needs, or it would need another snapshot ("snapshot loop")."""
+    """Cap compaction at the index that a follower needs, so that it needs no further snapshot ("snapshot loop")."""
     return min(limit, needed_index)
 
 
 def was_sent_whole_log(next_index: int, last_index: int) -> bool:
     """Return True if a follower has been sent the whole log.
 
-    A transfer to a lagging follower would block appends until the transfer times out.
+    A leadership transfer to a lagging follower would block writes until the transfer times out.
     """
     return next_index > last_index
 
 
 def is_durable(commit_index: int, durable_index: int) -> bool:
-    """Return True if the commit index is on the leader's own disk, as it must be for the leader to count itself."""
+    """Return True if every committed entry is on the leader's own disk. The leader counts itself in each quorum."""
     return commit_index <= durable_index

@@ -6,15 +6,15 @@ from raftlog.storage.meta import MetaStore
 
 
 class Joining:
-    """The decision whether this node may vote, campaign and count toward a quorum.
+    """A gate that keeps a node with an empty data directory from voting or counting toward a quorum too early.
 
-    An empty store started without the bootstrap flag may have lost earlier votes and acknowledgements. It joins,
-    durably, once both conditions hold:
+    Unless it was bootstrapped, the node may have lost a disk that held votes and acknowledged entries. It joins, and
+    records that on disk, once both conditions hold:
 
-    1. A quorum without it has confirmed the leader after this node first heard from that leader. Otherwise the leader
-    might have been deposed with the lost store's help.
-    2. It has applied everything that the leader's log held at that time, including an entry of the leader's term. That
-    covers everything committed with the lost store's help.
+    1. A quorum of other nodes has confirmed the leader since this node first heard from that leader. Otherwise the
+    leader might already have been deposed by a vote that this node no longer remembers.
+    2. This node has applied everything that the leader's log held at that time, including an entry of the leader's
+    term. That covers every committed entry that this node acknowledged before it lost the disk.
     """
 
     def __init__(self, meta: MetaStore) -> None:
@@ -29,7 +29,7 @@ class Joining:
         return self._joined
 
     def heard(self, term: int, leader_last_index: int, seq: int, confirmed_seq: int) -> None:
-        """Record append_entries `seq` from the leader of `term`. A quorum has echoed up to `confirmed_seq`."""
+        """Record an append_entries from the leader. `confirmed_seq` is the latest that a quorum has responded to."""
         if self._joined:
             return
         if term != self._term:
@@ -39,7 +39,7 @@ class Joining:
         self._maybe_join()
 
     def applied(self, entry_term: int, index: int) -> None:
-        """Record that the entry at `index` was applied. Joining is written in the same transaction."""
+        """Record that the entry at `index` was applied, and join the cluster if this node has now caught up."""
         if not self._joined and entry_term == self._term and index >= self._target_index:
             self._has_applied = True
             self._maybe_join()

@@ -16,7 +16,7 @@ class LeaderTransfer:
         self.target: str | None = None
         """The follower to transfer to, or None if no transfer is in progress."""
         self.timeout_now_sent = False
-        """timeout_now is sent only once, because the target campaigns immediately or not at all."""
+        """True once the target has been told to campaign. This is not repeated: it campaigns immediately or never."""
         self.ends_at = float("inf")
 
     def start(self, target: str, ends_at: float) -> None:

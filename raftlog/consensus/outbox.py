@@ -15,15 +15,15 @@ IMMEDIATE: Final = frozenset(
         *("snapshot_offer", "snapshot_chunk", "members"),
     }
 )
-"""Messages that claim nothing about this node's disk. Entries count only when the receiver acknowledges them, a read
-index is already committed, a snapshot is read from committed state, and pre-votes are not binding.
+"""Message types that may be sent before the tick's commit, because they do not depend on this node's unsaved writes:
+entries count only once acknowledged, read indexes and snapshots cover committed data, and pre-votes are not binding.
 """
 HELD: Final = frozenset({"next_node_idx", "request_vote", "response_vote", "result", "snapshot_answer"})
-"""Messages that claim something is durable on this node. They are sent after the tick's commit."""
+"""Message types that are held until the tick's commit, because they promise that something is on this node's disk."""
 
 
 class Outgoing(NamedTuple):
-    """A message to send, in list order, on the peer's current connection. It is dropped if there is none."""
+    """A message for a peer. It is dropped if the peer is not connected."""
 
     peer: str
     message: Message
@@ -55,7 +55,7 @@ class Outbox(Transport):  # type: ignore[misc]  # the library is untyped
         elif kind in IMMEDIATE:
             self.immediate.append(Outgoing(peer, message))
         else:
-            raise LogFatalError(f"message type {kind!r} is neither immediate nor held")
+            raise LogFatalError(f"message type {kind!r} must be listed in IMMEDIATE or HELD")
 
     def take(self) -> tuple[list[Outgoing], list[Outgoing]]:
         """Return and clear the (immediate, held) messages."""

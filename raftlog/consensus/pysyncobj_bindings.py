@@ -34,7 +34,7 @@ OVERRIDDEN: Final = {
     f"{_P}__setState": f"{_P}__onMessageReceived",
     f"{_P}__sendNextNodeIdx": f"{_P}__onMessageReceived",
 }
-"""Each overridden method and one PySyncObj method that calls it. An override that is never called has no effect."""
+"""Each overridden method, mapped to a PySyncObj method that must call it. `verify_library` checks these calls."""
 
 CALLED: Final = (
     f"{_P}__setCurrentTerm",

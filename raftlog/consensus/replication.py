@@ -21,11 +21,13 @@ class Progress:
     sent_seq: int = 0
     sent_commit_index: int = 0
     echoed_seq: int = 0
-    """Updated only after the follower has joined, because an empty store's responses do not confirm leadership."""
+    """The highest sequence number that the follower has responded to. Responses before it has joined are ignored,
+    because a node that may have lost its disk cannot confirm leadership.
+    """
     rejection_floor: int = 0
     """Rejections of messages up to this sequence number have already been handled."""
     has_joined: bool = False
-    """The value last reported on this connection; see `Joining`."""
+    """True if the follower has reported, on this connection, that it may count toward a quorum (see `Joining`)."""
     members: Members = field(default_factory=dict)
     """The membership that this peer last reported. Followers also track it for each other."""
 
@@ -61,7 +63,7 @@ class AppendResponse(NamedTuple):
     reset: bool
     success: bool
     joined: bool = True
-    """See `Joining`."""
+    """True if the sender may count toward a quorum (see `Joining`)."""
 
     def message(self) -> Message:
         return {
@@ -105,7 +107,7 @@ def _merged(earlier: list[AppendResponse], response: AppendResponse) -> list[App
 
 
 class VoteTracker:
-    """The voters for this node in the current term, so that a repeated vote counts once ("duplicate vote")."""
+    """The nodes that voted for this node in the current term, so that each counts only once ("duplicate vote")."""
 
     def __init__(self) -> None:
         self._term = 0

@@ -29,7 +29,7 @@ class IncomingSnapshot:
     """The snapshot's number. Together with `term`, it identifies the snapshot."""
     index: int
     index_term: int
-    """The term of the entry at `index`, the last one included."""
+    """The term of the last entry that the snapshot includes."""
     chunk: int = 0
     """The number of the next expected chunk."""
     digest: bytes = b""
@@ -101,7 +101,7 @@ class SnapshotReceiver:
             self._reject(peer, message, "digest mismatch")
             return None
         if not self._applier.install(self._disk.transaction, index=receiving.index):
-            self._reject(peer, message, f"its index is not {receiving.index}")
+            self._reject(peer, message, f"its content does not match the offered index {receiving.index}")
             return None
         self._put(None)
         self._staging_is_empty = False

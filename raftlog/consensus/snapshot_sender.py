@@ -21,8 +21,8 @@ from raftlog.consensus.outbox import Outbox
 logger = logging.getLogger(__name__)
 
 STALLED_S = 3.0
-"""The offer is repeated after this long without progress, because a follower ignores chunks while it knows no leader.
-Its response comes after all chunks already sent, so a follower that is merely slow causes no resend.
+"""Time without progress after which the snapshot is offered again, because a follower ignores chunks while it knows no
+leader. A follower that is merely slow responds after it has processed the chunks in flight, so none are resent.
 """
 
 
@@ -96,7 +96,7 @@ class SnapshotSender:
         """The number of snapshots that followers have installed."""
 
     def needed_index(self) -> float:
-        """Return the open snapshot's index, after which its recipients need the log, or infinity if none is open."""
+        """Return the open snapshot's index, or infinity if none is open. Later entries must not be compacted."""
         return float("inf") if self._snapshot is None else self._snapshot.state.index
 
     def connected(self, peer: str) -> None:
@@ -165,7 +165,7 @@ class SnapshotSender:
 
     def _start(self, peer: str, transfer: Transfer, snapshot: OpenSnapshot, chunk: int) -> None:
         if not snapshot.has(chunk):
-            raise MessageRejected(f"response from {peer} refers to snapshot chunks that were not read")
+            raise MessageRejected(f"{peer} asked to resume the snapshot at chunk {chunk}, which was never sent")
         transfer.is_ready, transfer.acknowledged, transfer.sent = True, chunk, chunk
         transfer.progress_at = self._clock()
 
@@ -175,7 +175,7 @@ class SnapshotSender:
                 del self._transfers[peer]
         snapshot = self._snapshot
         if snapshot is not None and (now >= snapshot.expires_at or snapshot.state.index < first_index):
-            logger.warning("abandoned the snapshot at index %d: too old", snapshot.state.index)
+            logger.warning("stopped sending the snapshot at index %d: the transfer took too long", snapshot.state.index)
             self.close()
 
     def _open(

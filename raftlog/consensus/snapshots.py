@@ -32,7 +32,7 @@ from raftlog.storage.meta import MetaStore
 
 
 class Snapshots(Elections):
-    """The snapshot layer of `Core`. It must not define properties; see `Core`."""
+    """The snapshot layer of `Core`. Do not add `@property`: PySyncObj reads every attribute before initialization."""
 
     _SyncObj__raftCommitIndex: int
     _SyncObj__raftLastApplied: int
@@ -158,7 +158,7 @@ class Snapshots(Elections):
         self._catching_up[node.id] = self._journal.last_index
 
     def _needs_snapshot(self, peer: PeerNode) -> bool:
-        """Return True if the follower needs the first retained entry or an earlier one. The first has only a term."""
+        """Return True if the follower needs compacted entries. The oldest retained entry counts as compacted."""
         return bool(self._SyncObj__raftNextIndex[peer] <= self._journal.first_index)
 
     def _needed_by_followers(self) -> float:

@@ -16,13 +16,13 @@ from raftlog.ipc.fair_queue import FairQueue
 from raftlog.ipc.flow_control import FlowControlWindow
 
 HEADER_BYTES: Final = 512
-"""Space reserved for the envelope's own fields."""
+"""Bytes reserved in each log entry for the proposal's ID and other header fields."""
 COMMAND_HEADER_BYTES: Final = 5
 FLOW_TURN_BYTES: Final = 16 * 1024
 
 
 class PendingCommand:
-    """A command without a result. `slot` belongs to the caller, which stores a future in it."""
+    """A command that is waiting for its result. The caller keeps the future for that result in `slot`."""
 
     __slots__ = ("batch", "command", "flow", "lane", "slot")
 
@@ -79,12 +79,12 @@ class _Queue:
             self.waiting_bytes -= len(waiting.command)
 
     def can_send(self) -> bool:
-        """Return True if a command is queued and the lane is below its limits, as an idle lane always is."""
+        """Return True if a command is queued and the lane is below its limits on batches and bytes in flight."""
         capacity = self.batches_in_flight < self._config.proposals_in_flight_max
         return bool(self.waiting) and capacity and self.bytes_in_flight < self.window.bytes
 
     def take_batch(self) -> list[PendingCommand]:
-        """Dequeue at most half a window, so that the next batch can form while this one is in flight."""
+        """Dequeue a batch of at most half the flow control window, so that two batches can be in flight at once."""
         items: list[PendingCommand] = []
         capacity = self._config.envelope_bytes_max - HEADER_BYTES
         wanted = capacity - min(self._config.batch_bytes_max, self.window.bytes // 2)
@@ -108,7 +108,7 @@ class _Queue:
 
 
 class Batcher:
-    """The batcher for one incarnation. Proposals are numbered from 1, and `now_s` comes from one monotonic clock."""
+    """The batcher of one node's commands. Proposals are numbered from 1, and `now_s` is monotonic time in seconds."""
 
     def __init__(self, config: RaftConfig) -> None:
         self._config = config

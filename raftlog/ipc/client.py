@@ -210,9 +210,9 @@ class LogClient(asyncio.Protocol):
         if waiting.slot.done():
             return
         if waiting.batch is None:
-            waiting.slot.set_exception(LogOverloaded(f"not sent after {timeout_s:g} s in the queue"))
+            waiting.slot.set_exception(LogOverloaded(f"the command timed out after {timeout_s:g} s in the queue"))
         else:
-            waiting.slot.set_exception(OutcomeUnknown(f"no result within {timeout_s:g} s"))
+            waiting.slot.set_exception(OutcomeUnknown(f"the command had no result within {timeout_s:g} s"))
         self._abandon(waiting)
 
     def _abandon(self, waiting: PendingCommand) -> None:
@@ -287,7 +287,7 @@ class LogClient(asyncio.Protocol):
     def _on_hello(self, version: int, incarnation: int, status: dict[str, Any]) -> None:
         if version != protocol.VERSION or self._hello.done():
             raise WireError(
-                f"unexpected hello with local protocol version {version}; expected {protocol.VERSION}, once"
+                f"the Raft process sent a second hello, or uses protocol version {version}, not {protocol.VERSION}"
             )
         self._incarnation = incarnation
         self._status = protocol.status_from(status)

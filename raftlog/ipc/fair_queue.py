@@ -11,7 +11,7 @@ T = TypeVar("T", bound=Hashable)
 
 
 class FairQueue(Generic[T]):
-    """First in, first out within a flow; round-robin between flows. A flow's turn ends after `quantum` of cost."""
+    """A queue that serves flows (senders) round-robin, each in FIFO order and for `quantum` of item cost per turn."""
 
     def __init__(self, quantum: int) -> None:
         self._quantum = quantum

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 GROWTH_BYTES: Final = 8 * 1024
-"""The increase for each proposal that meets the latency target while more commands are queued."""
+"""Bytes added to the window when a proposal meets the latency target while more commands are queued."""
 SHRINK_FACTOR: Final = 0.7
 
 
@@ -25,7 +25,7 @@ class FlowControlWindow:
         self._shrunk_s = float("-inf")
 
     def on_result(self, *, sent_s: float, now_s: float, has_backlog: bool) -> None:
-        """Adjust the window for a completed proposal. One sent before the last decrease does not shrink it again."""
+        """Adjust the window to a proposal's latency. Proposals sent before the last decrease cannot shrink it again."""
         if now_s - sent_s <= self._target_s:
             if has_backlog:
                 self.bytes = min(self.bytes + GROWTH_BYTES, self._bytes_max)

@@ -1,4 +1,4 @@
-"""The Unix socket server of the Raft process. It has one client, the node process, and finishes when that leaves."""
+"""The Unix socket server of the Raft process. It stops when its only client, the node process, disconnects."""
 
 from __future__ import annotations
 

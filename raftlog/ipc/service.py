@@ -18,8 +18,8 @@ STATUS_PERIOD_S: Final = 1.0
 """Maximum age of the indexes in the client's status. Role, leader, term and quorum changes are sent immediately."""
 
 CLIENT_SILENCE_S: Final = 3.0
-"""A healthy node process sends a request every second. If the leader's is silent for this long, it is hung and cannot
-do the leader's work (expiring sessions, moving buckets), so leadership is transferred.
+"""Time without a request after which the leader's node process counts as hung and leadership is transferred. A healthy
+node process sends a request every second; a hung one cannot expire sessions or move buckets.
 """
 
 SHAPES: Final[dict[str, tuple[type, ...]]] = {

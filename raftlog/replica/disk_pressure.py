@@ -32,11 +32,11 @@ from raftlog.replica.ready import Ready
 logger = logging.getLogger(__name__)
 
 CHECK_PERIOD_S: Final = 0.1
-"""Interval between disk checks. At 100 MB/s, 10 MB is written meanwhile: a sixth of the lower threshold."""
+"""Interval between disk checks. It is short enough that writes at 100 MB/s cannot skip the FULL threshold."""
 TRANSFER_PERIOD_S: Final = 2.0
 """Interval between leadership transfer attempts. Each failed attempt blocks clients for 0.6 s."""
 READERS_PERIOD_S: Final = 10.0
-"""Interval between checks for readers that died in a transaction."""
+"""Interval between checks for LMDB read transactions left open by dead processes."""
 ISOLATE_AFTER_S: Final = 1.0
 """Time that a leader with a full disk spends on leadership transfer before it disconnects."""
 META_PAGES: Final = 2
@@ -60,15 +60,15 @@ class Level(IntEnum):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DiskLimits:
-    """Free space thresholds. On a small file system both scale down, so that the reserve is at most `share` of it."""
+    """Free space thresholds. If `reserve_bytes` exceeds `share` of the disk's size, both are reduced in proportion."""
 
     reserve_bytes: int = 256 * MIB
-    """The LOW threshold. A busy cluster's own work writes a few MB/s, which leaves minutes to free space."""
+    """Free space below which client writes are rejected (LOW). Other writes take minutes to use up this reserve."""
     stop_bytes: int = 64 * MIB
-    """The FULL threshold. The largest commits write several MiB, and committed entries must still be applied."""
+    """Free space below which the node disconnects (FULL). It leaves enough to apply entries already committed."""
     share: float = 0.1
     recovery: float = 1.25
-    """Hysteresis: a level ends only when free space reaches this multiple of its threshold."""
+    """Hysteresis: the node leaves LOW or FULL only when free space reaches this multiple of that threshold."""
 
     def validate(self) -> None:
         """Raise ValueError naming the violated constraint."""
@@ -136,7 +136,7 @@ class DiskMonitor:
         self._level = Level.OK
         self._free_bytes: int | None = None
         self._rejected_clients = False
-        """The value in the last status delivered."""
+        """The value of `rejects_clients` in the last status sent to the node process."""
         self._check_at_s = clock()
         self._transfer_at_s = float("-inf")
         self._full_since_s = float("-inf")
@@ -180,7 +180,7 @@ class DiskMonitor:
         return sorted(peer for peer, low in self._low.items() if not low and peer in self._node.status.members)
 
     def _transfer_leadership(self, now_s: float) -> None:
-        """Transfer leadership to each candidate in rotation, because the first one may be lagging."""
+        """Transfer leadership to a member with free space. Attempts rotate among them, because one may be lagging."""
         transferees = self._transferees()
         if transferees:
             transferee = transferees[int(now_s / TRANSFER_PERIOD_S) % len(transferees)]
@@ -210,7 +210,7 @@ class DiskMonitor:
         if message.get("type") != MESSAGE:
             self._node.receive(peer, message, connection=connection)
         elif message.keys() != {"type", "low"} or type(message["low"]) is not bool:
-            raise MessageRejected("disk: invalid fields")
+            raise MessageRejected("disk message: expected only 'type' and a boolean 'low'")
         elif self._connections.get(peer) == connection:
             self._low[peer] = message["low"]
 

@@ -51,9 +51,9 @@ logger = logging.getLogger(__name__)
 RECOVERABLE_ERRORS = (CommandTooLarge, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected, MessageRejected)
 """Errors that leave the node unchanged and usable."""
 TIMER_SLACK_S = 0.001
-"""PySyncObj's timers fire strictly after their deadline."""
+"""Delay added to each deadline, because PySyncObj's timers fire only after their deadline has passed."""
 INCARNATIONS_SKIPPED = 1000
-"""A generous bound on the incarnations of a lost store whose proposals are not yet visible in the state."""
+"""Amount by which the incarnation (restart counter) jumps after a disk loss, so that proposal IDs are not reused."""
 
 
 class CallGuard:
@@ -190,7 +190,7 @@ class RaftNode:
         return self._status
 
     def peers_to_connect(self) -> Members:
-        """Return the nodes to connect to. Without a leader, the membership may be stale, so other hints are added."""
+        """Return the members to connect to. Without a quorum they may be outdated, so add all other known peers."""
         members = self._journal.membership.members
         return (
             members if self._status.quorum else {**self._identity.addresses, **members, **self._core.reported_members()}
@@ -316,9 +316,9 @@ class RaftNode:
             raise LogOverloaded("this node has a new data directory and is still catching up")
 
     def _maybe_renew_incarnation(self) -> None:
-        """Move to an unused incarnation once a new store has joined and its state shows the earlier ones.
+        """Skip to an unused incarnation (restart counter) once a node that lost its disk has caught up.
 
-        Otherwise new proposals and reads could be confused with those from before the disk was lost.
+        Otherwise new proposals and reads could have the same IDs as those from before the disk was lost.
         """
         if self._needs_incarnation and self._meta.joined():
             used = self._applier.incarnation_of(self._disk.transaction, self._identity.node)

@@ -73,7 +73,7 @@ class LocalProposals:
         return Result(proposal_id[1], proposal_id[2], replies)
 
     def take_due(self, now: float, route: Route) -> list[Pending]:
-        """Return the proposals to send on this route now, and mark them as sent."""
+        """Return the proposals that are due to be sent or resent to the leader, and mark them as sent."""
         if route != self._route:
             self._route = route
             for pending in self._pending.values():
@@ -84,7 +84,7 @@ class LocalProposals:
         return due
 
     def next_deadline(self) -> float:
-        """Return the time of the next send, assuming that there is a route."""
+        """Return the time at which a proposal is next due to be sent, assuming that a leader is reachable."""
         return min(map(self._due_at, self._pending.values())) if self._pending else inf
 
     def _due_at(self, pending: Pending) -> float:

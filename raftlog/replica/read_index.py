@@ -17,7 +17,7 @@ from raftlog.base.errors import LogOverloaded
 from raftlog.replica.proposals import Route
 
 REQUESTS_IN_FLIGHT_MAX: Final = 1024
-"""Maximum requests awaiting a quorum's confirmation. Further ones wait, merged per node."""
+"""Maximum read requests that wait for a quorum's confirmation. Beyond it, only each node's latest is queued."""
 
 ROUNDS_PER_INCARNATION: Final = 2**40
 
@@ -46,7 +46,7 @@ class LocalReads:
         self._route: Route | None = None
 
     def start(self, incarnation: int) -> None:
-        """Number future rounds from the range of a newer incarnation."""
+        """Restart the round numbers in the range reserved for `incarnation`, so that none is reused."""
         self._round = incarnation * ROUNDS_PER_INCARNATION
 
     def add(self, read_id: int) -> None:
@@ -84,7 +84,7 @@ class LocalReads:
         return completed
 
     def next_deadline(self) -> float:
-        """Return the time of the next round, assuming that there is a route."""
+        """Return the time at which to send the next read index request, assuming that a leader is reachable."""
         if self._waiting:
             return float("-inf")
         return self._sent_at + self._retry_s if self._sent else float("inf")
@@ -106,13 +106,13 @@ class LeaderReads:
         self._numbered: deque[ReadRequest] = deque()
 
     def add(self, origin: str, round_number: int) -> None:
-        """Add a request, replacing any earlier unnumbered one from the same node."""
+        """Add a request. It replaces any earlier request from the same node that has no read index yet."""
         self._fresh[origin] = round_number
 
     def number(self, read_index: int, append_seq: int) -> None:
-        """Assign `read_index` to the new requests, to be confirmed by a quorum's echo of `append_seq`.
+        """Assign `read_index` to the new requests. They are confirmed once a quorum responds to `append_seq`.
 
-        The leader must have applied its own no-op.
+        The leader must already have applied the first entry of its term.
         """
         if len(self._numbered) >= REQUESTS_IN_FLIGHT_MAX:
             return

@@ -21,7 +21,7 @@ Messages are dicts of msgpack values. Fields are integers in [0, 2**63) unless n
     members          members                                   The sender's view of the membership.
     disk             low: bool                                 The sender's disk pressure; see disk_pressure.py.
 
-`members` and `initial_members` (the initial members) map node IDs to addresses.
+`members` and `founders` (the initial members) map node IDs to addresses.
 """
 
 from __future__ import annotations

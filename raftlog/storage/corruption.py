@@ -19,7 +19,7 @@ from raftlog.base.errors import LogCorrupted, LogStartError
 DATA_NAME: Final = "data.mdb"
 LOCKS_NAME: Final = "lock.mdb"
 LOCKS_BYTES: Final = 32 * 1024
-"""Space to preallocate. LMDB maps its lock file, and writing to an unallocated page on a full disk is fatal."""
+"""Bytes preallocated for LMDB's memory-mapped lock file. Otherwise a write to it on a full disk kills the process."""
 FULL_BELOW_BYTES: Final = 1024 * 1024
 """An I/O error with less than this free is treated as a full disk, because LMDB reports a short write as EIO."""
 
@@ -36,8 +36,9 @@ _CORRUPTION_ERRORS = (
     *(lmdb.BadDbiError, lmdb.IncompatibleError, lmdb.NotFoundError),  # a named database has changed or vanished
     *(lmdb.CursorFullError, lmdb.PageFullError, lmdb.ProblemError, lmdb.KeyExistsError),  # an inconsistent B-tree
 )
-"""BadValsizeError is omitted, because it also means that a key is too long, which is a bug. `check_catalog` detects the
-corruption that causes it."""
+"""LMDB errors that indicate corruption. BadValsizeError is omitted, because a key that is too long (a bug) also raises
+it. `check_catalog` detects the corruption that causes it.
+"""
 _DATABASE_RECORD = struct.Struct("=4xH42x")
 """LMDB's `MDB_db`, which describes a named database. Only the flags are unpacked."""
 _FULL = (errno.ENOSPC, errno.EDQUOT)
@@ -84,7 +85,7 @@ def check_catalog(environment: Any) -> None:
     with environment.begin() as transaction:
         for name, record in transaction.cursor():
             if len(record) != _DATABASE_RECORD.size or _DATABASE_RECORD.unpack(record) != (0,):
-                raise LogCorrupted(f"the record of database {name[:64]!r} is invalid")
+                raise LogCorrupted(f"LMDB's catalog entry for database {name[:64]!r} is invalid")
 
 
 def corruption_message(database: Path, reason: str) -> str:
@@ -96,7 +97,7 @@ def describe_storage_error(error: BaseException, database: Path) -> str | None:
     if isinstance(error, _CORRUPTION_ERRORS):
         return corruption_message(database, str(error))
     if isinstance(error, lmdb.MapFullError):
-        return f"the database in {database} has reached its map size; delete jobs or restart with a larger map"
+        return f"the database in {database} has reached its maximum size (the LMDB map size); delete jobs"
     number = error.errno if isinstance(error, OSError) else getattr(error, "code", None)
     if not isinstance(error, lmdb.Error | OSError) or number is None:
         return None

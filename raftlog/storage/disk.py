@@ -85,7 +85,7 @@ class LmdbDisk:
 
     def database(self, name: str) -> Any:
         if name not in self._databases:
-            assert self._transaction is None, "databases are opened between transactions"
+            assert self._transaction is None, "a database may be opened only between transactions"
             self._databases[name] = self.environment.open_db(name.encode())
         return self._databases[name]
 

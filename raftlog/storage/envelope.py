@@ -47,7 +47,7 @@ def decode(envelope: bytes) -> Proposal:
         raise EnvelopeMalformed("unsupported envelope format or version")
     _, node, incarnation, seq, acknowledged, commands = content
     if type(node) is not str or not all(type(number) is int and 0 <= number <= NUMBER_MAX for number in content[2:5]):
-        raise EnvelopeMalformed("invalid proposal ID")
+        raise EnvelopeMalformed("invalid proposal ID: expected a node ID and non-negative integers")
     if type(commands) is not list or not all(type(command) is bytes for command in commands):
         raise EnvelopeMalformed("commands must be a list of bytes")
     return Proposal(node=node, incarnation=incarnation, seq=seq, acknowledged=acknowledged, commands=commands)

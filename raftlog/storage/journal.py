@@ -64,7 +64,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     @property
     def first_index(self) -> int:
-        """The oldest retained index. Unless it is 1, only its term is usable: it may be a snapshot placeholder."""
+        """The oldest retained index. After a compaction or snapshot, use only that entry's term, not its payload."""
         return self._first[1] or 1
 
     @property
@@ -237,7 +237,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     def _append(self, entry: Entry) -> None:
         command, index, _ = entry
         if not self._disk.transaction.put(_KEY.pack(index), entry_codec.stored(entry), append=True, db=self._database):
-            raise LogCorrupted(f"cannot append entry {index}: the stored log has a later key")
+            raise LogCorrupted(f"cannot append entry {index}: the stored log already has this index or a later one")
         self._last = entry
         self.membership.appended(index, command)
         if self._first is _NOTHING:

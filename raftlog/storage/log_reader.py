@@ -48,7 +48,7 @@ class Committed(NamedTuple):
 
 
 class LogReader:
-    """A reader for the LMDB directory `path`. A process may open it only once, so share `environment`."""
+    """A reader for the LMDB directory `path`. LMDB allows one open per process, so reuse its `environment`."""
 
     def __init__(self, path: Path) -> None:
         """Open the log. Raises LogMissing."""

@@ -22,12 +22,12 @@ class MembershipLog:
     def __init__(self, meta: MetaStore) -> None:
         self._meta = meta
         self._changes = meta.member_changes()
-        """The (index, members) of each change in the log and of the last one before it, oldest first."""
+        """The (index, members) of each membership change, oldest first. Of compacted changes, only the last is kept."""
         self.initial_members: Members = {}
         """The members before any change."""
 
     def open(self, identity: Identity) -> None:
-        """Load the initial members. Raises LogStartError if a member's store is opened as a learner."""
+        """Load the initial members. Raises LogStartError if a worker starts with a voting member's data directory."""
         self.initial_members = {
             node: identity.addresses.get(node, kept) for node, kept in self._meta.initial_members().items()
         }
@@ -75,7 +75,7 @@ class MembershipLog:
         self._keep(self._changes[max(before - 1, 0) :])
 
     def installed(self, index: int, members: Members | None) -> None:
-        """Replace the history up to a snapshot's `index`. `members` is the sender's `changed_members_at(index)`."""
+        """Replace the history up to a snapshot's `index` with its `members`, which is None if they never changed."""
         later = [change for change in self._changes if change[0] > index]
         self._keep(later if members is None else [(index, members), *later])
 

@@ -12,7 +12,7 @@ from raftlog.base.members import Members
 from raftlog.storage.disk import Disk
 
 FORMAT_VERSION = 2
-"""The version of everything in `raft/log` and `raft/meta`."""
+"""The storage format version of the `raft/log` and `raft/meta` databases."""
 
 _FORMAT = b"format"
 _CLUSTER = b"cluster_id"
@@ -57,7 +57,7 @@ class MetaStore:
         self._put(_JOINED, True)
 
     def receiving(self) -> list[Any] | None:
-        """Return the stored fields of the `IncomingSnapshot`, or None."""
+        """Return the saved progress of a partly received snapshot (the fields of `IncomingSnapshot`), or None."""
         fields: list[Any] | None = self._get(_RECEIVING, None)
         return fields
 
@@ -73,7 +73,7 @@ class MetaStore:
         self._put(_INITIAL_MEMBERS, initial_members)
 
     def member_changes(self) -> list[tuple[int, Members]]:
-        """Return the history kept by `MembershipLog`."""
+        """Return the (index, members) of each stored membership change, oldest first."""
         return [(index, members) for index, members in self._get(_MEMBER_CHANGES, ())]
 
     def put_member_changes(self, changes: list[tuple[int, Members]]) -> None:
@@ -109,7 +109,7 @@ class MetaStore:
     def _check(self, stored_format: int, identity: Identity) -> None:
         if stored_format != FORMAT_VERSION:
             raise LogStartError(
-                f"the data directory has format {stored_format}, but this version requires {FORMAT_VERSION}"
+                f"the data directory has format {stored_format}, but this release requires format {FORMAT_VERSION}"
             )
         cluster_id, node = self._get(_CLUSTER, None), self._get(_NODE, None)
         if cluster_id is None or node is None:

@@ -11,7 +11,7 @@ from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
 
 INCARNATIONS_SKIPPED = 1000
-"""A generous bound on member restarts since the backup, so that proposal IDs are not reused."""
+"""Amount by which a restore advances the incarnation (restart counter), so that proposal IDs are not reused."""
 
 
 def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int) -> None:

@@ -173,7 +173,9 @@ class AcceptorHandshake:
                 f"the peer expected node {_printable(acceptor)}, but this is {self._credentials.node}"
             )
         if not self._may_dial(dialer):
-            raise HandshakeRejected(f"node {_printable(dialer)} is not allowed to dial this node")
+            raise HandshakeRejected(
+                f"node {_printable(dialer)} may not connect: duplicate connection, invalid ID or too many workers"
+            )
         self._dialer = dialer
         self._transcript = _transcript(self._credentials, dialer, acceptor, nonce, self._nonce)
         return pack([_CHALLENGE, self._credentials.cluster_id, acceptor, dialer, self._nonce])

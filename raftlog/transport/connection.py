@@ -75,7 +75,10 @@ class Connection:
         return self._socket.is_closed
 
     def deadline_s(self, timeout_s: float) -> float:
-        """Return the deadline: `timeout_s` after opening during the handshake, or after the last data later on."""
+        """Return the time at which the connection times out: `timeout_s` after it opened or last received data.
+
+        Data received during the handshake does not extend the deadline.
+        """
         return (self._heard_s if self.session else self.opened_s) + timeout_s
 
     @property

@@ -8,11 +8,11 @@ from raftlog.base.addresses import Address
 from raftlog.transport.connection import Connection
 
 PING_PERIOD_S = 1.0
-"""Keepalive interval. Two followers exchange no other traffic."""
+"""Keepalive interval. Connections between followers carry no other regular traffic and would time out."""
 BACKOFF_MIN_S = 0.05
 BACKOFF_MAX_S = 1.0
 PASSIVE_DIAL_DELAY_S = 2 * BACKOFF_MAX_S
-"""Extra delay before the passive side dials. It dials eventually, because the peer may not know its address."""
+"""Extra delay before the node with the larger ID dials. It must dial too, as the peer may not know its address."""
 
 
 @dataclass(kw_only=True, slots=True)

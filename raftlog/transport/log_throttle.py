@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 LINES_BURST_MAX = 10
 LINE_PERIOD_S = 1.0
-"""Interval between lines after the burst. The next line reports how many were suppressed."""
+"""Minimum interval between warnings once the burst allowance is used up. Warnings in between are only counted."""
 
 
 class ThrottledLog:

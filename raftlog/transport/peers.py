@@ -281,8 +281,8 @@ class Peers:
     def _may_dial(self, node: str) -> bool:
         """Return True if `node` may connect.
 
-        The passive side of a link cannot replace a working connection. A node that is not a member connects as a
-        learner.
+        If this node is the side that normally dials, the peer may not replace a working connection. A node that is not
+        a member connects as a learner.
         """
         link = self._links.get(node)
         if link is not None and node in self._reached:
