@@ -14,12 +14,12 @@ from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
 from node.base.clock import Clock
 
 PROBE_PART, PROBE_JOBS_MIN, PROBE_JOBS_MAX = 20, 50, 1_000
-"""A probe of one twentieth of the jobs, within these bounds, estimates how long creating them all will take.
+"""Size of the trial batch that estimates job creation time: a twentieth of the jobs, within these bounds.
 
-A smaller probe would measure only connection set-up.
+A smaller batch would measure only connection set-up.
 """
 MARGIN_S = 8.0
-"""Gap between the last create and the due time. It exceeds the look-ahead, so the two phases do not overlap."""
+"""Seconds from creating the last job to the due time, so that creation ends before nodes start claiming runs."""
 FINISH_TIMEOUT_S = 120.0
 SAMPLE = 20
 """Number of jobs polled while waiting. Polling all of them would add load."""

@@ -19,9 +19,9 @@ from bench.harness.stats import Round, percentile, start_delay_s, unix_s
 from node.base.clock import Clock
 
 CREATES_PER_S = 300
-"""Job creation rate of a slow machine, used to schedule the crowd after all its jobs exist."""
+"""Job creation rate of a slow machine, used to choose a due time by which all of the large team's jobs exist."""
 GOLDEN = 0.618034
-"""Multiples of the golden ratio are evenly distributed modulo 1."""
+"""The golden ratio's fractional part. Its multiples modulo 1 spread the callback durations evenly."""
 FINISH_TIMEOUT_S = 300.0
 
 
@@ -32,9 +32,9 @@ class Fairness:
     jobs: int = 10_000
     hold_s: float = 2.0
     alone_s: float = 20.0
-    """Duration of the baseline measurement without the crowd."""
+    """Duration of the baseline measurement, in which only the small team has runs."""
     lead_s: float = 8.0
-    """Gap between creating jobs and measuring them. It exceeds the look-ahead."""
+    """Seconds from creating jobs to measuring them. Must exceed the 5 s by which nodes schedule runs ahead."""
     limits: ClassVar[Mapping[str, float]] = {"start delay p99 beside the crowd (s)": 2.0}
 
     async def measure(self, api: Api, clock: Clock, label: str) -> Round:
@@ -78,7 +78,7 @@ class Fairness:
 
 
 class Spans(NamedTuple):
-    """The time ranges without and with the crowd, in Unix seconds."""
+    """The time ranges without and with the large team's load, in Unix seconds."""
 
     alone_from_s: float
     alone_until_s: float
@@ -87,7 +87,7 @@ class Spans(NamedTuple):
 
 
 def fairness_figures(runs: list[Json], spans: Spans, crowd: int) -> Round:
-    """Compare the small team's start delays without and with the crowd."""
+    """Compare the small team's start delays without and with the large team's load."""
     alone = [run for run in runs if spans.alone_from_s <= unix_s(run["release_at"]) < spans.alone_until_s]
     beside = [run for run in runs if spans.crowd_from_s <= unix_s(run["release_at"]) < spans.crowd_until_s]
     delays = {"alone": alone, "beside the crowd": beside}

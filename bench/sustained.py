@@ -14,7 +14,7 @@ from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
 from node.base.clock import Clock
 
 WARM_UP_S = 7.0
-"""Gap between the last create and the window. It exceeds the look-ahead, so that the load is steady."""
+"""Seconds from creating the last job to measuring. Nodes schedule runs 5 s ahead, so the load is steady by then."""
 FINISH_TIMEOUT_S = 120.0
 
 
@@ -52,7 +52,7 @@ async def _nothing(window: Window) -> None:
 async def run_window(
     load: Sustained, api: Api, clock: Clock, label: str, *, disturb: Callable[[Window], Awaitable[None]]
 ) -> tuple[list[Json], Round]:
-    """Apply the load, call `disturb` for the window, and return the window's runs and measurements."""
+    """Create the jobs and return the runs and measurements of one window. `disturb` may inject a fault into it."""
     job_ids = await create_noop_jobs(
         api,
         [f"{label}-{i}" for i in range(load.rate * load.every_s)],

@@ -20,9 +20,9 @@ from pathlib import Path
 from raftlog.parent_death import die_with_parent
 
 GUARD = "executor.process.process_marks"
-"""The cleanup process, which must outlive its node."""
+"""Module of the process that kills a dead node's leftover commands. It must not die with its parent."""
 MARKER = "horae.unpacked"
-"""File that marks an unpacked directory as ours and already locked. Unmarked directories are never deleted."""
+"""File created in an unpacked directory once it is locked. `remove_leftovers` deletes only directories with it."""
 REPLACED = " (deleted)"
 """Suffix that the kernel appends to /proc/PID/exe when the running binary has been replaced."""
 
@@ -45,7 +45,7 @@ def main(arguments: Sequence[str]) -> None:
 
 
 def _init_bundle() -> None:
-    """Tie this process to the bootloader, take over its watchdog and lock the unpacked directory."""
+    """Arrange to die with the bootloader, take over the systemd watchdog and lock the unpacked directory."""
     unpacked = getattr(sys, "_MEIPASS", None)
     if unpacked is None:  # running under a regular interpreter
         return
@@ -63,7 +63,7 @@ def _bind_to_parent() -> None:
 
 
 def is_child_of_same_binary() -> bool:
-    """Return True if the parent runs the same binary. Compares names if its path is hidden, as is common for PID 1."""
+    """Return True if the parent runs the same binary. If the parent's path is unreadable, compare process names."""
     parent, own = os.getppid(), os.getpid()
     program = _program_of(parent)
     return _name_of(parent) == _name_of(own) if program is None else program == _program_of(own)

@@ -13,11 +13,11 @@ from typing import Any, TypeVar
 import aiohttp
 
 REQUEST_TIMEOUT_S = 15.0
-"""Longer than the ten seconds after which a node without a quorum gives up."""
+"""Request timeout. It exceeds the ten seconds after which a node without a quorum responds with an error."""
 RETRY_FOR_S = 60.0
 RETRY_EVERY_S = 0.2
 CONNECTIONS_MAX = 128
-"""Group commit needs concurrency: with 32 connections, a cluster creates half as many jobs per second."""
+"""Concurrent requests. The cluster commits concurrent writes together, so 32 would halve the job creation rate."""
 _RETRYABLE = frozenset({429, 502, 503, 504})
 
 Json = dict[str, Any]

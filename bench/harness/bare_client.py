@@ -12,7 +12,7 @@ from node.base.clock import SystemClock
 
 ENTRY = "from bench.harness.bare_client import main; main()"
 CONNECTIONS = 256
-"""More connections did not increase throughput on the development machine."""
+"""Concurrent connections. More did not increase throughput on the development machine."""
 HEADERS = {
     "User-Agent": "Horae",
     "Accept-Encoding": "identity",

@@ -25,7 +25,7 @@ from node.base.clock import Clock, SystemClock
 
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 15.0
-"""Longer than a node's drain timeout (10 s)."""
+"""Seconds to wait for a node to exit. It exceeds the node's drain timeout (10 s)."""
 POLL_EVERY_S = 0.05
 PR_SET_PDEATHSIG = 1
 ENTRY = "from horae.cli.main import main; main()"
@@ -156,7 +156,7 @@ class LocalCluster:
         return self._clock.monotonic() - started
 
     async def kill(self, *names: str, parent_only: bool = False) -> None:
-        """Send SIGKILL to both processes of each node, or only to the node process, and wait until both exit."""
+        """SIGKILL each node and, unless `parent_only`, its Raft process. Wait until both processes have exited."""
         for name in names:
             if parent_only:
                 self._processes[name].kill()
@@ -165,7 +165,7 @@ class LocalCluster:
         await asyncio.gather(*(self._wait_gone(name, STOP_TIMEOUT_S) for name in names))
 
     def pause(self, name: str) -> None:
-        """Send SIGSTOP to both processes of the node."""
+        """Send SIGSTOP to the node process and its Raft process."""
         self._signal(name, signal.SIGSTOP)
 
     def resume(self, name: str) -> None:

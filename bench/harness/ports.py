@@ -19,7 +19,7 @@ class PortBlock:
     def __init__(self, count: int) -> None:
         """Reserve `count` ports, at most BLOCK. Raises OSError if no block has enough free ports."""
         if count > BLOCK:
-            raise ValueError(f"{count} ports; a block has {BLOCK}")
+            raise ValueError(f"cannot reserve {count} ports; a block has {BLOCK}")
         blocks = range(PORT_FIRST, PORT_LAST, BLOCK)
         start = secrets.randbelow(len(blocks))
         for first in (*blocks[start:], *blocks[:start]):

@@ -27,7 +27,7 @@ from statemachine.machine import Machine
 from statemachine.recovery.rollback import ApplyFailure
 
 GC_THRESHOLDS = (50_000, 20, 100)
-"""Garbage collector thresholds for both processes.
+"""Garbage collector thresholds for the node process and the Raft process.
 
 They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
 collection would traverse in the middle of a burst.
@@ -42,7 +42,7 @@ across exec, which also covers interpreter start-up and keeps the PID.
 
 
 class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings passed to the Raft process. They contain only the secret's path, because arguments are public."""
+    """Settings passed to the Raft process. The secret is passed by path, because any user can read `argv`."""
 
     data_dir: str
     node: str

@@ -273,7 +273,7 @@ def _bind_api_port(address: str) -> socket.socket:
 async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) -> AsyncIterator[LogClient]:
     """Start the Raft process and yield its client. Raises StartError or StoppedEarly.
 
-    A supervisor's stop signal also reaches the child, and can kill it before it has set up its signal handling.
+    A failure after a stop request counts as StoppedEarly: the same signal may have killed the starting Raft process.
     """
     try:
         log = await start_raft_process(command_line(settings), settings.data_dir, RaftConfig())

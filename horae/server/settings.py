@@ -35,9 +35,9 @@ CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
 RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
 RAFT_LOG_MIB_MAX = 4_096
-"""The log can grow to eight times this during a snapshot transfer: half the LMDB map it shares with the state."""
+"""Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
 LOG_MIB_DEFAULT = 2_048
-"""Enough for about two million short run logs, or two thousand uncompressed logs of the maximum size."""
+"""Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 
@@ -56,7 +56,7 @@ class ServeSettings:
     peers: Mapping[str, str]
     cluster_secret_file: Path
     bootstrap: bool = False
-    """Allows a node with an empty store to vote, so it is safe only at a new cluster's first start."""
+    """Allow this node to vote with an empty data directory. Safe only when a new cluster first starts."""
     worker: bool = False
     insecure: bool = False
     tls_cert: Path | None = None
@@ -66,7 +66,7 @@ class ServeSettings:
     raft_tls_key: Path | None = None
     raft_tls_ca: Path | None = None
     auth: str | None = None
-    """One of AUTH_MODES. None requires tokens unless the API is on loopback."""
+    """One of AUTH_MODES. If unset, tokens are required unless the API listens on loopback."""
     open: str = PROBES_OPEN_DEFAULT
     slots: int = SLOTS_DEFAULT
     container_slots: int = CONTAINER_SLOTS_DEFAULT
@@ -75,7 +75,7 @@ class ServeSettings:
     ahead: int = AHEAD_DEFAULT
     callback_url: str | None = None
     keep_days: float = RUNS_KEEP_DAYS_DEFAULT
-    """Should match on all nodes, because the current leader applies its own value."""
+    """Days to keep run history. Should match on all nodes, because only the current leader's value is used."""
     raft_log_mib: int = RAFT_LOG_MIB_DEFAULT
     log_mib: int = LOG_MIB_DEFAULT
     log_store: str | None = None
@@ -128,10 +128,13 @@ class ServeSettings:
         self._check_membership()
         for node, address in self.peers.items():
             if NODE_ID.match(node) is None:
-                raise ConfigError(f"peers: {node!r} is not a valid node ID")
+                raise ConfigError(
+                    f"peers: {node!r} is not a valid node ID; use 1 to 63 lowercase letters, digits, '_', '.' or '-', "
+                    "starting with a letter or digit"
+                )
             split_address(f"peers {node}", address)
         if len(set(self.peers.values())) != len(self.peers):
-            raise ConfigError("peers: two nodes have the same address")
+            raise ConfigError("peers: two nodes have the same address; give each node its own HOST:PORT")
 
     @property
     def has_tls(self) -> bool:

@@ -82,7 +82,7 @@ def _watched_authorities(peers: ssl.SSLContext, ca: Path, expiry: CertificateExp
 
 
 def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFiles:
-    """Watch the Raft TLS files, which the Raft process uses and logs about.
+    """Watch the Raft TLS files without logging reloads, which the Raft process already logs.
 
     This process repeats the same validation, to fail early at start-up and to track which certificates are in use.
     """

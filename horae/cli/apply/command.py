@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red"}
 COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
-"""Table labels for the summary counts whose JSON names differ."""
+"""Labels for the summary line, by JSON key. An unlisted key is shown as it is."""
 
 
 @click.command()
@@ -162,13 +162,17 @@ def _prune(
     is_dry_run: bool,
     is_confirmed: bool,
 ) -> bool:
-    """Delete the selected jobs that no manifest defines. Return False if unreadable input makes that unsafe."""
+    """Delete the selected jobs that no manifest defines. If a manifest was unreadable, return False instead."""
     from horae.cli.apply.diff import job_key
     from horae.cli.apply.execute import jobs_to_prune, prune, pruned
 
     unnamed = [document for document in documents if job_key(document.body, team) is None]
     if read_errors or unnamed:
-        click.echo("Nothing was pruned: some manifests could not be read and may define existing jobs.", err=True)
+        click.echo(
+            "Nothing was pruned: some manifests could not be read, so jobs that they define might be deleted by "
+            "mistake.",
+            err=True,
+        )
         return False
 
     async def find(client: Client) -> list[Mapping[str, Any]]:

@@ -68,7 +68,7 @@ def import_crontab(
     -o yaml, the command prints manifests for `horae job apply` and creates nothing. Unsupported entries are rejected
     with exit code 1; the others are still imported.
 
-    Nodes need --allow-commands. If tokens are required, the team also needs a grant (`horae team set --target-types`).
+    Nodes need --allow-commands. If tokens are required, the team needs permission (`horae team set --target-types`).
     Remove imported entries from the crontab afterwards, or they will run twice.
 
     \b
@@ -139,7 +139,7 @@ def _imported(
     if delay:
         if delay.isascii() and delay.isdigit():
             body["jitter_s"] = int(delay) * 60
-            notes.append(f"RANDOM_DELAY becomes jitter_s {int(delay) * 60}, chosen once per job rather than daily")
+            notes.append(f"RANDOM_DELAY becomes jitter_s {int(delay) * 60}, a fixed random delay per job")
         else:
             errors.append(f"RANDOM_DELAY {delay!r} is not a number of minutes")
     body["labels"] = {"source": "crontab"} | ({} if user is None else {"user": user})

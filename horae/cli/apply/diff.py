@@ -37,7 +37,7 @@ STATES = ("active", "paused")
 SECRET_FIELDS = ("target", "notify")
 """Job fields that can contain a signing_secret."""
 PLACEHOLDER_ID = "0" * 26
-"""Placeholder ID for validating a job that does not exist yet. No definition field depends on it."""
+"""Job ID for validating manifests, which have none. Its value does not affect the diff."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -61,7 +61,7 @@ class DesiredJob:
 
     @property
     def has_secret(self) -> bool:
-        """Return True if the job has a secret, which cannot be compared with the stored one."""
+        """Return True if the job has a signing secret. The API masks secrets, so a diff cannot detect a change."""
         return any(_is_masked(self.definition.get(part)) for part in SECRET_FIELDS)
 
 
@@ -184,7 +184,7 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     old = {name: current[name] for name in desired.definition if name in current}
     patch = merge_patch(old, desired.definition)
     if "args" in patch and _has_null(desired.definition["args"]):
-        message = "cannot contain null while signing_secret is masked; provide the actual secret"
+        message = "cannot contain null while signing_secret is a masked placeholder; provide the actual secret"
         raise Invalid(errors=[FieldError(path="args", message=message)])
     return patch
 

@@ -43,7 +43,7 @@ class ApplyResult:
 
 @dataclass(kw_only=True)
 class Applier:
-    """Concurrent application of documents.
+    """A runner that creates or updates the jobs of many manifest documents concurrently.
 
     `outcomes` collects results by document index. `failure` is the error that aborted the remaining documents.
     """
@@ -118,7 +118,7 @@ class Applier:
 
     async def _create(self, document: Document, desired: DesiredJob, changes: Sequence[Change]) -> ApplyResult:
         if desired.keeps_secret:
-            message = "is masked, but the job does not exist yet; provide the actual secret"
+            message = "is a masked placeholder, but a new job has no stored secret to keep; provide the actual secret"
             raise Invalid(
                 errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in desired.masked]
             )
@@ -129,7 +129,7 @@ class Applier:
         return _applied(document, desired, "created", created, changes)
 
     async def _create_paused(self, desired: DesiredJob) -> Mapping[str, Any]:
-        """Create a paused job. It starts in the far future until it is paused, so that no tick fires in between."""
+        """Create a job and pause it. A temporary far-future start time keeps it from firing between the two steps."""
         initial = (
             desired.request
             if "run_at" in desired.request

@@ -1,4 +1,4 @@
-"""Validation, preview and application of jobs imported from crontabs and Kubernetes."""
+"""Validate, preview and create the jobs imported from crontabs and Kubernetes."""
 
 from __future__ import annotations
 

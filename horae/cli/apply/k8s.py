@@ -27,7 +27,7 @@ def k8s() -> None:
 @click.option(
     "--lossy",
     is_flag=True,
-    help="Drop unsupported fields, such as volumes, with a note instead of rejecting the CronJob.",
+    help="Import CronJobs that have unsupported fields, such as volumes. Those fields are dropped and reported.",
 )
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
 @click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
@@ -48,7 +48,7 @@ def import_manifests(
     Use - to read standard input. A CronJob with unsupported fields is rejected unless you pass --lossy. Other kinds of
     object are skipped. With -o yaml, the command prints manifests for `horae job apply` and creates nothing.
 
-    Nodes need --docker-socket. If tokens are required, the team also needs a grant (`horae team set --target-types`).
+    Nodes need --docker-socket. If tokens are required, the team needs permission (`horae team set --target-types`).
     Suspend the CronJobs afterwards, or they will run twice.
 
     \b

@@ -17,17 +17,17 @@ _POD = f"{_JOB}.template.spec"
 _CONTAINER = f"{_POD}.containers[0]"
 
 UNSUPPORTED = {
-    f"{_JOB}.parallelism": "a run has one container",
-    f"{_JOB}.completions": "a run ends after one completion",
+    f"{_JOB}.parallelism": "a Horae run has only one container",
+    f"{_JOB}.completions": "a Horae run ends as soon as its container succeeds once",
     f"{_JOB}.completionMode": "indexed jobs are not supported",
     f"{_JOB}.backoffLimitPerIndex": "indexed jobs are not supported",
     f"{_JOB}.maxFailedIndexes": "indexed jobs are not supported",
     f"{_JOB}.podFailurePolicy": "every nonzero exit code is a failure",
     f"{_JOB}.successPolicy": "only exit code 0 is a success",
     f"{_JOB}.suspend": "suspend the CronJob instead",
-    f"{_POD}.initContainers": "a run has one container; move the setup into its command",
+    f"{_POD}.initContainers": "a Horae run has only one container; move the setup into its command",
     f"{_POD}.volumes": "volumes are not supported; download the data or add it to the image",
-    f"{_POD}.securityContext": "the image and Docker defaults apply",
+    f"{_POD}.securityContext": "the container runs with the image's user and Docker's default security settings",
     f"{_POD}.serviceAccountName": "service accounts are not supported; pass credentials in env",
     f"{_POD}.serviceAccount": "service accounts are not supported; pass credentials in env",
     f"{_POD}.hostPID": "the container has its own PID namespace",
@@ -36,21 +36,21 @@ UNSUPPORTED = {
     f"{_POD}.dnsPolicy": "Docker's DNS settings apply",
     f"{_POD}.dnsConfig": "Docker's DNS settings apply",
     f"{_POD}.runtimeClassName": "Docker's default runtime is used",
-    f"{_POD}.nodeName": "use run_on with a tag of that node",
-    f"{_POD}.affinity": "use run_on with node tags",
+    f"{_POD}.nodeName": "tag the node with `horae serve --tag` and select it with the job's run_on",
+    f"{_POD}.affinity": "tag nodes with `horae serve --tag` and select them with the job's run_on",
     f"{_POD}.imagePullSecrets": "images are pulled without credentials; preload the image and use pull: never",
     f"{_CONTAINER}.envFrom": "list the variables in env",
     f"{_CONTAINER}.volumeMounts": "volumes are not supported; download the data or add it to the image",
     f"{_CONTAINER}.volumeDevices": "volumes are not supported",
-    f"{_CONTAINER}.securityContext": "the image and Docker defaults apply",
+    f"{_CONTAINER}.securityContext": "the container runs with the image's user and Docker's default security settings",
     f"{_CONTAINER}.workingDir": "the image's working directory is used; add cd to the command",
     f"{_CONTAINER}.lifecycle": "lifecycle hooks are not supported",
 }
-"""Fields whose loss changes what a run does. They fail the import, or are dropped with a note under --lossy."""
+"""Unsupported fields that affect what a run does, with the reason. They fail the import unless --lossy is set."""
 _INTERNAL = "specific to Kubernetes"
 IGNORED = {
     "status": _INTERNAL,
-    "metadata.annotations": "jobs have only labels",
+    "metadata.annotations": "Horae jobs have labels but no annotations",
     "metadata.uid": "jobs get their own IDs",
     "metadata.resourceVersion": "jobs get their own versions",
     "metadata.generation": "jobs get their own versions",
@@ -67,16 +67,16 @@ IGNORED = {
     f"{_JOB}.managedBy": _INTERNAL,
     f"{_JOB}.template.metadata": "runs have no labels",
     f"{_POD}.restartPolicy": "failed attempts are retried, on another node if possible",
-    f"{_POD}.terminationGracePeriodSeconds": "the grace period is one second",
+    f"{_POD}.terminationGracePeriodSeconds": "Horae always gives a container one second to stop",
     f"{_POD}.automountServiceAccountToken": "service accounts are not supported",
     f"{_POD}.tolerations": "nodes have tags but no taints",
-    f"{_POD}.topologySpreadConstraints": "runs go to the node that fires them, or to one with free capacity",
+    f"{_POD}.topologySpreadConstraints": "a run goes to the node that scheduled it, or to one with free capacity",
     f"{_POD}.priorityClassName": "set the job's priority (0 to 9) instead",
     f"{_POD}.priority": "set the job's priority (0 to 9) instead",
-    f"{_POD}.preemptionPolicy": "runs never preempt those of another team",
+    f"{_POD}.preemptionPolicy": "Horae never stops one team's run to start another team's",
     f"{_POD}.schedulerName": _INTERNAL,
     f"{_POD}.enableServiceLinks": _INTERNAL,
-    f"{_POD}.shareProcessNamespace": "a run has one container",
+    f"{_POD}.shareProcessNamespace": "a Horae run has only one container",
     f"{_POD}.os": "the image determines the OS",
     f"{_CONTAINER}.name": "the container is named after its run",
     f"{_CONTAINER}.ports": "ports are not published",
@@ -291,7 +291,7 @@ def _spec(reader: _Reader, members: dict[str, Any], tz: str | None) -> dict[str,
 
 
 def _deadline(seconds: int | None) -> dict[str, Any]:
-    """Mirror the CronJob controller, which starts the latest missed tick if it is within the deadline."""
+    """Convert startingDeadlineSeconds to job fields. As in Kubernetes, the latest missed tick runs if within it."""
     job: dict[str, Any] = {"misfire_policy": "run_once"}
     return job if seconds is None else job | {"misfire_window_s": float(seconds), "start_deadline_s": float(seconds)}
 
@@ -413,6 +413,7 @@ def _limits(reader: _Reader, limits: dict[str, Any], path: str) -> dict[str, Any
         reader.reject(f"{path}.resources.limits", str(error))
     for name in limits:
         reader.unsupported(
-            f"{path}.resources.limits.{name}", "only cpu and memory can be limited; select nodes with run_on"
+            f"{path}.resources.limits.{name}",
+            "only cpu and memory can be limited; use run_on to select nodes that have this resource",
         )
     return target

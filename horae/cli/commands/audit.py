@@ -16,7 +16,11 @@ from horae.cli.support.watch import show_or_watch, watch_option
 
 @click.command()
 @click.option("--team", shell_complete=complete_teams, help="Filter by team.")
-@click.option("--caller", metavar="ID", help="Filter by caller: a token ID, 'anonymous' or 'cluster-key'.")
+@click.option(
+    "--caller",
+    metavar="ID",
+    help="Filter by who made the change: a token ID, 'anonymous' or 'cluster-key' (a bootstrap token).",
+)
 @click.option("--verb", help="Filter by operation, such as delete_job.")
 @click.option("--about", metavar="ID|NAME", help="Filter by the ID or name of the changed resource.")
 @click.option("--from", "since", metavar="TIME", help="Show entries at or after this time (RFC 3339 with offset).")

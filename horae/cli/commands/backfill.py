@@ -27,14 +27,18 @@ WAIT_EVERY_S = 1.0
 @click.option("--from", "from_", required=True, help="Start of the range (RFC 3339, inclusive).")
 @click.option("--to", required=True, help="End of the range (RFC 3339, exclusive). Must not be in the future.")
 @click.option(
-    "--dry-run", is_flag=True, help="Show the tick count and the first and last tick without running anything."
+    "--dry-run", is_flag=True, help="Show how many ticks would run, and the first and last one, without running them."
 )
 @click.option("--args", help="JSON value that overrides the job's args.")
 @click.option(
     "--overlap-policy",
-    help="Overlap policy of the backfill's runs. [default: allow if the job uses allow, otherwise queue_all]",
+    help="Handling of a backfill run while an earlier run is unfinished. [default: allow if that is the job's "
+    "policy, otherwise queue_all]",
 )
-@click.option("--idempotency-key", help="Key that makes retries safe: the same key starts only one backfill.")
+@click.option(
+    "--idempotency-key",
+    help="Unique key for this request. Repeating the command with the same key starts no second backfill.",
+)
 @click.option("--wait", is_flag=True, help="Wait for all runs to finish. Exits with 1 if the backfill is cancelled.")
 @team_option
 @server_option
@@ -120,7 +124,7 @@ async def pause() -> None:
 
 @click.group()
 def backfill() -> None:
-    """List and cancel backfills.
+    """List and cancel backfills (runs for a past time range).
 
     Use `horae job backfill` to start one.
 

@@ -21,7 +21,7 @@ BYTES_MAX = 4 * 1024 * 1024
 """Limits per request, low enough for a busy cluster to respond within the request timeout."""
 LINE_BYTES_MAX = 1024 * 1024
 RESULTS = {201: "created", 200: "existing"}
-"""Result of a line by HTTP status. Any other status is a rejection."""
+"""Result label for each HTTP status of an input line. Any other status means that the line was rejected."""
 
 
 @dataclass(kw_only=True)
@@ -35,7 +35,10 @@ class Chunk:
 
 @click.command()
 @click.argument("file", type=click.File("rb"))
-@click.option("--idempotency-key", help="Key that makes retries safe: the same key and file create no duplicates.")
+@click.option(
+    "--idempotency-key",
+    help="Unique key for this batch. Repeating the command with the same key and file creates no duplicate jobs.",
+)
 @server_option
 @output_option
 def batch(server: str, output: str | None, file: IO[bytes], idempotency_key: str | None) -> None:

@@ -36,7 +36,9 @@ def calendar() -> None:
 )
 @click.option("--tz", help="Time zone of the dates. [default: each job's time zone]")
 @click.option(
-    "--version", type=click.IntRange(0), help="Fail unless the calendar has this version. Use 0 to create only."
+    "--version",
+    type=click.IntRange(0),
+    help="Fail unless the calendar has this version. With 0, fail if it already exists.",
 )
 @server_option
 @output_option

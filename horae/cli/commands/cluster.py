@@ -51,13 +51,15 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
 
 @cluster.command()
 @click.option(
-    "--local", is_flag=True, help="Show the responding node's view, which may be stale. Works without a quorum."
+    "--local",
+    is_flag=True,
+    help="Show the status as the contacted node knows it, which may be out of date. Works without a quorum.",
 )
 @watch_option
 @server_option
 @output_option
 def status(server: str, output: str | None, local: bool, watch: bool) -> None:
-    """Show the leader, term, applied index and nodes.
+    """Show the cluster's nodes, leader, Raft term and last applied log index.
 
     \b
     Examples:

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 _version_option = click.option("--version", type=click.IntRange(1), help="Fail unless the job has this version.")
-_key_option = click.option("--idempotency-key", help="Key that makes retries safe: the same key applies only once.")
+_key_option = click.option(
+    "--idempotency-key",
+    help="Unique key for this request. Repeating the command with the same key has no further effect.",
+)
 
 
 @click.group(commands=[apply, backfill_job, batch])
@@ -109,7 +112,9 @@ def show_job(server: str, output: str | None, team: str | None, job: str, watch:
 @job.command("run")
 @click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
 @click.option("--args", help="JSON value that overrides the job's args for this run.")
-@click.option("--overlap-policy", help="Overlap policy for this run. [default: the job's policy]")
+@click.option(
+    "--overlap-policy", help="Handling of this run if an earlier run is unfinished. [default: the job's overlap policy]"
+)
 @_key_option
 @team_option
 @server_option
@@ -204,7 +209,9 @@ def resume(server: str, output: str | None, team: str | None, job: str, **option
 @server_option
 @output_option
 def release(server: str, output: str | None, team: str | None, job: str) -> None:
-    """Release a job from quarantine. Requires the admin role.
+    """Release a job from quarantine so that it runs again.
+
+    The cluster quarantines a job that triggers an internal error. Requires the admin role.
 
     \b
     Example:
@@ -249,7 +256,7 @@ def _show_change(changed: Json, output: str | None, verb: str) -> None:
 
 
 def _warn_if_not_effective(changed: Json) -> None:
-    """Warn that an unresponsive node can start runs it has claimed until its session expires."""
+    """Warn if a node has not confirmed the change. It can still start its claimed runs until its session expires."""
     if not changed["effective"]:
         click.echo("not effective yet: an unresponsive node may still start a run in the next few seconds", err=True)
 

@@ -27,15 +27,16 @@ _fence_token_option = click.option(
     show_envvar=True,
     required=True,
     type=click.IntRange(0),
-    help="Fencing token of the attempt, from the Horae-Fence-Token request header.",
+    help="Fencing token that identifies the attempt. The target receives it in the Horae-Fence-Token header.",
 )
 
 
 @click.group()
 def run() -> None:
-    """Inspect and manage job runs and their logs.
+    """Inspect and manage runs (to start one, use `horae job run`).
 
-    To start a run, use `horae job run`.
+    A run is one execution of a job, including its retries. This command does not start runs: `horae job run JOB` starts
+    one now.
 
     \b
     Example:
@@ -49,7 +50,7 @@ def run() -> None:
 @click.option("--from", "from_", help="Show runs due at or after this time (RFC 3339 with offset).")
 @click.option("--to", help="Show runs due before this time.")
 @page_options(limit=LIST_DEFAULT, has_all=False)
-@click.option("--team", help="Team that owns JOB. Without JOB, filter dead runs by team.")
+@click.option("--team", help="Team that owns JOB. If JOB is omitted, list only this team's dead runs.")
 @watch_option
 @server_option
 @output_option
@@ -78,7 +79,9 @@ def list_runs(
       horae run list nightly-report --watch
     """
     if job is None and (states != ("dead",) or from_ is not None or to is not None):
-        raise click.UsageError("Missing argument JOB. It is optional only with --state dead and no --from or --to.")
+        raise click.UsageError(
+            "Missing argument JOB. To list the dead runs of all jobs, pass --state dead without --from or --to."
+        )
 
     async def work(client: Client) -> Json:
         from httpapi.client.client import Refused
@@ -180,15 +183,15 @@ def _format_event(name: str, data: Json) -> str:
 
 @run.command()
 @click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
-@click.option("--job", shell_complete=complete_jobs, help="Redrive all dead runs of this job (name or ID).")
-@click.option("--team", help="Redrive all dead runs of this team. With --job, the team that owns the job.")
+@click.option("--job", shell_complete=complete_jobs, help="Retry all dead runs of this job (name or ID).")
+@click.option("--team", help="Retry all dead runs of this team. With --job, only selects the job's team.")
 @server_option
 @output_option
 def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, team: str | None) -> None:
-    """Retry dead runs using the job's current definition.
+    """Retry dead (permanently failed) runs using the job's current definition.
 
-    A run with the reason `lost` may already have done its work; --job and --team include such runs. Exits with 1 if any
-    run is rejected.
+    --job and --team also retry runs whose result was lost (reason `lost`), which may repeat work that was already done.
+    Exits with 1 if any run cannot be retried.
 
     \b
     Examples:
@@ -250,9 +253,10 @@ def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] |
 @server_option
 @output_option
 def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, progress: str | None) -> None:
-    """Extend the lease of an asynchronous attempt.
+    """Report that an asynchronous attempt is still running.
 
-    Exits with 1 if the attempt has already ended, in which case the target should stop working on it.
+    This resets the attempt's heartbeat timeout. Exits with 1 if the attempt has already ended, in which case the target
+    should stop working on it.
 
     \b
     Example:

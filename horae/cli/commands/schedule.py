@@ -33,7 +33,7 @@ class PreviewRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
     schedule: str | list[str]
     tz: str | None = None
-    """Required. A missing zone gets the same helpful error as an unknown one."""
+    """IANA time zone. Required, but checked later so that a missing zone gets the same error as an unknown one."""
     from_: str = msgspec.field(name="from")
     n: Annotated[int, msgspec.Meta(ge=0, le=TICKS_MAX)] = 10
     job_id: str = ""
@@ -60,20 +60,23 @@ def schedule() -> None:
 @click.option(
     "-n", "count", type=click.IntRange(1, TICKS_MAX), default=10, show_default=True, help="Number of ticks to show."
 )
-@click.option("--job-id", default="", help="Job ID that determines the values of H (hashed) fields.")
+@click.option(
+    "--job-id", default="", help="Job ID to preview for. An H in a cron field stands for a value derived from this ID."
+)
 @click.option(
     "--dst-gap",
     type=click.Choice(["after", "skip"]),
     default="after",
     show_default=True,
-    help="Policy for local times that a daylight saving change skips: run after the gap, or skip the tick.",
+    help="Handling of a local time that does not exist because clocks go forward: run after the change, or skip it.",
 )
 @click.option(
     "--dst-fold",
     type=click.Choice(["default", "first", "both", "last"]),
     default="default",
     show_default=True,
-    help="Policy for local times that a daylight saving change repeats: which occurrence runs.",
+    help="Occurrence to run when a local time repeats because clocks go back. 'default' means first for fixed "
+    "times and both for wildcard expressions.",
 )
 @output_option
 @click.option(

@@ -14,14 +14,14 @@ from horae.cli.support.output import Json, cell, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 READ_BYTES_MAX = 64 * 1024
-"""Larger than the server's limit for a secret, so that the server reports oversized values."""
+"""Maximum bytes to read. It exceeds the server's limit, so an oversized value is rejected rather than truncated."""
 
 team_option = click.option("--team", help="Team that owns the secret. [default: the token's team, or 'default']")
 
 
 @click.group()
 def secret() -> None:
-    """Manage secrets.
+    """Manage secrets that jobs can reference.
 
     A job references a secret of its team as ${secret:NAME}. The value is passed to the job's target and is never
     returned by the API.
@@ -41,7 +41,9 @@ def secret() -> None:
     "--from-file", "file", type=click.File("rb"), help="Read the value from this file. Use - for standard input."
 )
 @click.option(
-    "--version", type=click.IntRange(0), help="Fail unless the secret has this version. Use 0 to create only."
+    "--version",
+    type=click.IntRange(0),
+    help="Fail unless the secret has this version. With 0, fail if it already exists.",
 )
 @server_option
 @output_option

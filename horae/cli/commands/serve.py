@@ -55,7 +55,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for this node's Raft log, state and run logs.",
 )
-@setting("--node-id", required=True, help="Unique ID of this node. A member's ID must appear in --peers.")
+@setting("--node-id", required=True, help="Unique ID of this node. Must appear in --peers unless --worker is set.")
 @setting("--http", default="127.0.0.1:8101", help="API listen address.")
 @setting("--raft", default="127.0.0.1:7101", help="Listen address for Raft traffic.")
 @setting(
@@ -70,13 +70,17 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     type=FILE,
     help="File with the shared cluster secret (at least 16 bytes, identical on every node).",
 )
-@setting("--bootstrap", is_flag=True, help="Initialize a new cluster. Use only for the first start.")
+@setting(
+    "--bootstrap", is_flag=True, help="Initialize a new cluster. Use only when the cluster starts for the first time."
+)
 @setting(
     "--worker",
     is_flag=True,
     help="Run as a non-voting worker that only executes jobs. --peers lists the members; --raft is ignored.",
 )
-@setting("--insecure", is_flag=True, help="Allow unencrypted listeners, and --auth none, on non-loopback addresses.")
+@setting(
+    "--insecure", is_flag=True, help="Allow listening on non-loopback addresses without TLS or without API tokens."
+)
 @setting(
     "--tls-cert", type=FILE, help="Certificate chain (PEM) that enables TLS for the API. Set it on all nodes or none."
 )
@@ -92,8 +96,9 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--auth",
     type=click.Choice(AUTH_MODES),
-    help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need a grant for command "
-    "and container targets (`horae team set --target-types`). 'none' requires tokens only if the cluster already does. "
+    help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need permission for "
+    "command and container targets (`horae team set --target-types`). 'none' allows requests without a token, unless "
+    "any node has ever enabled tokens. "
     "[default: none if --http is on loopback, otherwise tokens]",
 )
 @setting(
@@ -123,10 +128,12 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--container-slots",
     type=click.IntRange(0),
     default=CONTAINER_SLOTS_DEFAULT,
-    help="Number of slots that container attempts may use.",
+    help="Maximum concurrent container attempts on this node. They count towards --slots.",
 )
 @setting(
-    "--command-slots", type=click.IntRange(0), help="Number of slots that command attempts may use. [default: all]"
+    "--command-slots",
+    type=click.IntRange(0),
+    help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots]",
 )
 @setting(
     "--tag",
@@ -140,7 +147,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--ahead",
     type=click.IntRange(0),
     default=AHEAD_DEFAULT,
-    help="Maximum number of runs to claim before their start time.",
+    help="Maximum number of upcoming runs that this node may reserve (claim) before they are due.",
 )
 @setting(
     "--keep-days",
@@ -152,7 +159,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--raft-log-mib",
     type=click.IntRange(1, RAFT_LOG_MIB_MAX),
     default=RAFT_LOG_MIB_DEFAULT,
-    help="Raft log size to retain, in MiB. A node that falls further behind receives a snapshot.",
+    help="Raft log size to retain, in MiB. A node that needs older entries receives a full snapshot instead.",
 )
 @setting(
     "--log-mib",

@@ -75,7 +75,9 @@ def team() -> None:
     "--max-concurrent", type=Limit(), metavar="N|none", help="Maximum concurrent runs, or 'none' for no limit."
 )
 @click.option(
-    "--weight", type=click.IntRange(1), help="Share of capacity relative to other teams when runs are queued."
+    "--weight",
+    type=click.IntRange(1),
+    help="Relative share of capacity when teams compete for it: weight 2 gets twice as much as weight 1.",
 )
 @click.option("--max-jobs", type=Limit(), metavar="N|none", help="Maximum number of jobs, or 'none' for no limit.")
 @click.option(
@@ -169,7 +171,7 @@ def reset(server: str, team: str, version: int | None) -> None:
 
 
 def _given_options() -> set[str]:
-    """Return the options given on the command line, to distinguish 'none' from an omitted option."""
+    """Return only the options given on the command line, because 'none' and an omitted option both parse as None."""
     context = click.get_current_context()
     source = click.core.ParameterSource.COMMANDLINE
     return {name for name in SETTINGS if context.get_parameter_source(name) is source}

@@ -79,7 +79,7 @@ def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
 
 
 def _has_malformed_run_id() -> bool:
-    """Return True if the command was given something else, such as a job name, in place of a run ID."""
+    """Return True if a RUN_ID argument does not look like a run ID, for example because it is a job name."""
     params = click.get_current_context().params
     run_ids = [params["run_id"]] if "run_id" in params else params.get("run_ids", ())
     return not all(RUN_ID_PREFIX.match(run_id) for run_id in run_ids)

@@ -32,7 +32,7 @@ class Servers(NamedTuple):
 
 
 def choose_context(context: click.Context, parameter: click.Parameter, name: str | None) -> None:
-    """Store the value of `horae --context` or HORAE_CONTEXT for the subcommand."""
+    """Save the context name from `horae --context` or HORAE_CONTEXT, so that subcommands can read it."""
     if name:
         is_flag = context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE
         context.meta[_FLAG] = (name, is_flag)

@@ -26,7 +26,7 @@ _IRREGULAR_NAMES = {
     "target.signing_secret": "--signing-secret-file",
     "target.verify_tls": "--no-verify-tls",
 }
-"""Every other flag is named after its field, without the `_s` suffix."""
+"""Flag names by job field. An unlisted field's flag is its name with dashes and without the `_s` suffix."""
 _PARSERS: dict[str, Callable[[str, Any], Any]] = {
     "args": lambda flag, text: parse_json(flag, text),
     "priority": lambda flag, text: int(text) if text.isdecimal() else text,
@@ -35,7 +35,7 @@ _PARSERS: dict[str, Callable[[str, Any], Any]] = {
     "target.headers": lambda flag, texts: dict(map(_parse_header, texts)),
     "target.method": lambda flag, text: text.upper(),
 }
-"""Every other value is parsed according to its field's type."""
+"""Custom flag parsers by job field. An unlisted field is parsed according to its JSON type."""
 
 
 class Flag(NamedTuple):
@@ -108,7 +108,7 @@ class Flag(NamedTuple):
 
 
 class Flags(NamedTuple):
-    """All flags. The first flag of each target type selects that type."""
+    """The flags of `horae job create`, by group. A target type's first flag, such as --url, selects that type."""
 
     job: list[Flag]
     notify: list[Flag]
@@ -140,7 +140,7 @@ def job_flags() -> Flags:
 
 
 class JobCommand(click.Command):
-    """A command that has the job flags in addition to its own."""
+    """A click command that accepts a flag for every job field, in addition to its declared options."""
 
     _has_job_flags = False
 
@@ -189,7 +189,7 @@ def build_request(options: dict[str, Any]) -> Json:
     }
     if file is not None:
         if given:
-            raise click.UsageError(f"-f defines the whole job; remove {', '.join(given)}.")
+            raise click.UsageError(f"-f reads the whole job from a file; remove {', '.join(given)}.")
         body = parse_json("-f", file.read())
         if not isinstance(body, dict):
             raise click.UsageError("-f: expected a JSON object with the fields of a job.")
@@ -240,7 +240,7 @@ def _parse_words(flag: str, text: str) -> list[str]:
     try:
         return shlex.split(text)
     except ValueError as error:
-        raise click.UsageError(f"{flag}: cannot split the value into arguments: {error}.") from None
+        raise click.UsageError(f"{flag}: invalid shell quoting ({error}). Check the quotes and backslashes.") from None
 
 
 def _parse_pair(flag: str, text: str) -> tuple[str, str]:

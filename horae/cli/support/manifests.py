@@ -297,7 +297,7 @@ def _format_yaml_error(file: str, error: yaml.MarkedYAMLError) -> str:
 
 
 class _Dumper(yaml.SafeDumper):
-    """A safe dumper whose strings round-trip. PyYAML's would turn some Unicode line breaks into spaces."""
+    """A YAML dumper that preserves strings exactly. PyYAML's default turns some Unicode line breaks into spaces."""
 
 
 def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:

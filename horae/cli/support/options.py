@@ -34,14 +34,14 @@ _OPTIONS = (
     setting(
         "--docker-socket",
         help="Enable container targets using this Docker socket, such as unix:///var/run/docker.sock. "
-        "If tokens are required, each team also needs a grant (`horae team set --target-types`).",
+        "If tokens are required, each team also needs permission (`horae team set --target-types`).",
     ),
     setting("--allow-host-network", is_flag=True, help="Allow containers to use the host network."),
     setting(
         "--allow-commands",
         is_flag=True,
         help="Enable command targets. They run as this node's user, so job authors get all of that user's privileges. "
-        "If tokens are required, each team also needs a grant (`horae team set --target-types`).",
+        "If tokens are required, each team also needs permission (`horae team set --target-types`).",
     ),
 )
 

@@ -20,7 +20,7 @@ STATE_COLORS = {
 }
 """Terminal colour of each state. Colours are omitted in pipes and when NO_COLOR is set."""
 STATE_COLUMNS = frozenset({"state", "outcome", "last", "live", "disk", "last_outcome", "quorum"})
-"""Columns and fields whose values are coloured. A job named "dead" must not be shown in red."""
+"""Columns and fields that hold a state. Only these are coloured, so that a job named "dead" is not shown in red."""
 
 output_option = click.option(
     "-o",

@@ -20,12 +20,14 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callable[[Command], Command]:
-    """Add --limit, --cursor and, if `has_all`, --all (passed as `every`)."""
+    """Add the --limit and --cursor options. With `has_all`, also add --all, which the command receives as `every`."""
 
     def attach(command: Command) -> Command:
         if has_all:
             command = click.option("--all", "every", is_flag=True, help="Fetch all pages.")(command)
-        command = click.option("--cursor", help="Continue from the next_cursor of a previous page.")(command)
+        command = click.option(
+            "--cursor", help="Fetch the next page. Pass the next_cursor value from the previous page."
+        )(command)
         limits, text = click.IntRange(1, LIMIT_MAX), "Maximum number of items per page."
         return click.option("--limit", type=limits, default=limit, show_default=True, help=text)(command)
 

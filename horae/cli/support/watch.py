@@ -23,7 +23,7 @@ watch_option = click.option(
     "-w",
     "--watch",
     is_flag=True,
-    help="Watch for changes. Redraws on a terminal; prints a JSON line per change in a pipe.",
+    help="Keep the output up to date until Ctrl-C. If output is piped, print one JSON line per change.",
 )
 
 
@@ -63,7 +63,7 @@ async def poll_forever(
     screen: Screen,
     pause: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
-    """Poll until interrupted. A failure is fatal on the first request; after that, the screen decides."""
+    """Poll until interrupted. Connection and quorum errors are raised on the first poll, or if `screen` gives up."""
     from httpapi.client.client import NoQuorum, Unreachable
 
     has_result = False

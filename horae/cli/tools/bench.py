@@ -29,19 +29,22 @@ def _count_option(*names: str, default: int, text: str, minimum: int = 1) -> Cal
 @click.option(
     "-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True, help="Output format."
 )
-@_count_option("--runs", "rounds", default=3, text="Number of rounds per benchmark.")
-@_count_option("--jobs", default=10_000, text="Number of jobs (burst).")
-@_count_option("--callbacks", default=5_000, text="Number of jobs (callbacks).")
-@_count_option("--rate", default=1_000, text="Runs per second (sustained, failover).")
-@_count_option("--seconds", default=60, text="Duration in seconds (sustained).")
-@_count_option("--every", default=1, text="Job period in seconds (sustained, failover).")
-@_count_option("--failover-seconds", default=40, minimum=24, text="Duration in seconds (failover).")
-@_count_option("--writes", default=200, text="Writes at each of the two measured nodes (latency).")
-@_count_option("--crowd", default=10_000, text="Queued runs of the large team (fairness).")
+@_count_option("--runs", "rounds", default=3, text="Number of times to repeat each benchmark.")
+@_count_option("--jobs", default=10_000, text="Number of jobs due at once in the burst benchmark.")
+@_count_option("--callbacks", default=5_000, text="Number of HTTP jobs due at once in the callbacks benchmark.")
+@_count_option("--rate", default=1_000, text="Runs per second in the sustained and failover benchmarks.")
+@_count_option("--seconds", default=60, text="Duration of the sustained benchmark, in seconds.")
+@_count_option("--every", default=1, text="Seconds between a job's runs in the sustained and failover benchmarks.")
+@_count_option("--failover-seconds", default=40, minimum=24, text="Duration of the failover benchmark, in seconds.")
+@_count_option(
+    "--writes", default=200, text="Writes to time per node (the leader and one follower) in the latency benchmark."
+)
+@_count_option("--crowd", default=10_000, text="Runs that the busy team queues in the fairness benchmark.")
 @click.option(
     "--directory",
     type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path),
-    help="Parent directory for node data, on the disk to measure. [default: the system's temporary directory]",
+    help="Directory for the nodes' temporary data. Choose one on the disk that you want to measure. [default: "
+    "the system's temporary directory]",
 )
 def bench(
     benchmarks: tuple[str, ...],

@@ -23,8 +23,8 @@ FINDINGS_SHOWN = 5
 
 @click.command()
 @click.option("--duration", default="1m", show_default=True, callback=parse_duration_s, help="Stop after this time.")
-@click.option("--seed", type=click.IntRange(0), help="First seed. [default: random]")
-@click.option("--seeds", type=click.IntRange(1), help="Stop after this many seeds.")
+@click.option("--seed", type=click.IntRange(0), help="Random seed of the first scenario. [default: random]")
+@click.option("--seeds", type=click.IntRange(1), help="Stop after this many scenarios, each with a different seed.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
 @click.option("--replay", type=click.File(), help="Run the scenario in this file instead of searching.")
 def fuzz(duration: float, seed: int | None, seeds: int | None, jobs: int | None, replay: TextIO | None) -> None:

@@ -46,7 +46,11 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
 
 
 @click.command()
-@click.option("--seed", type=click.IntRange(0), help="Seed for the fault schedule. [default: random]")
+@click.option(
+    "--seed",
+    type=click.IntRange(0),
+    help="Random seed that determines which faults are injected and when. [default: random]",
+)
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
 @click.option(
     "--duration",
@@ -56,11 +60,15 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     help="Duration of fault injection, excluding recovery and checks.",
 )
 @click.option("--nemesis", callback=_nemeses, help="Comma-separated fault types to inject. [default: all]")
-@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the default one.")
+@click.option(
+    "--hostile",
+    is_flag=True,
+    help="Test isolation between teams: one team abuses the API while another runs normal jobs.",
+)
 @click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory for logs and history, kept even if the test passes.",
+    help="Directory for node logs and the recorded test history, kept even if the test passes.",
 )
 @click.option("--report", "page", type=PAGE, help="Write an HTML report to this file.")
 @click.option("--verbose", is_flag=True, help="Print each fault as it is injected.")

@@ -16,9 +16,9 @@ PAGE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 @click.command()
 @click.argument("history_file", metavar="HISTORY", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("-o", "--output", type=PAGE, help="Write an HTML report to this file. [default: print only the verdict]")
+@click.option("-o", "--output", type=PAGE, help="Write an HTML report to this file. [default: print only the result]")
 def report(history_file: Path, output: Path | None) -> None:
-    """Check a recorded history and render it as HTML.
+    """Check the event history of a chaos test and render it as HTML.
 
     The report is a single self-contained page. Exits with 1 if a guarantee is violated.
 

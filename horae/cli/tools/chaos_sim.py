@@ -22,10 +22,10 @@ from node.base.clock import SystemClock
 
 SHOWN_MAX = 10
 LINES_MAX = 20
-"""Up to this many seeds get a line each. Larger campaigns print only failures and periodic summaries."""
+"""Maximum number of seeds for which every result is printed. With more, only failures and summaries are printed."""
 SUMMARY_EVERY = 100
 SHRUNK_MAX = 3
-"""Maximum number of failed seeds to minimize per campaign."""
+"""Maximum number of failed simulations to reduce to a minimal set of faults."""
 
 
 def _kinds(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[str, ...]:
@@ -46,29 +46,51 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 
 
 @click.command()
-@click.option("--seed", default=0, show_default=True, help="First seed.")
-@click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run.")
+@click.option("--seed", default=0, show_default=True, help="Random seed of the first simulation.")
+@click.option(
+    "--seeds",
+    type=click.IntRange(1),
+    default=1,
+    show_default=True,
+    help="Number of simulations to run, each with a different seed.",
+)
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
 @click.option(
-    "--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Number of faults per seed."
+    "--steps",
+    type=click.IntRange(0, 1000),
+    default=STEPS,
+    show_default=True,
+    help="Number of faults to inject per simulation.",
 )
-@click.option("--brief", is_flag=True, help="Run faster seeds, with fewer jobs and shorter quiet periods.")
-@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the default one.")
-@click.option("--leases", is_flag=True, help="Run the lease workload: long attempts and frequent job changes.")
+@click.option("--brief", is_flag=True, help="Run shorter simulations, with fewer jobs and shorter fault-free periods.")
+@click.option(
+    "--hostile",
+    is_flag=True,
+    help="Test isolation between teams: one team abuses the API while another runs normal jobs.",
+)
+@click.option("--leases", is_flag=True, help="Test lease expiry, using long-running attempts and frequent job changes.")
 @click.option("--faults", callback=_kinds, help="Comma-separated fault types to inject. [default: all]")
 @click.option(
-    "--only", callback=_numbers, help="Inject only these fault numbers (1 to --steps, comma-separated), or 'none'."
+    "--only",
+    callback=_numbers,
+    help="Inject only the faults at these positions in the seed's sequence (1 to --steps), such as 3,7, or 'none'.",
 )
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
-@click.option("--stop-after", type=click.IntRange(1), help="Stop after this many failed seeds.")
+@click.option("--stop-after", type=click.IntRange(1), help="Stop after this many failed simulations.")
 @click.option(
-    "--shrink/--no-shrink", default=True, show_default=True, help="Minimize the faults needed to reproduce a failure."
+    "--shrink/--no-shrink",
+    default=True,
+    show_default=True,
+    help="After a failure, search for the fewest faults that reproduce it.",
 )
 @click.option("--report", "page", type=PAGE, help="Write an HTML report to this file (single seed only).")
 @click.option(
-    "--history", "record", type=PAGE, help="Write the history to this file for `horae chaos report` (single seed only)."
+    "--history",
+    "record",
+    type=PAGE,
+    help="Write the event history to this file for `horae chaos report` (single seed only).",
 )
-@click.option("--verbose", is_flag=True, help="Show node logs and run seeds one at a time.")
+@click.option("--verbose", is_flag=True, help="Show node logs and run one simulation at a time.")
 def sim(
     seed: int,
     seeds: int,
@@ -158,7 +180,7 @@ def _until(verdicts: Iterable[SeedVerdict], stop_after: int | None) -> Iterator[
 
 @dataclass(kw_only=True)
 class _Report:
-    """Progress and result output for a campaign."""
+    """Progress and result output for a series of simulations."""
 
     seeds: int
     started_s: float

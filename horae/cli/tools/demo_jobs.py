@@ -13,7 +13,7 @@ from aiohttp import web
 FLAKY_FAILS = 0.4
 """Probability that the flaky endpoint fails: high enough to show retries, low enough that few runs die."""
 SLOW_S = 4.5
-"""Longer than the calling job's period, so that ticks are skipped due to overlap."""
+"""Response delay of the slow endpoint. It exceeds its job's period, so that the demo shows skipped ticks."""
 
 
 class Sink:
