@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
 import threading
 from collections.abc import Iterator
@@ -20,7 +21,9 @@ UNTIMED = (ROOT / "tests/cluster/docs", ROOT / "tests/cluster/security/test_secr
 
 
 def pytest_configure() -> None:
-    """Restore SIGINT: a shell ignores it in background jobs, and the processes that tests start would inherit that."""
+    """Prepare the environment that the tests' subprocesses inherit."""
+    os.environ["PYTHONPATH"] = str(ROOT)  # some of them import tests.support
+    # A shell ignores SIGINT in background jobs.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
