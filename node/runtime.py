@@ -298,7 +298,7 @@ class Runtime:
             await asyncio.sleep(PRUNE_EVERY_S)
 
     async def _prune(self) -> None:
-        """Delete expired run logs by the cluster clock. A local clock that is far ahead would delete them all."""
+        """Delete expired run logs. Use the cluster clock, because a local clock far ahead would expire every log."""
         with self._source.view() as view:
             clock_ms = view.clock_ms()
         if clock_ms is not None:

@@ -12,8 +12,9 @@ from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 SAMPLED_BUCKETS = 16
-"""Buckets are assigned by hash, so any sample shows a burst. The last buckets are sampled because ticks fire in bucket
-order: in the first ones, a partly fired burst would look finished."""
+"""Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works. Ticks
+fire in bucket order, so the last buckets are used: in the first, a partly fired burst would look finished.
+"""
 
 
 class NodeReadView(ReadView):
@@ -33,7 +34,7 @@ class NodeReadView(ReadView):
             yield TimerDue(at_ms, bucket, run_id, entry.token, entry.team)
 
     def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-        """Sample a few buckets of each due time, so that a burst of 100,000 ticks costs about 1,600 reads."""
+        """Estimate the ticks per window from a few buckets, so that a burst of 100,000 costs about 1,600 reads."""
         counts: dict[int, int] = {}
         at_ms = from_ms - 1
         for _ in range(instants_max):

@@ -25,10 +25,10 @@ RUNS_KEEP_DAYS_DEFAULT = 90.0
 REQUESTS_PER_S_DEFAULT = 500
 """API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
 DRAIN_RESERVED_S = 3.0
-"""Part of `drain_s` reserved for announcing the drain, moving the buckets and ending the session, 1 s each."""
+"""Seconds of `drain_s` reserved for announcing the drain, moving the buckets and ending the session, 1 s each."""
 COVER_MS = 2_500
-"""Extra time beyond the look-ahead that one Fire covers. An every-second job then needs one Fire item every few seconds
-instead of one per tick.
+"""Ticks up to this far beyond the look-ahead are fired along with a due tick of the same job. A job that runs every
+second then needs one Fire item every few seconds instead of one per tick.
 """
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}\Z")
 LOG_STORE = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P<prefix>[0-9A-Za-z!_.*'()/-]*))?\Z")
@@ -63,7 +63,7 @@ class ClusterSettings:
     suspect_after_s: float = 2.0
     """Time without a renewal after which a node loses its buckets. Longer than one renewal plus a slow commit."""
     grant_after_stall_s: float = 1.0
-    """A leader that stalled this long cannot tell whether other nodes died, so it grants every session a full TTL."""
+    """A leader that stalls this long may have missed renewals, so it restarts the expiry timer of every session."""
     look_ahead_s: float = 5.0
     """Time by which runs are created and claimed before they are due. Longer than an election, so none starts late."""
     look_ahead_max_s: float = 60.0
@@ -84,15 +84,15 @@ class ClusterSettings:
         checks = (
             (
                 self.kill_s + self.kill_time_s + self.session_ttl_s * self.drift_fraction < self.session_ttl_s,
-                "kill_fraction: killing must finish before session_ttl_s, allowing for clock drift",
+                "kill_fraction: too high; attempts must be killed before session_ttl_s ends, even with clock drift",
             ),
             (
                 self.fence_s < self.kill_s,
-                "fence_fraction: attempts must stop starting before they are killed (kill_fraction - kill_time_s)",
+                "fence_fraction: must be below kill_fraction - kill_time_s / session_ttl_s, when killing starts",
             ),
             (
                 self.renew_every_s * 2 < self.fence_s,
-                "renew_every_s: two renewals must fit before the fence, or one slow commit fences the node",
+                "renew_every_s: must be below half of fence_fraction * session_ttl_s, to tolerate a slow renewal",
             ),
             (
                 self.renew_every_s < self.suspect_after_s,
@@ -101,7 +101,7 @@ class ClusterSettings:
             (self.suspect_after_s < self.session_ttl_s, "suspect_after_s: must be shorter than session_ttl_s"),
             (
                 self.suspect_after_s < self.look_ahead_s,
-                "look_ahead_s: must be longer than suspect_after_s, or a dead owner's ticks fire late",
+                "look_ahead_s: must be longer than suspect_after_s, or ticks fire late when a node fails",
             ),
             (
                 self.grant_after_stall_s < self.suspect_after_s,
@@ -216,11 +216,11 @@ class NodeConfig:
             *((error is None, f"tag {name}={value}: {error}") for name, value, error in self._tag_errors()),
             (
                 self.coordinator_every_s * 2 <= self.cluster.grant_after_stall_s,
-                "coordinator_every_s: must be at most half of grant_after_stall_s, or the leader detects false stalls",
+                "coordinator_every_s: must be at most half of grant_after_stall_s, or an idle leader appears stalled",
             ),
             (
                 self.step_every_s + self.late_result_grace_s < self.cluster.kill_time_s,
-                "step_every_s: plus late_result_grace_s must be below kill_time_s, or attempts are killed too late",
+                "step_every_s: must be below kill_time_s - late_result_grace_s, or attempts are killed too late",
             ),
             (
                 self.drain_attempts_s + DRAIN_RESERVED_S <= self.drain_s,

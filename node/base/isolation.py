@@ -1,4 +1,4 @@
-"""Contain bugs in background work: an exception costs the item that triggered it, and the node keeps running."""
+"""Error isolation for background work: an exception fails only the item being processed, not the node."""
 
 from __future__ import annotations
 

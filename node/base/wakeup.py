@@ -6,7 +6,7 @@ import asyncio
 
 
 class Wakeup:
-    """A sleep for one task that any caller can interrupt. A `wake` while nobody sleeps ends the next sleep at once."""
+    """An interruptible sleep for one task. If `wake` is called between sleeps, the next sleep returns at once."""
 
     def __init__(self) -> None:
         self._woken = False

@@ -63,7 +63,7 @@ class NotFound(HoraeError):
 
     @staticmethod
     def of(kind: str, name: str) -> NotFound:
-        """Return the error for a missing resource. Team scopes use it too, so that the two cases look the same."""
+        """Return the error for a missing resource. Another team's resource gets the same error, to hide that it exists."""
         return NotFound(f"There is no {kind} {name}.")
 
 

@@ -14,7 +14,7 @@ CompletionOutcome = Literal["succeeded", "failed"]
 COMPLETION_TEXT_LENGTH_MAX = 1000
 """A completion's detail and a heartbeat's progress are truncated to this length."""
 ENTRY_END = 2**62
-"""The EventPlace number that comes after all changes of a log entry."""
+"""An `EventPlace.number` above all real ones, which marks the position after a whole Raft log entry."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -27,7 +27,7 @@ class RunCancelled:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Redriven:
-    """The result of a bulk redrive. If dead runs remain, `next_cursor` continues with them."""
+    """The result of a bulk redrive. If dead runs remain, pass `next_cursor` to the next request."""
 
     redriven: int
     refused: int
@@ -52,7 +52,7 @@ class RunEvent:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EventGap:
-    """A discontinuity: events after `after` are unavailable, and the stream is complete from `place` on.
+    """A notice that the events between `after` and `place` are unavailable. The stream continues from `place`.
 
     `after` is None at the start of a stream that was opened without a position.
     """

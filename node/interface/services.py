@@ -66,7 +66,7 @@ class JobService(Protocol):
         """Replace a job's definition. A paused job stays paused, and an identical definition changes nothing."""
 
     async def delete(self, job_id: str, *, expected_version: int | None = None) -> bool:
-        """Delete a job. Return True if the deletion is effective, so that none of its runs can still start."""
+        """Delete a job. Return True if none of its runs can still start, or False if that is not confirmed yet."""
 
     async def pause(
         self,
@@ -86,7 +86,7 @@ class JobService(Protocol):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
-        """Resume a job. `now` skips the ticks missed while paused; `paused_at` applies the misfire policy to them."""
+        """Resume a job from `now`, skipping the ticks missed while paused, or `paused_at`, treating them as misfires."""
 
     async def release(self, job_id: str) -> JobView:
         """Release a job from quarantine. Idempotent."""
@@ -104,7 +104,7 @@ class JobService(Protocol):
     async def upcoming(
         self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]
     ) -> Page[Upcoming]:
-        """List the runs and ticks that start within `within_s`, in order. Raise Invalid if too many jobs have any."""
+        """List upcoming starts within `within_s`, in order. Raise Invalid if too many jobs are due in that period."""
 
     async def preview(
         self,
@@ -147,13 +147,16 @@ class RunService(Protocol):
     async def redrive_dead(
         self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
     ) -> Redriven:
-        """Redrive up to 1,000 dead runs of a job or a team, newest first. Runs that are rejected are only counted."""
+        """Redrive up to 1,000 dead runs of a job or a team, newest first. Skip and count any that cannot be redriven."""
 
     async def complete(self, run_id: str, *, token: int, completion: Completion) -> Run:
         """Record an attempt's result. Idempotent. Raise Fenced if `token` is not the active attempt's."""
 
     async def heartbeat(self, run_id: str, *, token: int, progress: str | None = None) -> Heartbeat:
-        """Renew an attempt's lease. Raise Fenced if the attempt has ended."""
+        """Report that an asynchronous attempt is still running, which resets its heartbeat timeout.
+
+        Raise Fenced if the attempt has ended.
+        """
 
 
 class LogService(Protocol):
@@ -195,7 +198,7 @@ class BackfillService(Protocol):
         overlap_policy: OverlapPolicy | None = None,
         idempotency_key: str | None = None,
     ) -> BackfillView:
-        """Start a backfill. `overlap_policy` defaults to `allow` if that is the job's, otherwise to `queue_all`."""
+        """Start a backfill. `overlap_policy` defaults to `allow` if the job uses `allow`, otherwise to `queue_all`."""
 
     async def get(self, backfill_id: str) -> BackfillView:
         """Return a backfill, or raise NotFound."""
@@ -236,7 +239,7 @@ class TeamService(Protocol):
         """Replace a team's settings."""
 
     async def delete(self, team: str, *, expected_version: int | None = None) -> None:
-        """Reset a team's settings to the defaults. Raise NotFound if it has none."""
+        """Reset a team's settings to the defaults. Raise NotFound if it has no saved settings."""
 
 
 class SecretService(Protocol):

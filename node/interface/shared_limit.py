@@ -16,7 +16,7 @@ QUEUE_TIMEOUT_S = 5.0
 
 
 class Tenant(NamedTuple):
-    """The party that a request is charged to. Cluster admins may use the reserve of each limit."""
+    """The client whose share of a limit a request uses. Cluster admins may also use the reserved capacity."""
 
     name: str
     is_admin: bool = False
@@ -28,7 +28,7 @@ TENANT: ContextVar[Tenant] = ContextVar("tenant", default=UNAUTHENTICATED)
 
 
 class SharedLimit:
-    """A weighted semaphore that no tenant can exhaust. `resource` names it in error messages."""
+    """A semaphore that limits each tenant to a share of `capacity`. `resource` is its name in error messages."""
 
     def __init__(self, resource: str, capacity: int) -> None:
         self._resource = resource
@@ -51,7 +51,7 @@ class SharedLimit:
 
     @asynccontextmanager
     async def wait_and_hold(self, units: int = 1) -> AsyncIterator[None]:
-        """Hold `units` for the current tenant, queueing behind its own earlier calls only.
+        """Hold `units` for the current tenant, waiting if its share is used up. Each tenant has its own queue.
 
         Raises Overloaded after QUEUE_TIMEOUT_S.
         """

@@ -19,7 +19,7 @@ from statemachine.model.records import Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
 ActionKey = tuple[str, str, int]
-"""(action, node, incarnation). At most one proposal per key is in flight."""
+"""Identity of a proposal: (action, node, incarnation). At most one proposal per key is in flight."""
 ACTION_RETRY_S = 2.0
 """Time after which an action without a result is proposed again."""
 BALANCE_CHECK_EVERY_S = 2.0
@@ -124,7 +124,7 @@ class Coordinator:
         ]
 
     def _expire_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
-        """Expire ended sessions again while they hold claims: one command requeues only a limited number."""
+        """Repeat the expiry of ended sessions that still hold claims, because each command requeues only some."""
         renewals = {(session.node, session.incarnation): session.renewal for session in view.sessions()}
         return [
             _expire(now_ms, node, incarnation, renewals.get((node, incarnation), 0))

@@ -41,7 +41,7 @@ DELIVERIES_MAX = 64
 RECEIVER_MAX = 4
 """Concurrent deliveries from one team to one host."""
 REPORTED_MAX = 4_096
-"""Reported deliveries to remember, because this node's replica may still show them in the outbox."""
+"""Number of finished deliveries to remember, so that they are not resent while the local outbox still lists them."""
 
 logger = logging.getLogger(__name__)
 

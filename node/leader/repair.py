@@ -29,7 +29,7 @@ RUNS_MAX = 1_000
 REPEAT_AFTER_S = 600.0
 """Time before the same item is proposed again, whatever the result."""
 PROPOSED_MAX = 4_096
-"""Proposed items to remember. No new items are proposed while this many are remembered."""
+"""Maximum number of recently proposed repairs to track. At this limit, no new repairs are proposed."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -39,7 +39,7 @@ class RepairFinished:
 
 @dataclass(slots=True)
 class _Cursor:
-    """A scan position in one table. With `only_overdue`, the scan restarts at the first row that is not overdue."""
+    """A scan position in one table. With `only_overdue`, the scan returns to the start after the last overdue row."""
 
     place: RepairTable
     rows_max: int = ROWS_MAX

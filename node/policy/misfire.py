@@ -24,7 +24,7 @@ from statemachine.protocol.commands import FireRun, FireSkip
 CATCH_UP_SLICE_MAX = 32
 """Missed ticks to catch up per call. The next slice follows once these runs have made progress."""
 SKIPS_MAX = 32
-"""Skipped ranges per call. More than the number of excluded periods that fit in a look-ahead."""
+"""Maximum skipped ranges per call. Larger than the number of excluded periods that fit in the look-ahead."""
 
 
 class Ticks(Protocol):
@@ -57,7 +57,7 @@ class Exclusions(Protocol):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Account:
-    """The runs and skips that cover every tick from the expected one up to, but not including, `next_ms`."""
+    """The runs and skips for a job's ticks, from its next unfired tick up to, but not including, `next_ms`."""
 
     runs: tuple[FireRun, ...]
     skips: tuple[FireSkip, ...]
@@ -94,7 +94,8 @@ def account_ticks(
     while due_ms is not None and due_ms <= until_ms and len(runs) < runs_max and len(skips) < SKIPS_MAX:
         excluded_until_ms = None if excluded is None else excluded.excluded_until(due_ms)
         if excluded_until_ms is not None:
-            # A range is final, so it ends in the past. Future ticks get a record each, which an update can reopen.
+            # A skipped range cannot be undone, so it covers only past ticks. Each future tick is skipped separately, so
+            # that a job update can still schedule it.
             past_ms = max(due_ms, min(excluded_until_ms - 1, now_ms - jitter_ms))
             skips.append(skip_range(ticks, due_ms, past_ms, SkipReason.CALENDAR))
             due_ms = ticks.next(skips[-1].until_ms)
@@ -122,7 +123,9 @@ def _missed_run(
 def _missed_skips(
     ticks: Ticks, first_ms: int, last_ms: int, runs_at_ms: tuple[int, ...], excluded: Exclusions | None
 ) -> Iterator[FireSkip]:
-    """Yield the skips around the tick that runs. A range counts as a misfire unless all its ticks are excluded."""
+    """Yield skipped ranges for the missed ticks that do not run. The reason is `calendar` if calendars exclude every
+    tick of the range, otherwise `misfire`.
+    """
     if runs_at_ms:
         yield from _skip_range(
             ticks, first_ms, runs_at_ms[0] - 1, f"{SkipReason.MISFIRE}: only the latest missed tick runs"
@@ -175,9 +178,9 @@ def skip_range(ticks: Ticks, first_ms: int, until_ms: int, reason: str) -> FireS
 
 
 def without_recorded(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
-    """Exclude from a range the ticks that have a record of their own.
+    """Return `skip`, adjusted not to count the ticks in `recorded_ms`, which already have a run or skip record.
 
-    `recorded_ms` may also contain due times of an earlier schedule, which are ignored.
+    Times in `recorded_ms` that are not ticks of this schedule are ignored.
     """
     own = {at_ms for at_ms in recorded_ms if skip.from_ms <= at_ms <= skip.until_ms and ticks.next(at_ms - 1) == at_ms}
     first_ms = skip.from_ms

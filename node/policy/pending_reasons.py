@@ -18,12 +18,12 @@ UNPLACEABLE_COUNTED_MAX = 10_000
 """The count of unplaceable runs stops here, which bounds the cost of a scrape."""
 NEEDS_READ_MAX = 1_000
 START_REPORTED_MS = 2_000
-"""A claim that is this much overdue has not started: its node would have reported the start by now."""
+"""A run still marked as claimed this long after its release is really waiting: a start would be reported by now."""
 _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 
 def with_pending_reason(view: ReadView, run: Run) -> Run:
-    """Return the run, with a `reason` added if it is overdue and blocked by more than its queue position."""
+    """Return the run, with a `reason` added if it is due but blocked, for example by a quota or a missing node tag."""
     clock_ms = view.clock_ms()
     is_early = clock_ms is not None and run.release_ms > clock_ms
     if run.reason is not None or is_early:

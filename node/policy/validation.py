@@ -38,9 +38,9 @@ from statemachine.model.records import Job
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
-"""A failed or timed-out attempt may have had its effect, so work that must not repeat is retried only on request."""
+"""Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
-"""Stored for a job whose times need no zone. Other jobs get no default, as a guess could fire at the wrong hour."""
+"""Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
 
@@ -58,11 +58,11 @@ class Before:
 
     job: Job
     unrecorded_ms: int | None
-    """The first tick that has no record, or None if no tick remains."""
+    """The job's first tick that has no run or skip record yet, or None if no tick remains."""
     settled_ms: int | None = None
-    """The tick up to which all are recorded as skipped. Set after an attempt to continue earlier was rejected."""
+    """End of a skipped range that the job must continue after. Set when a command that overlapped it was rejected."""
     recorded_ms: frozenset[int] = frozenset()
-    """Due times from `unrecorded_ms` on for which an earlier definition left a record."""
+    """Due times from `unrecorded_ms` on that already have a run or skip record from an earlier job version."""
 
     @property
     def floor_ms(self) -> int:
@@ -70,7 +70,7 @@ class Before:
         return max(self.job.ticks_after_ms, self.settled_ms or 0)
 
     def since_ms(self, now_ms: int, jitter_ms: int) -> int:
-        """Return the time after which ticks are still unreleased, as of now or as of the pause."""
+        """Return the time after which ticks may be rescheduled, because none was released by now or by the pause."""
         since_ms = now_ms if self.job.paused_ms is None else self.job.paused_ms
         return max(since_ms - jitter_ms, self.floor_ms)
 
@@ -124,7 +124,7 @@ def admit(
 
 
 def field_errors(specific: Iterable[ErrorAt], over_limit: Iterable[ErrorAt] = ()) -> list[FieldError]:
-    """Combine errors. For a path that has both kinds, the specific error replaces the generic limit error."""
+    """Merge validation errors. If a field has both, keep its specific error and drop its generic limit error."""
     errors = list(specific)
     paths = {path for path, _ in errors}
     errors += [(path, message) for path, message in over_limit if path not in paths]
@@ -132,7 +132,7 @@ def field_errors(specific: Iterable[ErrorAt], over_limit: Iterable[ErrorAt] = ()
 
 
 def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[ErrorAt]:
-    """Yield the errors in notification settings, other than their declared limits."""
+    """Yield the errors in notification settings. Length and range limits are checked elsewhere."""
     if notify is None:
         return
     if notify.url:
@@ -209,7 +209,7 @@ def _replacement_errors(request: JobRequest, job: Job) -> Iterator[ErrorAt]:
     if request.team != job.team:
         yield "team", f"cannot be changed from {job.team} to {request.team}; create a new job in that team"
     if request.idempotency_key is not None:
-        yield "idempotency_key", "applies only to creating a job; omit it, because a replacement is safe to repeat"
+        yield "idempotency_key", "is only allowed when creating a job; omit it when updating one"
 
 
 def _parse_times(
@@ -263,7 +263,7 @@ def _schedule_spec(request: JobRequest, tz: str) -> ScheduleSpec:
 def _bound_ms(field: str, text: str | None, tz: str) -> int | None:
     at_ms = None if text is None else parse_run_at(text, tz, field=field)
     if at_ms is not None and not 0 <= at_ms <= TIME_MS_MAX:
-        _reject(field, "is too far away; omit it for no limit")
+        _reject(field, "is too far in the past or future; omit it for no limit")
     return at_ms
 
 
@@ -300,7 +300,7 @@ def _first_due_ms(request: JobRequest, schedule: Schedule, spec: ScheduleSpec, n
         field = "schedule" if spec.ends_at_ms is None else "ends_at"
         _reject(field, f"the schedule has no tick after the current time, {instant_text(now_ms)}")
     if not 0 <= first_due_ms <= TIME_MS_MAX:
-        _reject("schedule", "the first tick is too far away")
+        _reject("schedule", "the first tick is too far in the future")
     return first_due_ms
 
 
@@ -313,7 +313,7 @@ def _check_run_at(request: JobRequest, run_at_ms: int, now_ms: int) -> None:
             f"({request.misfire_grace_s:g}); use a future time, or raise misfire_grace_s to run it now",
         )
     if not 0 <= run_at_ms <= TIME_MS_MAX:
-        _reject("run_at", "is too far away")
+        _reject("run_at", "is too far in the past or future")
 
 
 def _error_at(error: InvalidSchedule | _Rejected) -> ErrorAt:

@@ -21,7 +21,7 @@ from statemachine.store.keys import bucket_of
 POLL_EVERY_MS = 200
 """Interval at which active backfills are read."""
 STEPS_IN_FLIGHT_MAX = 16
-"""Steps in flight. They share the Raft work lane with the ticker's commands."""
+"""Maximum backfill steps in flight, so that they do not crowd out the ticker's commands."""
 POLL_BUDGET_S = 0.02
 """Computation time after which the remaining backfills wait for the next poll."""
 BACKLOG_MS = 1_000

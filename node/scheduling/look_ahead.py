@@ -25,7 +25,7 @@ class LookAhead:
         self._next_probe_ms = 0
 
     def probe_now(self) -> None:
-        """Force a probe at the next call. Used after the wall clock was set back."""
+        """Make the next `reach_ms` recompute the look-ahead. Used after the wall clock was set back."""
         self._next_probe_ms = 0
 
     def reach_ms(self, now_ms: int, view: DueCount) -> int:

@@ -10,7 +10,7 @@ from node.base.views import DueTick
 TEAM_TICKS_MAX = 50_000
 """Ticks queued per team. The rest stay in the `due` index until a later scan."""
 TURN_COST = 64
-"""The work that a team may cause before the next team's turn, in runs."""
+"""Work done for one team before the next team's turn, measured in runs created."""
 
 
 class TickQueue:
@@ -25,7 +25,7 @@ class TickQueue:
         return len(self._queued)
 
     def add(self, tick: DueTick) -> None:
-        """Queue a tick once. A full queue accepts only a tick that is due before all of its others."""
+        """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
         if tick in self._queued:
             return
         heap = self._heaps.setdefault(tick.team, [])
@@ -47,7 +47,7 @@ class TickQueue:
         return tick
 
     def charge(self, team: str, cost: float) -> None:
-        """Record the cost of the tick just popped, and end its team's turn if that is used up."""
+        """Add the cost of the tick just popped to the team's turn, and end the turn once it reaches TURN_COST."""
         if team in self._heaps:
             self._turn_cost += cost
             if self._turn_cost >= TURN_COST:

@@ -26,18 +26,18 @@ from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, 
 from statemachine.store.keys import parse_run_id
 
 BUCKET_AFTER_ALL = 0xFFFF
-"""Sorts after every bucket, which marks the end of one due time in the index."""
+"""A bucket number above all real ones, used to seek past every index entry of one due time."""
 SETTLE_MS = 2_000
-"""Time for which an accepted tick is ignored, because the local replica may lag behind the response."""
+"""Time for which a fired tick is ignored, because the local replica may still show it as due."""
 RETRY_MS = 250
 """Delay before a rejected or failed proposal is read again."""
 STEP_FIRES_MAX = 2
 STEP_S = 0.02
 """A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
 FIRE_RECORDS_MAX = 1_024
-"""Runs and skips at which a Fire is full. Bounds its size, its apply time and the wait of the commands behind it."""
+"""Maximum runs and skips in one Fire command. Bounds its size and how long it delays other commands."""
 RUN_COST_S = 0.000_05
-"""Computation time that counts as much as one run against a team's turn."""
+"""Seconds of computation that use up as much of a team's turn as creating one run."""
 SCAN_ROWS_MAX = 4_096
 """Rows of the `due` index that one step reads."""
 REREAD_ROWS_PER_MS = 50
@@ -47,13 +47,13 @@ BYPASS_EVERY_MS = 500
 BYPASS_TEAM_MAX = 256
 """Timers per team that one bypass scan releases ahead of another team's backlog."""
 BACKLOG_MS = 1_000
-"""Delay for a job that is catching up and already has enough runs waiting."""
+"""Delay before firing more missed ticks of a job that already has enough runs waiting."""
 ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
-"""A wall clock that moves back by more than this was stepped, not slewed."""
+"""A wall clock that moves back by more than this is treated as reset, not as gradually adjusted."""
 TIMER_AHEAD_MS = 200
-"""Distance to read ahead in the timers, so that the loop wakes exactly when one is due."""
+"""Timers due within this time are read early, so that the loop can wake exactly when one is due."""
 
 logger = logging.getLogger(__name__)
 
@@ -90,7 +90,7 @@ class BucketsReassigned:
 
 
 Memo = dict[tuple[object, ...], tuple[Ticks, Exclusions | None, Account]]
-"""Results computed for one Fire. Values reference the objects whose `id` is in the key, so no id is reused."""
+"""Cache of `account_ticks` results for one Fire. Keys contain object ids, so the values keep those objects alive."""
 
 TickerEvent = FireResult | ReleaseResult | DueAdded | BucketsReassigned
 
@@ -202,12 +202,12 @@ class Ticker:
         self._look_ahead.probe_now()
 
     def _read_from(self, at_ms: int) -> None:
-        """Make the next scan start at this instant, if it was read already."""
+        """Make the next scan go back to `at_ms`, if scanning has already passed that time."""
         if self._read_to is not None and at_ms <= self._read_to.due_ms:
             self._rewind_ms = at_ms if self._rewind_ms is None else min(at_ms, self._rewind_ms)
 
     def _maybe_rescan(self, now_ms: int) -> None:
-        """Rewind the scan, but only after it reached its end: a backlog must not hide the ticks behind it."""
+        """Rewind the index scan if needed. A scan finishes first, or the ticks after a backlog would never be read."""
         if self._read_to is not None and (not self._read_all or now_ms < self._next_reread_ms):
             return
         if self._read_to is not None and self._rewind_ms is not None:
@@ -369,7 +369,7 @@ class Ticker:
 
 
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) -> Account:
-    """Account for a job's ticks, sharing the result between jobs with the same schedule and misfire settings."""
+    """Return a job's runs and skips up to `until_ms`. Jobs with equal schedules and settings share one result."""
     job = plan.job
     rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
     key = (id(plan.ticks), id(plan.excluded), due_ms, *rules, plan.jitter_ms)

@@ -34,7 +34,7 @@ from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartB
 from statemachine.queries.read_view import ReadView
 
 PLAN_PART_MS = 366 * 86_400_000
-"""The time span that a dry run counts without yielding."""
+"""Length of the time range whose ticks a dry run counts before yielding to the event loop."""
 
 
 class Backfills(BaseService):
@@ -85,7 +85,8 @@ class Backfills(BaseService):
             raise NotFound.of("job", job_id)
         if reply.code == "backfills_limit":
             raise Conflict(
-                f"The team has used its share of {BACKFILLS_ACTIVE_MAX} running backfills; wait for one, or cancel it."
+                f"The team has used its share of the cluster's {BACKFILLS_ACTIVE_MAX} running backfills. "
+                "Wait for one to finish, or cancel one."
             )
         if reply.code != "existing":
             expect_ok(reply)
@@ -138,7 +139,7 @@ def _allowed_parts(excluded: ExcludedDays | None, from_ms: int, to_ms: int) -> I
 
 def _check_range(from_ms: int, to_ms: int, now_ms: int) -> None:
     if from_ms >= to_ms:
-        raise Invalid(errors=[FieldError(path="to", message="must be after from; it is exclusive")])
+        raise Invalid(errors=[FieldError(path="to", message="must be later than `from`")])
     if to_ms > now_ms:
         message = f"is in the future; a backfill must end by {instant_text(now_ms)}"
         raise Invalid(errors=[FieldError(path="to", message=message)])

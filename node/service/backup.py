@@ -197,7 +197,7 @@ def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
                 if number % CHUNKS_PER_COMMIT == 0:
                     disk.commit()
         if not machine.install(disk.transaction, index=header.applied_index):
-            raise BadBackup(f"the state does not match the header's index {header.applied_index}")
+            raise BadBackup(f"the file is corrupt: its data is not at Raft index {header.applied_index}")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()
         init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)

@@ -210,13 +210,13 @@ def _check_learner(node: str, raft: str, session: Session | None) -> None:
     """Raise Conflict unless the node is running at that address. An unreachable voter would weaken the quorum."""
     if session is None or not session.live:
         raise Conflict(
-            f"Node {node!r} is not running. Start it with `horae serve`, without --bootstrap and with the members "
-            "and itself as --peers."
+            f"Node {node!r} is not running. Start it with `horae serve`, without --bootstrap, and list the current "
+            "members and the new node in --peers."
         )
     if not session.raft:
         raise Conflict(f"Node {node} is a worker and cannot vote. Start a node without --worker.")
     if session.raft != raft:
-        raise Conflict(f"Node {node} listens on {session.raft}; set raft to that address.")
+        raise Conflict(f"Node {node} has the Raft address {session.raft}, not {raft}. Retry with its address.")
 
 
 def _is_draining(session: Session | None) -> bool:

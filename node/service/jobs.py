@@ -144,7 +144,7 @@ class Jobs(BaseService):
         return previews.preview(spec, from_ms=from_ms, count=count, job=job, excluded=excluded)
 
     async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
-        """Return a job after a write, even if that write caused it to be deleted. `index` is a later read index."""
+        """Return a job after a write, even if it is now deleted. `index`, if given, is a read index taken afterwards."""
         with self._reads.open_at(await self._reads.read_index() if index is None else index) as (view, _):
             job = view.job(job_id)
             if job is None:
@@ -308,7 +308,7 @@ class Jobs(BaseService):
         raise Unavailable("The job was modified concurrently; no change was applied. Retry the request.")
 
     async def _before(self, job_id: str, rejected_ms: int | None) -> Before:
-        """Read the job's current state. `rejected_ms` is the first tick of the previous, rejected command."""
+        """Read the job's state before a change. On a retry, `rejected_ms` is the first tick of the rejected command."""
         with await self._reads.open() as (view, _):
             job = live_job(view, job_id)
             if job.quarantine is not None:
@@ -355,7 +355,7 @@ class Jobs(BaseService):
         return claims
 
     def _still_unstarted(self, claims: dict[str, int], index: int) -> dict[str, int]:
-        """Compare tokens too, because a run that was returned and recreated has a new one."""
+        """Return the claims that still have not started. A run claimed again has a new token and is left out."""
         with self._reads.open_at(index) as (view, _):
             runs = [view.run(run_id) for run_id in claims]
         return {run.run_id: run.token for run in runs if run and _is_unstarted(run) and run.token == claims[run.run_id]}
@@ -425,7 +425,7 @@ def _is_same_definition(job: Job, before: Job) -> bool:
 
 
 def _check_reply(job_id: str, reply: AnyReply) -> None:
-    """Raise the error for a rejected job command. "existing" is an idempotent replay."""
+    """Raise the error for a rejected job command. The code "existing" means a repeated request and is no error."""
     if reply.code == "unknown_job":
         raise NotFound.of("job", job_id)
     if reply.code == "name_taken":

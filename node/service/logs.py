@@ -51,7 +51,7 @@ class Logs(BaseService):
             yield piece
 
     async def _run(self, run_id: str) -> Run:
-        """Prefer a linearizable read, which sees the latest attempt, but keep logs readable during an outage."""
+        """Return the run from a linearizable read or, without a quorum, a local one, so that logs stay readable."""
         try:
             return (await read_run(self._reads, run_id))[0]
         except Unavailable:

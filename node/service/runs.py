@@ -181,7 +181,7 @@ class Runs(BaseService):
         await self._report(command, token)
         run, _ = await read_after_commit("The attempt was completed", self.get(run_id))
         for attempt in run.attempts:
-            # If another node is the log node, this is a retry of a report that it received first.
+            # Store the output only if this node received the report first. Otherwise another node has the log.
             if output is not None and (attempt.token, attempt.log_node) == (token, node):
                 log = self._logs.open(run_id, attempt.attempt, run.team)
                 log.write(output)
@@ -257,7 +257,7 @@ def _size_limited(listing: str, page: RunsPage) -> tuple[list[Run], str | None]:
 
 
 def _clamped(token: int) -> int:
-    """Fit a fencing token into a command. The bounds match no attempt."""
+    """Clamp a client's fencing token to the range that a command can encode. No attempt has either limit as token."""
     return min(max(token, 0), INT_MAX)
 
 

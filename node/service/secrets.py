@@ -35,7 +35,7 @@ from statemachine.queries.read_view import ReadView
 
 DEFAULT_TEAM = "default"
 TRIES_MAX = 5
-"""Attempts to save a secret that is being modified concurrently. The version is part of the ciphertext."""
+"""Maximum tries to save a secret. Encryption is bound to the version, so a concurrent change forces a retry."""
 
 
 class Secrets(BaseService):

@@ -66,7 +66,7 @@ class Teams(BaseService):
         command = DeleteTeam(now_ms=self._clock.wall_ms(), team=team, expected_version=expected_version)
         reply = await self._proposer.propose(command)
         if reply.code == "unknown_team":
-            raise NotFound(f"Team {team} has no settings.")
+            raise NotFound(f"Team {team} has no saved settings to delete.")
         expect_ok(reply)
 
     async def _with_current_secret(self, team: str, request: TeamRequest) -> TeamRequest:

@@ -64,7 +64,7 @@ class Tokens(BaseService):
             error = FieldError(path="name", message="another token has this name")
             raise Conflict("Another token has this name. Revoke it, or choose another name.", errors=[error])
         if reply.code == "tokens_limit":
-            raise Conflict(f"The team has used its share of {TOKENS_MAX} tokens; revoke some first.")
+            raise Conflict(f"The team has used its share of the cluster's {TOKENS_MAX} tokens. Revoke some first.")
         expect_ok(reply)
         return TokenCreated(token=token, text=text)
 

@@ -18,17 +18,17 @@ from statemachine.model.clock import is_clock_skewed, median_ms, nearest_ms
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
 TRUSTED_MS = 2_000
-"""Skew up to which the local wall clock is used, and so the most that a wrong clock can start a run early. Larger than
-the replication delay, which makes other clocks appear late.
+"""Maximum skew at which the local wall clock is still used, so a wrong clock starts a run at most this early. Larger
+than the replication delay, which makes other clocks appear late.
 """
 NEAR_MS = 2 * TRUSTED_MS
-"""Distance within which two clocks agree. If no majority agrees, the previous cluster clock decides."""
+"""Two clocks agree if they differ by at most this. If no majority agrees, the previous cluster clock decides."""
 SAMPLES_MAX = 8
 """Renewals kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
 DELAY_MAX_MS = 6_000
 """Longest plausible delay of a renewal (the session TTL). If one appears later, the sender's clock was set back."""
 RENEWALS_BEFORE_ALARM = 3
-"""After an outage the stored clock and the first renewals are old, which makes a correct clock look ahead."""
+"""Renewals to see before logging skew. After an outage the first ones are old, so a correct clock looks ahead."""
 SAMPLES_EXPIRE_S = 60.0
 """Time without a renewal after which a node's clock is ignored."""
 
@@ -50,10 +50,9 @@ class ClockSkews:
         self._samples: dict[str, _Samples] = {}
         self._others_ms: list[int] = []
         self._near_all_ms = range(0)
-        """Offsets within TRUSTED_MS of every other node. A fast path for `time_ms`, which avoids computing the median.
-        """
+        """Local clock offsets that are within TRUSTED_MS of every other node. For these, `time_ms` skips the median."""
         self._agreed_ms: int | None = None
-        """The replicated cluster clock as an offset. It breaks ties between clocks."""
+        """The replicated cluster clock, as an offset from the boot clock. Used when the nodes' clocks disagree."""
         self._is_trusted = True
         self._renewals_seen = 0
         """The largest number of renewals seen from any one other node."""
@@ -118,15 +117,16 @@ class ClockSkews:
         assert offset_ms is not None, "offsets_ms is not empty"
         if self._agreed_ms is None or not is_clock_skewed(offset_ms, self._agreed_ms):
             return offset_ms
-        # This majority may include a stale reading. While any clock disputes the jump, wait for the state machine.
+        # The median jumped, possibly because of a stale reading. While any node still agrees with the replicated
+        # cluster clock, use that node's time.
         steady_ms = nearest_ms(offsets_ms, self._agreed_ms)
         return offset_ms if is_clock_skewed(steady_ms, self._agreed_ms) else steady_ms
 
     def _replicated_ms(self, own_ms: int, boot_ms: int) -> int:
-        """Estimate the time from the replicated cluster clock, for the first seconds before any other node renews.
+        """Estimate the time from the replicated cluster clock, until the first renewal from another node arrives.
 
-        That clock lags, after an outage by the whole outage, so a local clock far from it may be right and is used. If
-        it is wrong, the state machine gives this node no claims.
+        Return the local time if the two are far apart, because the replicated clock stands still during an outage. If
+        the local clock is the wrong one, the state machine gives this node no claims.
         """
         if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_SKEW_MAX_MS + DELAY_MAX_MS:
             return own_ms

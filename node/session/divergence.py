@@ -1,7 +1,7 @@
-"""Stop a node whose replica failed on log entries that the other replicas applied, or the reverse.
+"""Detect that this node's replica has diverged from the others, and stop the node.
 
-To the state machine, a damaged index row looks like a bug: both fail an assertion. A bug fails on every replica and
-damage on one, so each session renewal reports the sender's failure count, and each node compares it with its own.
+A bug makes a command fail on every replica, but damaged data makes it fail on only one. Each session renewal therefore
+reports the sender's count of failed commands, and each node compares that count with its own.
 """
 
 from __future__ import annotations

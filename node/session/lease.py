@@ -77,7 +77,7 @@ SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Shutdown | 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Open:
-    """Action: read the last incarnation linearizably and open the next. `opening` identifies the request."""
+    """Action: open a new session, numbered after the node's previous one. `opening` identifies the request."""
 
     opening: int
 

@@ -17,7 +17,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 DAY_S = 86_400
 WARN_BEFORE_S = 14 * DAY_S
-"""Matches the alert rule in deploy/."""
+"""Time before expiry at which warnings start. Matches the alert rule in deploy/."""
 WARN_EVERY_S = DAY_S
 
 logger = logging.getLogger(__name__)

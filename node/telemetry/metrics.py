@@ -19,7 +19,7 @@ from statemachine.cluster.stuck import Defect
 from statemachine.model.records import Counters
 
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
-"""Fine-grained below the 2 s p99 target, and long enough to show the extent of an outage."""
+"""Histogram buckets for start delays: fine-grained below the 2 s p99 target, and wide enough for an outage."""
 PRIORITIES = range(10)
 
 
@@ -39,7 +39,7 @@ class StateGauges:
     due_not_queued: int = 0
     """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
-    """Past-due ticks that are later than a failover can explain."""
+    """Ticks that still have no run long after they were due, longer than a failover takes."""
     notifications_pending: int = 0
     lmdb_used_bytes: int = 0
     lmdb_map_bytes: int = 0

@@ -15,7 +15,7 @@ DUE_COUNTED_MAX = 10_000
 TEAMS_SHOWN_MAX = 200
 """Teams exported as label values. The API lists all teams."""
 OVERDUE_AFTER_MS = 10_000
-"""Delay beyond which a failover cannot explain a tick without a run."""
+"""A tick that has no run this long after it was due counts as overdue. Longer than a failover takes."""
 
 
 def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGauges:

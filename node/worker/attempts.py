@@ -37,10 +37,11 @@ from statemachine.protocol.commands import Start
 from statemachine.protocol.events import RunClaimed
 
 INSTANT_SLICE_MAX = 256
-"""Instant attempts to run between two lease checks."""
+"""Number of inline (noop) attempts to run before checking the session lease again."""
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
-"""A node runs only one run with this many losses at a time. A run that kills its node then reaches LOSSES_MAX alone,
-without the runs that were redelivered along with it."""
+"""Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
+run then reaches LOSSES_MAX and becomes dead.
+"""
 
 
 class AttemptSink(Protocol):
@@ -126,7 +127,7 @@ class Attempts:
         self._stopping: set[ClaimKey] = set()
         self._unreported: deque[tuple[float, ClaimKey]] = deque()
         self._start_by_ms: int | None = None
-        """Earliest start deadline among waiting attempts. May belong to one that no longer waits."""
+        """Earliest start deadline among waiting attempts. Can be too early, because removing an attempt keeps it."""
 
     def __len__(self) -> int:
         """Count the running attempts."""
@@ -256,7 +257,7 @@ class Attempts:
         return not self._running
 
     def _guarded(self, step: Callable[..., None], attempt: ClaimedAttempt, *arguments: object) -> None:
-        """Run one step of an attempt. An unexpected error fails that attempt only."""
+        """Run one step of an attempt. An unexpected error fails only that attempt, not the node."""
         try:
             step(attempt, *arguments)
         except Exception as error:

@@ -23,7 +23,7 @@ class Backlog:
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
         self._heaps: dict[str, OrderedDict[str, list[Entry]]] = {}
-        """By kind, then by team in order of turn. A kind without free slots is skipped as a whole."""
+        """Waiting attempts by target type, then by team in round-robin order."""
         self._turns: dict[str, int] = {}
         """Sequence number at which each waiting team arrived or was last served."""
         self._sequence = count()
@@ -69,7 +69,10 @@ class Backlog:
         return taken
 
     def _candidates(self) -> Iterator[tuple[float, int, str]]:
-        """Yield (weighted load, turn, team). No team beats one without a slot, so the slots bound the search."""
+        """Yield (slots held / weight, turn, team) for the teams that may start an attempt.
+
+        A team that holds no slot has the lowest possible load, so the search of each target type stops there.
+        """
         slots = self._slots
         for kind in filter(slots.has_free, self._heaps):
             for team, heap in self._heaps[kind].items():

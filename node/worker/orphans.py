@@ -15,7 +15,9 @@ from executor.base.interface import Executor, ReapingExecutor, Unavailable
 REAP_EVERY_S = 15.0
 """Interval between passes. Bounds the lifetime of an orphan and the staleness of executor health."""
 REAP_TIMEOUT_S = 5.0
-"""Keeps an unresponsive container engine from blocking the node. Its executor starts nothing until it has reaped."""
+"""Time limit for one cleanup, so that an unresponsive container engine cannot block the node. The executor starts no
+attempts until a cleanup succeeds.
+"""
 
 logger = logging.getLogger(__name__)
 

@@ -22,11 +22,11 @@ RETRY_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
 """Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
 REPORTS_DURING_BURST_MAX = 256
-"""The lower limit that applies while due claims wait to start, because starts are more urgent than reports. Not zero,
+"""Maximum reports in flight while due claims wait to start, because starts are more urgent than reports. Not zero,
 because unreported attempts run again if this node dies.
 """
 URGENT_STARTS_MAX = 64
-"""Start requests in the log's urgent lane, shared between teams. Few enough not to delay lease renewals."""
+"""Maximum start requests in the Raft log's urgent lane, for all teams. Few enough not to delay lease renewals."""
 
 logger = logging.getLogger(__name__)
 
@@ -61,7 +61,7 @@ class Reporter:
         self._propose_waiting()
 
     def request_start(self, intent: Start, team: str, on_response: OnResponse) -> None:
-        """Like `report`, but within the team's share it bypasses the backlog, because an attempt is waiting for it."""
+        """Propose a Start ahead of queued reports, or queue it if the team has used its share of the urgent lane."""
         teams = self._urgent_teams
         if not within_share(held=teams.count(team), used=len(teams), capacity=URGENT_STARTS_MAX):
             self.report(intent, on_response, team)

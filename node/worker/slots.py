@@ -1,4 +1,4 @@
-"""Count a node's occupied slots by team and by kind of target, and apply the headroom rule to them."""
+"""Count a node's occupied slots by team and target type, and keep some free for teams that use few."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.worker.assignment import ClaimedAttempt
 from statemachine.model.headroom import admits
 
 _EXECUTOR_LIMITS = {"http": CONNECTIONS_MAX, "container": CONTAINERS_MAX}
-"""Beyond these, attempts would queue inside the executor, in order of arrival and without regard to teams."""
+"""Maximum slots by target type. Further attempts would queue inside the executor, which is not fair to teams."""
 
 
 class Slots:
@@ -26,7 +26,7 @@ class Slots:
         self.used_by_kind: Counter[str] = Counter()
         self._used = 0
         self._held: Counter[tuple[str, str | None]] = Counter()
-        """By (team, kind); the kind None is the team's total."""
+        """Occupied slots by (team, target type). The key (team, None) holds the team's total."""
 
     def count(self, attempt: ClaimedAttempt, change: int) -> None:
         """Occupy (+1) or release (-1) a slot."""

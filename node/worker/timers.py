@@ -20,7 +20,7 @@ from statemachine.protocol.events import RunClaimed
 DUE_MAX = 512
 """Claims returned per step, so that results are reported while the rest of a burst starts."""
 SORTED_MAX = 8 * DUE_MAX
-"""Due claims sorted by team per step. More than DUE_MAX, so that other teams can overtake one team's burst."""
+"""Due claims moved to the per-team queues per step. Exceeds DUE_MAX, so that other teams can overtake a burst."""
 
 
 class ClaimKey(NamedTuple):
@@ -181,7 +181,7 @@ class ReleaseTimers:
         heapq.heappush(self._heap, (claim.release_ms, -claim.priority, key))
 
     def _withhold(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
-        """Return the matching unstarted claims. They never start, but stay held until their withdrawal completes."""
+        """Mark the matching unstarted claims so that they never start, and return them for withdrawal."""
         taken = []
         for held in self._held.values():
             if not held.started and matches(held.claim):
@@ -212,7 +212,7 @@ class ReleaseTimers:
 
     @staticmethod
     def _is_gone(key: ClaimKey, index: int, event: Reconciled) -> bool:
-        """Return whether the claim has left the state. A read older than the claim proves nothing."""
+        """Return whether the claim was removed from the state. Always False if the read is older than the claim."""
         return index <= event.index and key not in event.shown
 
     def _pop_due(self, now_ms: int) -> list[RunClaimed]:

@@ -207,7 +207,8 @@ class Worker:
             logger.warning("session %d lapsed: %s", action.incarnation, action.reason)
         self._timer_events.append(SessionLost(incarnation=action.incarnation))
         unstarted = self.attempts.remove_waiting(lambda attempt: attempt.claim.session == action.incarnation)
-        # If this arrives before the session ends, a start that was committed but not used does not count as lost.
+        # Withdraw the unstarted claims, so that those with a committed start are not counted as lost attempts. This
+        # works only if the withdrawal arrives before the session ends.
         self._withdraw([attempt.claim for attempt in unstarted if attempt.claim.commit_start], None)
         # Delay the kill so that results that arrived during a process pause are still read and reported.
         asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, action.incarnation)

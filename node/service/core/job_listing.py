@@ -69,7 +69,7 @@ async def _by_name(view: ReadView, where: JobFilter, place: str | None, limit: i
     async for entry in in_turns(view.named_jobs(where.team)):
         scanned += 1
         if scanned > NAMES_SCAN_MAX:
-            raise Invalid.of_field("sort", f"more than {NAMES_SCAN_MAX} jobs cannot be sorted by name; filter by team")
+            raise Invalid.of_field("sort", f"cannot sort more than {NAMES_SCAN_MAX} jobs by name; filter by team")
         key = (entry.name, entry.job_id)
         if (after is not None and key <= after) or (len(first) > limit and key >= first[-1]):
             continue

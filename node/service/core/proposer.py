@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 WRITE_TIMEOUT_S = 10.0
 CLIENT_BYTES_MAX = 512 * 1024
-"""Client commands in the log's queue at once. That queue is FIFO, so a tenant's backlog waits outside of it."""
+"""Maximum bytes of client commands in the Raft log's queue. The rest wait outside it, where tenants take turns."""
 NOT_AUDITED = (commands.Complete, commands.Heartbeat)
 """Reports from targets are too frequent to audit, and the run records them anyway."""
 
@@ -67,7 +67,7 @@ class Proposer:
         return reply
 
     async def audit(self, verb: AuditAction, about: str = "") -> None:
-        """Audit an action that is not a command. Call this before the action, so that none goes unrecorded."""
+        """Write an audit entry for an action that is not a command. Call this before performing the action."""
         if CALLER.get() is not None:
             expect_ok(await self.propose(NoteAction(now_ms=self._clock.wall_ms(), verb=verb, about=about)))
 
@@ -80,7 +80,8 @@ def expect_ok(reply: AnyReply) -> None:
         raise TargetNotGranted.of_field("target.type", str(reply.detail))
     if reply.code == "clock_off":
         raise Unavailable(
-            "This node's clock is too far from those of the other nodes, which may be starting. Nothing was changed."
+            "Nothing was changed: this node's clock differs too much from the cluster's. "
+            "Retry if the cluster has just started; otherwise check time synchronization."
         )
     if reply.code == "quarantined":
         raise Quarantined

@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 BARRIER_TIMEOUT_S = 5.0
 SCANS_MAX = 32
-"""Read views held across an await. Each takes one of LMDB's reader slots, which the node's own loops need too."""
+"""Maximum read views held across an await. Each takes an LMDB reader slot, which the node's own loops need too."""
 
 
 class Reads:
@@ -85,7 +85,7 @@ class Reads:
 
     @asynccontextmanager
     async def scan_at(self, index: int) -> AsyncIterator[tuple[ReadView, Read]]:
-        """Like `open_at`, for a view that stays open across an await. Also raise Overloaded."""
+        """Like `open_at`, for a view that stays open across an await. Raise Overloaded if too many are open."""
         async with self._scans.wait_and_hold():
             with self.open_at(index) as opened:
                 yield opened
