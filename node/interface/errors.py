@@ -63,7 +63,7 @@ class NotFound(HoraeError):
 
     @staticmethod
     def of(kind: str, name: str) -> NotFound:
-        """Return the error for a missing resource. Another team's resource gets the same error, to hide that it exists."""
+        """Return the error for a missing resource. Another team's resource gets it too, to hide that it exists."""
         return NotFound(f"There is no {kind} {name}.")
 
 

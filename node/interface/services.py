@@ -86,7 +86,7 @@ class JobService(Protocol):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
-        """Resume a job from `now`, skipping the ticks missed while paused, or `paused_at`, treating them as misfires."""
+        """Resume a job from `now`, skipping ticks missed while paused, or `paused_at`, treating them as misfires."""
 
     async def release(self, job_id: str) -> JobView:
         """Release a job from quarantine. Idempotent."""
@@ -147,7 +147,7 @@ class RunService(Protocol):
     async def redrive_dead(
         self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
     ) -> Redriven:
-        """Redrive up to 1,000 dead runs of a job or a team, newest first. Skip and count any that cannot be redriven."""
+        """Redrive up to 1,000 dead runs of a job or a team, newest first. Skip and count those that are rejected."""
 
     async def complete(self, run_id: str, *, token: int, completion: Completion) -> Run:
         """Record an attempt's result. Idempotent. Raise Fenced if `token` is not the active attempt's."""

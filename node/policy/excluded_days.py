@@ -45,7 +45,7 @@ class ExcludedDays:
                 at_ms = end_ms
 
     def _edge(self, at_ms: int, *, first: bool) -> int | None:
-        """Return the start (if `first`) or end of the excluded period that contains `at_ms`, or None if there is none."""
+        """Return the start (if `first`) or end of the excluded period that contains `at_ms`, or None."""
         found = None
         edge_ms = at_ms
         while 0 <= edge_ms < FOREVER_MS and (next_ms := self._span_edge(edge_ms, first)) is not None:

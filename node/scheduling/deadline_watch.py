@@ -39,7 +39,7 @@ class DeadlineWatch:
         return proposed
 
     def on_result(self, now_s: float, command: Deadline) -> None:
-        """Record that a proposal completed or failed. If the run is still unfinished, a later step proposes it again."""
+        """Record that a proposal completed or failed. If the run is unfinished, a later step proposes it again."""
         key = (command.at_ms, command.run_id)
         self._in_flight.discard(key)
         self._repeat_at_s[key] = now_s + REPEAT_AFTER_S

@@ -144,7 +144,7 @@ class Jobs(BaseService):
         return previews.preview(spec, from_ms=from_ms, count=count, job=job, excluded=excluded)
 
     async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
-        """Return a job after a write, even if it is now deleted. `index`, if given, is a read index taken afterwards."""
+        """Return a job after a write, even if it is now deleted. `index`, if given, is a read index taken later."""
         with self._reads.open_at(await self._reads.read_index() if index is None else index) as (view, _):
             job = view.job(job_id)
             if job is None:
