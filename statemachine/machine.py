@@ -140,7 +140,10 @@ class Machine:
         return read_applied_index(transaction, self.tables(transaction))
 
     def unreplayable_index(self, transaction: Any, after: int) -> int | None:
-        """Return the last failed entry above `after`: a version that fixes the bug would apply it differently."""
+        """Return the index of the last entry after `after` that hit a bug on all replicas, or None.
+
+        Other nodes must not replay that entry: a release that fixes the bug would apply it differently.
+        """
         return last_confirmed_failure(transaction, self.tables(transaction), after)
 
     def incarnation_of(self, transaction: Any, node: str) -> int:
@@ -208,7 +211,7 @@ def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | None]) -> 
 
 
 def _recover(recovery: Recovery, commands: Sequence[c.Command | None]) -> list[bytes]:
-    """Do what `_apply_commands` does, with each part in its own transaction."""
+    """Apply the commands, maintenance and dispatch in separate transactions, so that one failure affects no other."""
     replies = [_MALFORMED if command is None else _recover_command(recovery, command) for command in commands]
     for step in recovery.deferred:
         recovery.run("maintenance", partial(_maintain, step=step))

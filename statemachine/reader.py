@@ -41,7 +41,7 @@ class StateReader:
             self._environment = open_environment(source, readonly=True) if self._owned else source
             self._state = open_state(self._environment)
         except lmdb.Error as error:
-            raise StateMissing(f"no state in {source}") from error
+            raise StateMissing(f"no Horae state found in {source}; start the node first") from error
 
     @contextmanager
     def read_view(self) -> Iterator[ReadView]:

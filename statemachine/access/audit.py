@@ -170,7 +170,7 @@ def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
 
 
 def _truncate(text: str) -> str:
-    """Truncate a name, which in a rejected command may exceed every limit."""
+    """Truncate a name for the audit log. Rejected commands are logged too, and their names can be of any length."""
     return text[:NAME_LENGTH_MAX]
 
 
@@ -195,7 +195,10 @@ def _prune(ctx: ApplyContext, team: str | None) -> None:
 
 
 def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
-    """Return the entry to remove, if any. A team over its share loses its own and cannot erase others' history."""
+    """Return the next audit entry to delete, or None.
+
+    A team that exceeds its share of the log loses its own oldest entry, so it cannot push out other teams' entries.
+    """
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     cursor.first()
     oldest = decode_audit_entry(cursor.value())

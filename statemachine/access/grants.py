@@ -10,8 +10,9 @@ from statemachine.protocol.codec import decode_team
 from statemachine.store.tables import TOKENS_REQUIRED_KEY, Tables
 
 DEFAULT_TARGET_TYPES: tuple[TargetType, ...] = ("http",)
-"""Granted to every team where tokens are required. A command can read the cluster secret and a container is not subject
-to the egress rules, so both need an explicit grant."""
+"""The target types that every team may use in a cluster that requires tokens. `command` and `container` need an
+explicit grant, because a command can read the cluster secret and a container bypasses the egress rules.
+"""
 
 
 def requires_tokens(transaction: Any, tables: Tables) -> bool:
@@ -20,7 +21,7 @@ def requires_tokens(transaction: Any, tables: Tables) -> bool:
 
 
 def require_tokens(transaction: Any, tables: Tables) -> None:
-    """Turn authentication on for the cluster. No node's flags turn it off again."""
+    """Turn authentication on for the whole cluster. Restarting a node with other flags does not turn it off."""
     transaction.put(TOKENS_REQUIRED_KEY, b"1", db=tables.meta)
 
 

@@ -98,13 +98,13 @@ def _reap(ctx: ApplyContext, item: RepairItem) -> bool:
 
 
 def _unpark(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Mark the job for `promote_freed`, which runs after each repair."""
+    """Mark the run's job so that `promote_freed` queues its parked runs after this repair."""
     ctx.freed.add(_run_at(ctx, item).job_id)
     return True
 
 
 def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Give the bucket to the next eligible node. If that is the owner, the new epoch makes it reload the bucket."""
+    """Move the bucket to the next eligible node. If only its owner is eligible, the new epoch forces a reload."""
     _, bucket, _ = split_due_key(item.key)
     owner = ctx.bucket(bucket)
     eligible = [
@@ -156,7 +156,7 @@ def _reindex_run(ctx: ApplyContext, run: Run) -> None:
 
 
 def _recount(ctx: ApplyContext, run: Run, table: str) -> None:
-    """Count a restored row against its session and team, unless their counts still include it."""
+    """Add a run whose index row was restored to its session's and team's counts, unless they still include it."""
     if table == "claims" and not _is_counted(ctx, run):
         hold(ctx, run, 1)
     elif table == "timers" and not ctx.usage[run.team].held:
@@ -187,4 +187,4 @@ _REPAIRS: dict[Defect, Callable[[ApplyContext, RepairItem], bool]] = {
     Defect.STRAY: _remove,
     Defect.MISSING: _reindex,
 }
-"""The repair for each defect. It returns False if it could do nothing."""
+"""The repair function for each defect. A function returns False if it changed nothing."""

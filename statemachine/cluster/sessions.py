@@ -80,7 +80,7 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
 
 
 def _run_maintenance(ctx: ApplyContext) -> None:
-    """Do the periodic work that renewals drive. A bug in it must not fail the renewal and expire the session."""
+    """Roll up results and scan for late runs. In recovery, defer both, so that a bug cannot fail the renewal."""
     if ctx.deferred is None:
         roll_up(ctx, ROLLUP_MAX)
         scan_late_runs(ctx)

@@ -148,7 +148,7 @@ def _needlessly_parked(inspector: Inspector, run: Run) -> Defect | None:
 
 
 def _no_defect(inspector: Inspector, run: Run) -> Defect | None:
-    """Report no defect: the run's other rows cover its progress."""
+    """Return None. Rows of this table have no deadline; a stuck run is detected through its other index rows."""
     return None
 
 

@@ -41,7 +41,7 @@ class Capacity:
         return any(self._admits(node_state, use, weight, ahead) for node_state in self._nodes.values())
 
     def held_by(self, use: TeamUse, *, ahead: bool) -> int:
-        """Count the team's claims on these sessions; only those of this kind where a session limits the kind."""
+        """Count the team's claims on these sessions. If a session limits this target kind, count only that kind."""
         held = 0
         for node, counts in use.claims.items():
             node_state = self._nodes.get(node)
@@ -73,7 +73,7 @@ class Capacity:
         session = node_state.session
         capacity, used = (session.ahead, node_state.held_ahead) if ahead else (session.slots, node_state.held_due)
         limit = session.kind_slots.get(self._kind)
-        if limit is None and capacity - used > headroom(capacity):  # The usual case needs no counts of the team.
+        if limit is None and capacity - used > headroom(capacity):  # Outside the reserve, any team is admitted.
             return True
         held = use.claims_on(session.node, ahead)
         if not admits(capacity, used, sum(held), weight):
@@ -87,7 +87,7 @@ class Capacity:
         return free if limit is None else min(free, limit - self._used_of_kind(node_state, ahead))
 
     def _spare(self, node_state: NodeState, ahead: bool) -> float:
-        """Rank a session by its unused capacity. A noop needs a claim but no slot on the node."""
+        """Return a session's unused capacity, for ranking. Noop runs use no slot, so only claim limits matter."""
         return spare_fraction(node_state, self._kind) if self._code else self._free(node_state, ahead)
 
     def _used_of_kind(self, node_state: NodeState, ahead: bool) -> int:
@@ -97,7 +97,7 @@ class Capacity:
 def spare_fraction(node_state: NodeState, kind: str) -> float:
     """Return the fraction of a node's slots for this kind that is neither claimed nor reserved.
 
-    It is negative if claims may queue on the node. Both pools count, because on the node they share the same slots.
+    A negative result means that claims may have to queue on the node. Due claims and claims ahead of time both count.
     """
     spare = _unreserved(node_state.session.slots, node_state.held_due + node_state.held_ahead)
     limit = node_state.session.kind_slots.get(kind)

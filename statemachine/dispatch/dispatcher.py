@@ -1,8 +1,9 @@
 """The dispatcher: assign waiting runs to sessions, once at the end of each apply.
 
-Teams come first: the next claim goes to the team that holds the fewest of the contested slots relative to its weight.
-Within a team, due runs precede future ones, then priority decides, then release time. A run that no session admits
-(capacity.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds.
+A run's *need* is its target kind, whether the target is slow, and the nodes that can run it. A *lane* is the queue for
+one need and priority. The next claim goes to the team that holds the fewest of the needed slots relative to its weight.
+Within a team, due runs go before future ones, then higher priority, then earlier release time. A run for which no
+session has capacity blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from statemachine.store.keys import (
 from statemachine.store.recent_runs import newest_run_ids
 
 _DUE, _AHEAD, _STALE = range(3)
-"""Stages of a lane, in the order in which a team serves them. A stale lane was assigned before node tags changed."""
+"""Lane categories in dispatch order: the first run is due, is in the future, or was queued before node tags changed."""
 
 
 def dispatch(ctx: ApplyContext) -> None:
@@ -50,7 +51,7 @@ def dispatch(ctx: ApplyContext) -> None:
 
 
 class _Head(NamedTuple):
-    """The oldest run of one lane of one team. Sorts in the team's order of dispatch."""
+    """The oldest waiting run in one of a team's lanes. Heads sort in the order in which they are dispatched."""
 
     stage: int
     class_: int
@@ -73,19 +74,19 @@ class _Team:
         self.use = ctx.usage[name]
         self.heads: list[_Head] = []
         self.blocked: set[bytes] = set()
-        """Needs for which a run was not admitted. Later runs with the same need must not overtake it."""
+        """Needs (lanes.py) for which the team was denied a slot. Its later runs with these needs must wait too."""
         self.discarded = 0
         """Runs skipped or moved in this apply. They count as load, so that one team cannot use up the budget."""
 
     def is_full(self, *, ahead: bool) -> bool:
-        """Return whether the quota is used up. Future runs get at most half of it, to leave capacity for due runs."""
+        """Return whether the team's `max_concurrent` is used up. Future runs may use half; the rest is for due runs."""
         if self.quota is None:
             return False
         return self.use.held >= self.quota or (ahead and self.use.held_ahead >= self.quota // 2)
 
 
 class _Dispatcher:
-    """The dispatch of one apply, over the sessions that accept claims."""
+    """One round of dispatch, which runs at the end of an apply."""
 
     def __init__(self, ctx: ApplyContext, nodes: dict[str, NodeState]) -> None:
         self._ctx = ctx
@@ -119,7 +120,7 @@ class _Dispatcher:
         return self._scan.budget > 0 and self._runs_left > 0 and (capacity is None or capacity.has_free(ahead=False))
 
     def _supersede_redefined(self) -> None:
-        """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
+        """Supersede the newest waiting runs of just-changed jobs, because the queue scan may never reach them."""
         ctx = self._ctx
         job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
         run_ids = chain.from_iterable(newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
@@ -132,7 +133,7 @@ class _Dispatcher:
     # Finding candidates
 
     def _capacity_for(self, key: bytes) -> Capacity | None:
-        """Return the sessions for the need of a waiting key, or None if its run must leave the lane."""
+        """Return the sessions that can take the run with this `waiting` key, or None if it must be moved or aborted."""
         need = need_of(key)
         if need in self._capacities:
             return self._capacities[need]
@@ -149,7 +150,7 @@ class _Dispatcher:
         return capacity
 
     def _add_queues(self, keys: Iterable[bytes]) -> None:
-        """For each key, add all lanes with its need and team to the candidates."""
+        """Make every lane that has the same need and team as one of `keys` a candidate for dispatch."""
         for key in keys:
             queue, need = queue_of(key), need_of(key)
             if queue in self._queues:
@@ -178,7 +179,7 @@ class _Dispatcher:
     # Serving candidates
 
     def _serve(self) -> None:
-        """Dispatch the candidates, always for the team of the lowest rank."""
+        """Dispatch runs from the candidate lanes, each time for the least loaded team (see `_rank`)."""
         ranks = [self._rank(team) for team in self._teams.values() if self._has_next(team)]
         heapify(ranks)
         while ranks:
@@ -191,7 +192,7 @@ class _Dispatcher:
         self._teams.clear()
 
     def _has_next(self, team: _Team) -> bool:
-        """Drop the team's lanes until the first one can be served. Return whether one is left."""
+        """Discard the team's leading lanes that are blocked. Return whether a lane remains to dispatch from."""
         while team.heads:
             stage, _, _, _, need, capacity = team.heads[0]
             if capacity is None:
@@ -206,13 +207,13 @@ class _Dispatcher:
         return False
 
     def _rank(self, team: _Team) -> tuple[float, int, str]:
-        """Order teams by weighted load on the slots that their next run needs, then by least recent turn."""
+        """Return the team's sort key: its share of the slots that its next run needs, then when it was last served."""
         head = team.heads[0]
         held = 0 if head.capacity is None else head.capacity.held_by(team.use, ahead=head.stage == _AHEAD)
         return (held + team.discarded) / team.weight, team.use.turn, team.name
 
     def _serve_lane(self, team: _Team, *, alone: bool) -> None:
-        """Serve the head of the team's first lane. In a burst without competition, continue down the lane."""
+        """Dispatch the first run of the team's first lane, and the following runs too if no other lane competes."""
         ctx = self._ctx
         _, _, position, prefix, need, capacity = heappop(team.heads)
         is_burst = alone and capacity is not None and team.quota is None and not need[0] & LANE_SLOW
@@ -232,7 +233,7 @@ class _Dispatcher:
                 return
 
     def _serve_run(self, team: _Team, key: bytes, run_id: str, capacity: Capacity | None, *, may_move: bool) -> bool:
-        """Claim, end or move a run. Return False if it stays because no session admits it."""
+        """Claim the run, end it, or move it to another lane. Return False if no session has capacity for it."""
         ctx = self._ctx
         if ctx.is_quarantined(run_id):
             ctx.waiting.discard(key)
@@ -260,7 +261,7 @@ class _Dispatcher:
         return True
 
     def _move(self, team: _Team, run: Run, lane: bytes) -> None:
-        """Move a run, and read the head of its new lane again: the run may be the oldest there."""
+        """Move a run to another lane and refresh that lane's head, because the run may now be its oldest."""
         move_lane(self._ctx, run, lane)
         need, prefix = lane[1:], queue_of(waiting_key(lane, run.team, 0, "")) + lane[:1]
         key = self._ctx.waiting.first_from(prefix)

@@ -1,6 +1,6 @@
-"""Find the needs and teams that have waiting runs, within a fixed budget per apply.
+"""Scan the ready queue for the teams that have waiting runs, grouped by need (what a run requires of a node).
 
-When there are more than one apply can read, the position is saved in the `rotation` table and the next apply resumes.
+One apply makes a limited number of seeks. It saves its position in the `rotation` table, and the next apply resumes.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, LANE_UNMATCHED, need_of, queue_of
 
 _NEEDS = b"needs"
-"""Key of the position among the needs. The position among the teams of a need is stored under that need."""
+"""The key in `rotation` that stores the need at which the scan resumes. Each need's own key stores the next team."""
 
 
 class QueueScan:
-    """One apply's scan of `waiting`. Callers subtract their own seeks from `budget`."""
+    """One apply's scan of the ready queue. `budget` is the number of seeks left; callers subtract their own too."""
 
     def __init__(self, ctx: ApplyContext) -> None:
         self._ctx = ctx
         self.budget = SCAN_SEEKS_MAX
 
     def needs(self) -> Iterator[bytes]:
-        """Yield the first key of each need, except for needs that wait for a tag that no node has."""
+        """Yield the first `waiting` key of each need (lanes.py), skipping needs that require a tag that no node has."""
         start = self._position(_NEEDS)
         for key, is_candidate in chain(self._needs(start, LANE_END), self._needs(b"", start)):
             if self.budget <= 0:
@@ -56,7 +56,7 @@ class QueueScan:
             start = need + LANE_END if candidate == need else candidate
 
     def _next_matched(self, need: bytes) -> bytes:
-        """Skip to the next tag that a node has: one seek passes any number of tags that no node has."""
+        """Return the key at which the next need with an existing node tag would start, to skip the rest in one seek."""
         digests = self._ctx.topology.tag_digests
         index = bisect_left(digests, need[1:])
         return need[:1] + digests[index] if index < len(digests) else bytes((need[0] + 1,))

@@ -1,9 +1,9 @@
 """Detect late runs that are still waiting, for jobs that ask for `late` notifications.
 
-Each session renewal scans the next rows of `waiting`, so a waiting run costs nothing by itself; 50,000 runs take about
-two minutes. A reported run is marked, so that its start does not report it again.
+Each session renewal scans the next LATE_ROWS_MAX rows of the ready queue; 50,000 runs take about two minutes. A run
+that is reported as late is marked, so that it is not reported again when it starts.
 
-The same scan removes superseded and quarantined runs from lanes that the dispatcher cannot serve.
+The scan also removes superseded and quarantined runs that the dispatcher never reaches because no node can run them.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
         supersede(ctx, run)
         return
     if run.run_on != job.run_on and not _has_live_node(ctx, run):
-        # A retry keeps its definition, but it must not wait forever for a node that the job no longer asks for.
+        # A retry keeps its old job version, but no live node has that version's tags. Use the job's current tags.
         moved = replace(run, job_version=job.version, run_on=job.run_on)
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return

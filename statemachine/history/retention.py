@@ -1,8 +1,9 @@
 """Delete expired runs, backfills, old job versions and deleted jobs.
 
-The leader finds expired records in batches (`find_expired`) and proposes PruneRuns, which checks them again. Two kinds
-of run must stay. One is the job's last tick, which stores its next tick. The other is any tick that the job may fire
-again: without its record, the tick could get a second run whose fencing tokens start over.
+The leader finds expired records (`find_expired`) and proposes PruneRuns, which checks them again before deleting. Two
+kinds of run are kept even if they have expired:
+- A job's most recently fired run, because its index row stores the job's next tick.
+- A run whose tick could be fired again after a resume or an update. Deleting it would let the tick run twice.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ def find_expired(
 def _expiry_candidates(
     transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, latest_ms: int
 ) -> Iterator[tuple[str, int]]:
-    """Yield runs beyond the age or count limit, each with the time before which it must have ended."""
+    """Yield (run id, cutoff) for runs beyond the age or count limit. A run expires if it ended before its cutoff."""
     expired = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
     if keep.runs is None:
         return expired
@@ -152,7 +153,7 @@ def deleted_jobs(transaction: Any, tables: Tables, after_id: str | None) -> Iter
 def _needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
     """Return the time from which the job's scheduled runs must be kept, or None if none must be."""
     if job.deleted_ms is None and job.paused_ms is not None:
-        # A resume or an update goes back to the ticks that were not released when the pause began.
+        # A resume or an update can fire again any tick whose jitter delay had not passed when the pause began.
         unreleased_ms = job.paused_ms - round(job.jitter_s * 1000)
         return unreleased_ms if job.first_due_ms is None else min(unreleased_ms, job.first_due_ms)
     if job.deleted_ms is not None or job.first_due_ms is None:
@@ -170,7 +171,7 @@ def _is_prunable(run: Run, needed_ms: int | None, ended_before_ms: int) -> bool:
 def _old_versions(transaction: Any, tables: Tables, job: Job) -> Iterator[bytes]:
     """Yield the keys of archived versions that have no runs left.
 
-    A version creates runs until it is replaced, at most FIRE_AHEAD_MAX_MS ahead, which bounds their due times.
+    A version's runs are due at most FIRE_AHEAD_MAX_MS after it was replaced, so only the oldest run must be checked.
     """
     archived = list(_archived(transaction, tables, job.job_id))
     successors = [version for _, version in archived[1:]] + ([job] if job.deleted_ms is None else [])
@@ -211,13 +212,16 @@ def _backfills_of(transaction: Any, tables: Tables, job_id: str) -> Iterator[Bac
 
 
 def _backfills_before_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int:
-    """Return the expiry cutoff for the job's backfills. Those of a deleted job expire with its last run."""
+    """Return the time before which a backfill must have finished to expire.
+
+    Backfills expire sooner if the job is deleted and has no runs left.
+    """
     is_gone = job.deleted_ms is not None and _oldest_due_ms(transaction, tables, job.job_id) is None
     return now_ms - (PRUNE_AFTER_MS if is_gone else BACKFILLS_KEPT_MS)
 
 
 def _is_backfill_expired(transaction: Any, tables: Tables, backfill: Backfill, before_ms: int) -> bool:
-    """Return whether a backfill has expired. One with its own args outlives its runs, because a redrive needs them."""
+    """Return whether a backfill has expired. If it has args, it is kept while its runs exist, for redrives."""
     if backfill.finished_ms is None or backfill.finished_ms >= before_ms:
         return False
     if backfill.args is None:
@@ -243,7 +247,7 @@ def _is_tombstone_expired(transaction: Any, tables: Tables, job: Job, before_ms:
 def prune_runs(ctx: ApplyContext, command: PruneRuns) -> PlainReply:
     """Delete the listed records, silently skipping those that must be kept."""
     if sum(len(item.run_ids) for item in command.items) > PRUNED_RUNS_MAX:
-        return PlainReply(code="malformed", detail="too many runs")
+        return PlainReply(code="malformed", detail=f"PruneRuns may list at most {PRUNED_RUNS_MAX} runs")
     items = ctx.each(command.items, attrgetter("job_id"))
     pruned = [run for item in items if not ctx.is_quarantined(item.job_id) for run in _prune(ctx, item)]
     if pruned:

@@ -77,7 +77,7 @@ def notify_of(ctx: ApplyContext, job: Job) -> Notify | None:
 
 
 def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:
-    """Queue the notifications for an entry and record them in `stats`. One that the outbox drops counts as unsent."""
+    """Queue the entry's notifications. Return `stats` with them marked as sent, except any that a full outbox drops."""
     for event in list(events_of(notify, stats, entry, ctx.now_ms)):
         if enqueue_notification(ctx, _notification(job, notify, event, stats, entry)):
             stats = with_notified(stats, event, ctx.now_ms)

@@ -46,7 +46,7 @@ def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     if unknown is not None:
         return JobReply(code="unknown_calendar", detail=unknown)
     if ctx.is_clock_skewed(command.now_ms):
-        # That clock computed the first tick, so earlier ticks could be lost.
+        # The proposer's skewed clock computed the first tick, so earlier ticks could be lost.
         return JobReply(code="clock_off")
     return _create(ctx, command) if command.expected_version == 0 else _replace(ctx, command)
 
@@ -127,10 +127,10 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
 
 
 def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:
-    """Return whether the update accounts for every overdue tick of the previous version.
+    """Return whether the update loses none of the previous version's overdue, unfired ticks.
 
-    A tick is overdue if it precedes the update or, for a paused job, the pause. The update must skip it explicitly or
-    start at or before it.
+    A tick is overdue if it precedes the update or, for a paused job, the pause. The update must either record these
+    ticks as skipped or start its schedule at or before the first of them.
     """
     tick_ms = first_unrecorded(ctx.transaction, ctx.tables, before)
     until_ms = command.now_ms if before.paused_ms is None else before.paused_ms

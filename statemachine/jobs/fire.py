@@ -66,7 +66,10 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
 
 
 def _is_ahead_of(clock_ms: int | None, item: FireItem) -> bool:
-    """Return whether the item implies a skewed clock: it covers ticks too far ahead, or calls a future tick missed."""
+    """Return whether the item shows that its proposer's clock is fast.
+
+    That is the case if a tick is over FIRE_AHEAD_MAX_MS in the future, or a future tick is recorded as a misfire.
+    """
     assert clock_ms is not None, "an owner of buckets has had a session"
     horizon_ms = clock_ms + FIRE_AHEAD_MAX_MS
     if any(run.due_ms > horizon_ms for run in item.runs):
@@ -103,9 +106,9 @@ def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
 
 
 def _end(ctx: ApplyContext, job_id: str) -> None:
-    """Check a job with no further ticks for auto-delete.
+    """Delete a job that has no further ticks, if it is complete and `after_completion` is `delete`.
 
-    The end of its last run normally triggers the check, but that run may have been cancelled before an update.
+    This check normally runs when the job's last run ends, but that run may have been cancelled before an update.
     """
     job = ctx.job(job_id)
     assert job is not None, "a fired job must exist"
@@ -130,7 +133,7 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun) -> None:
 
 
 def _is_wellformed(item: FireItem) -> bool:
-    """Return whether the item is within the limits, accounts for the job's next tick and advances."""
+    """Return whether the item is within the limits, starts at `expected_ms` and moves the schedule forward."""
     if not 1 <= len(item.job_id) <= JOB_ID_LENGTH_MAX or not 0 <= item.expected_ms <= TIME_MS_MAX:
         return False
     if len(item.runs) == 1 and not item.skips:  # nearly every item

@@ -50,13 +50,14 @@ def resume_job(ctx: ApplyContext, command: ResumeJob) -> JobReply:
         if denial := missing_grant(ctx.transaction, ctx.tables, job):
             return JobReply(code="target_not_granted", detail=denial)
         if not _is_accounted_for(job, command):
-            if job.max_runs is not None:  # a refund may have moved the job's position since the proposer read it
+            # a `max_runs` refund may have changed the next tick since the proposer read it
+            if job.max_runs is not None:
                 return JobReply(code="not_due", job_id=job.job_id, version=job.version)
             return JobReply(code="malformed", detail="a resume must skip or schedule every paused tick")
         if revisits_skipped_range(ctx, job, command.first_due_ms) or collides(ctx, job.job_id, command.skip):
             return JobReply(code="not_due", job_id=job.job_id, version=job.version)
         if ctx.is_clock_skewed(command.now_ms):
-            # That clock computed the next tick.
+            # The proposer's skewed clock computed the next tick, so ticks could be lost.
             return JobReply(code="clock_off")
         job = _resume(ctx, job, command)
     store_idempotency_key(ctx, job, command)

@@ -47,9 +47,9 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
 
 
 def _is_completed(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether the job has no future tick, no running backfill and no unfinished run among its newest.
+    """Return whether the job has no future tick, no running backfill and no recent unfinished run.
 
-    A paused job is never complete: a resume may restore final ticks that the pause withdrew.
+    A paused job is never complete, because a resume may still run the ticks that the pause skipped.
     """
     if job.paused_ms is not None or job.quarantine is not None:
         return False
@@ -62,7 +62,7 @@ def _is_completed(ctx: ApplyContext, job: Job) -> bool:
 
 
 def _is_backfilled(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether a backfill of the job is running. One seek for a job that never had any."""
+    """Return whether the job has a running backfill."""
     prefix = job_backfill_key(job.job_id, "")
     own = ctx.transaction.cursor(db=ctx.tables.job_backfills)
     if not (own.set_range(prefix) and own.key().startswith(prefix)):

@@ -27,14 +27,18 @@ def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int 
         steady_ms = nearest_ms([session.wall_ms for session in live], last_ms)
         clock_ms = last_ms if is_clock_skewed(steady_ms, last_ms) else steady_ms
     if len(live) == 1 < len(sessions) and _must_wait(live[0]) and is_clock_skewed(clock_ms, last_ms, ALONE_SKEW_MAX_MS):
-        # This node is the first one back after an outage, or the others are restarting. Its clock may be the wrong one,
-        # so wait for the others before it can skip ticks.
+        # This node is the first one back after an outage, or the others are restarting. Its clock may be wrong, so keep
+        # the previous time until the others return: a false jump would skip ticks.
         return last_ms
     return clock_ms
 
 
 def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: int) -> bool:
-    """Return whether a jump lacks a fresh majority while some reading is stale and may have been corrected since."""
+    """Return whether a jump of the cluster clock to `clock_ms` must wait for newer clock readings.
+
+    It must if some reading is stale (that clock may since have been corrected) and the fresh readings that agree with
+    `clock_ms` are not a majority of the live sessions.
+    """
     fresh = [
         reading
         for reading in live
@@ -46,17 +50,17 @@ def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: in
 
 
 def _must_wait(session: Session) -> bool:
-    """Return whether the only live session has been alone too briefly to set the cluster clock."""
+    """Return whether the only live session needs more renewals before its clock may make the cluster clock jump."""
     was_always_alone = session.alone == session.renewal
     return session.alone < (ALONE_RENEWALS if was_always_alone else LEFT_ALONE_RENEWALS)
 
 
 def median_ms(readings_ms: Collection[int], last_ms: int | None, near_ms: int = CLOCK_SKEW_MAX_MS) -> int | None:
-    """Return the median of the readings that belong to a majority within `near_ms` of each other.
+    """Return the median of the clock readings, ignoring outliers.
 
-    Outliers are dropped first; otherwise a clock that is a year off would shift the median. Of two middle readings, the
-    one nearer to `last_ms` wins. Without a majority, the reading nearest to `last_ms` wins, which covers one clock
-    going wrong just after another was corrected.
+    Only readings in a majority that agrees to within `near_ms` count. If there are two middle readings, return the one
+    nearer to `last_ms`, the previous result. If no majority agrees (for example, one clock goes wrong just after
+    another was corrected), return the reading nearest to `last_ms`.
     """
     if not readings_ms:
         return last_ms
@@ -75,7 +79,7 @@ def nearest_ms(readings_ms: Collection[int], to_ms: int) -> int:
 
 
 def _agreeing(ordered_ms: Sequence[int], near_ms: int) -> Sequence[int]:
-    """Return the readings that belong to a majority spanning at most `near_ms`."""
+    """Return the readings that are part of a majority whose clocks differ by at most `near_ms`."""
     if ordered_ms[-1] - ordered_ms[0] <= near_ms:
         return ordered_ms
     others = len(ordered_ms) // 2  # a reading and this many others form a majority

@@ -13,14 +13,15 @@ from statemachine.model.limits import HEADROOM_DIVISOR, HEADROOM_MAX, HEADROOM_M
 
 @cache
 def headroom(capacity: int) -> int:
-    """Return how many slots of a pool are reserved. Never more than a third, so a pool of one or two has none."""
+    """Return how many of `capacity` slots are reserved for lightly loaded teams: at most a third, rounded down."""
     return min(max(capacity // HEADROOM_DIVISOR, HEADROOM_MIN), HEADROOM_MAX, capacity // 3)
 
 
 def admits(capacity: int, used: int, held: int, weight: int) -> bool:
     """Return whether a team that holds `held` of the `used` slots of a pool may take one more.
 
-    The first half of the reserve is open to teams that hold less than a third of the used slots per unit of weight.
-    Beyond that, a team must hold fewer slots than remain free, so each team leaves half for later ones."""
+    Any team may take an unreserved slot. A team may take a reserved slot if it holds fewer slots than remain free.
+    While about half of the reserve is still free, it is enough to hold less than `weight` / 3 of the used slots.
+    """
     free, reserved = capacity - used, headroom(capacity)
     return free > reserved or free > held or (2 * free > reserved + 1 and 3 * held < used * weight)

@@ -70,7 +70,8 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
         float, doc("Minimum seconds between two notifications for the same event.", ge=0, le=30 * DAY_S)
     ] = 0.0
     late_s: Annotated[
-        float, doc("Seconds after its release time at which a run that has not started is late.", ge=0, le=DAY_S)
+        float,
+        doc("A run is late if it has not started this many seconds after its due time plus jitter.", ge=0, le=DAY_S),
     ] = 60.0
     signing_secret: SigningSecret = None
 
@@ -98,8 +99,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     delivery: Annotated[
         DeliveryMode,
         doc(
-            "Handling of a started attempt whose node is lost: `at_least_once` redelivers it, `at_most_once` marks "
-            "the run dead. A claim that has not started is always redelivered.",
+            "What to do if a node fails during an attempt: `at_least_once` runs the attempt again, `at_most_once` "
+            "marks the run dead. A run that had not started is always reassigned.",
             "Delivery",
         ),
     ] = "at_least_once"
@@ -116,31 +117,37 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         float, doc("Delay before the first retry, in seconds.", "Initial backoff (s)", ge=0, le=7 * DAY_S)
     ] = 10.0
     backoff_multiplier: Annotated[
-        float, doc("Factor by which the delay grows after each retry.", "Backoff multiplier", ge=1, le=100)
+        float, doc("Factor by which the retry delay grows after each retry.", "Backoff multiplier", ge=1, le=100)
     ] = 2.0
     backoff_max_s: Annotated[
         float, doc("Maximum delay before a retry, in seconds.", "Maximum backoff (s)", ge=0, le=7 * DAY_S)
     ] = 3600.0
     backoff_jitter: Annotated[
         float,
-        doc("Maximum fraction of the retry delay that is added at random.", "Backoff jitter (0 to 1)", ge=0, le=1),
+        doc(
+            "Add a random extra delay of up to this fraction to each retry delay.",
+            "Backoff jitter (0 to 1)",
+            ge=0,
+            le=1,
+        ),
     ] = 0.1
     priority: Annotated[
         int,
         doc(
-            "Priority within the team, from 0 to 9 (highest). low is 2, normal is 5, high is 8.",
+            "Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8).",
             "Priority (0 to 9)",
             ge=0,
             le=9,
         ),
     ] = 5
     overlap_policy: Annotated[
-        OverlapPolicy, doc("Handling of a run that is due while an earlier run is unfinished.", "Overlap policy")
+        OverlapPolicy,
+        doc("What to do when a run is due while an earlier run of the job is unfinished.", "Overlap policy"),
     ] = "allow"
     max_concurrent: Annotated[
         int | None,
         doc(
-            "Maximum number of active runs. Defaults to 1, or no limit if the overlap policy is `allow`.",
+            "Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`.",
             "Concurrent runs",
             ge=1,
             le=JOB_CONCURRENT_MAX,
@@ -149,7 +156,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     start_deadline_s: Annotated[
         float | None,
         doc(
-            "Skip a run that has not started this many seconds after its release time.",
+            "Skip a run that has not started this many seconds after its due time plus jitter.",
             "Start deadline (s)",
             ge=0.001,
             le=30 * DAY_S,
@@ -158,7 +165,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     run_timeout_s: Annotated[
         float | None,
         doc(
-            "Timeout for a run and all its retries, in seconds from the first claim.",
+            "Timeout for a run and all its retries, in seconds from when it is first assigned to a node.",
             "Run timeout (s)",
             ge=0.001,
             le=30 * DAY_S,
@@ -166,14 +173,23 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
     misfire_policy: Annotated[
         MisfirePolicy,
-        doc("Handling of missed ticks. Defaults to `skip`, or `run_once` for one-off jobs.", "Misfire policy"),
+        doc(
+            "What to do with ticks that were missed, such as during an outage. Defaults to `skip`, or `run_once` for "
+            "one-off jobs.",
+            "Misfire policy",
+        ),
     ] = "skip"
     misfire_grace_s: Annotated[
         float, doc("Seconds a tick may be late before it counts as missed.", "Misfire grace (s)", ge=0, le=366 * DAY_S)
     ] = 60.0
     misfire_window_s: Annotated[
         float | None,
-        doc("Always skip missed ticks older than this many seconds.", "Misfire window (s)", ge=0, le=366 * DAY_S),
+        doc(
+            "Skip missed ticks older than this many seconds, whatever the misfire policy.",
+            "Misfire window (s)",
+            ge=0,
+            le=366 * DAY_S,
+        ),
     ] = None
     max_runs: Annotated[
         int | None,
@@ -185,11 +201,18 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = 0.0
     dst_gap: Annotated[
         Literal["after", "skip"],
-        doc("Handling of a local time that a daylight saving change skips: run after the gap, or skip it.", "DST gap"),
+        doc(
+            "If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick.",
+            "DST gap",
+        ),
     ] = "after"
     dst_fold: Annotated[
         Literal["default", "first", "both", "last"],
-        doc("Occurrence to run when a daylight saving change repeats a local time.", "DST fold"),
+        doc(
+            "Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a "
+            "fixed time and `both` for a wildcard schedule.",
+            "DST fold",
+        ),
     ] = "default"
     exclude_calendars: Annotated[
         tuple[str, ...],
@@ -242,7 +265,10 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ] = None
     run_at: Annotated[
         str | None,
-        doc("Run once at this time, such as 2030-01-01T09:00:00 (in the job's time zone) or with an offset.", "Run at"),
+        doc(
+            "Run once at this time, such as 2030-01-01T09:00:00. Without a UTC offset, it is in the job's time zone.",
+            "Run at",
+        ),
     ] = None
     starts_at: Annotated[str | None, doc("Schedule no ticks before this time.", "Start time")] = None
     ends_at: Annotated[str | None, doc("Schedule no ticks after this time.", "End time")] = None

@@ -64,7 +64,7 @@ DETAIL_LENGTH_MAX = 1000
 LOSSES_MAX = 10
 """Lost attempts after which a run is dead, because it is probably crashing its nodes."""
 RESERVED_SCAN_MAX = 128
-"""Newest runs that an update checks for `max_runs` reservations: more than are ever fired ahead."""
+"""Number of a job's newest runs that an update checks for `max_runs` reservations. Covers all runs created ahead."""
 ATTEMPTS_KEPT_MAX = 50
 """The most recent attempts stored in a run."""
 DAY_S = 24 * 3600
@@ -75,15 +75,15 @@ CLOCK_SKEW_MAX_MS = 15_000
 and the lag of the cluster clock (a session TTL plus an election).
 """
 READING_FRESH_MS = 2_000
-"""Cluster time for which a skewed reading counts towards a jump: a little over one renewal interval."""
+"""Age up to which a skewed clock reading can support a jump of the cluster clock: just over one renewal interval."""
 ALONE_SKEW_MAX_MS = 4_000
-"""The largest jump that the only live session can cause immediately. It exceeds normal replication delays."""
+"""The largest immediate jump of the cluster clock when only one session is live. It exceeds replication delays."""
 FIRE_AHEAD_MAX_MS = 90_000
-"""Maximum lead of a fired tick over the cluster clock: the longest look-ahead, its margin and the tolerated skew."""
+"""How far ahead of the cluster clock a tick may be fired: the longest look-ahead, plus a margin and clock skew."""
 ALONE_RENEWALS = 2
 """Renewals after which the only live session may make the cluster clock jump."""
 LEFT_ALONE_RENEWALS = 20
-"""The same for a session whose peers left: about 30 s, so that two nodes can restart next to a wrong clock."""
+"""Replaces ALONE_RENEWALS if the session had peers: about 30 s, so that they can restart and outvote a wrong clock."""
 FIRE_SKIPS_MAX = 64
 """Skipped ranges per Fire item."""
 MOVES_MAX = 1024
@@ -109,7 +109,7 @@ JOB_VERSIONS_KEPT_MAX = 16
 OVERLAP_SCAN_MAX = 1000
 """Newest runs scanned for active ones when a job gains a concurrency limit. Older runs are not counted."""
 HISTORY_READS_MAX = 8192
-"""Runs of one team that an apply loads to search job histories (recent_runs.py)."""
+"""Runs that one apply may load per team when it searches the history of jobs (store/recent_runs.py)."""
 OVERLAP_SCAN_MIN = 32
 """Replaces OVERLAP_SCAN_MAX for the rest of the apply once a team has used HISTORY_READS_MAX."""
 JOB_CONCURRENT_MAX = 1000
@@ -124,13 +124,14 @@ LONG_ATTEMPT_MS = 1000
 """Shorter attempts never count as nearly timed out."""
 TARGET_POINTS_MAX = 60
 SLOW_FROM, SLOW_UNTIL = 30, 10
-"""A target becomes slow at the first score and recovers at the second. It takes three consecutive timeouts, or timeouts
-in more than a third of attempts.
+"""A target is marked slow when its score reaches SLOW_FROM, and recovers when it falls to SLOW_UNTIL. Reaching
+SLOW_FROM takes three consecutive timeouts, or timeouts in more than a third of attempts.
 """
 SLOW_SHARE = 4
 """The slow targets of one team hold at most a quarter of the cluster's slots (at least one slot)."""
 HEADROOM_DIVISOR, HEADROOM_MIN, HEADROOM_MAX = 8, 4, 1024
-"""An eighth of each pool of slots is reserved, within these bounds. Four slots outlast three greedy teams."""
+"""An eighth of each pool of slots is reserved, within these bounds. With 4, three busy teams still leave a slot free.
+"""
 AGED_AFTER_MS = 5 * 60 * 1000
 """Time after which a waiting run gains one priority level."""
 REPAIR_ITEMS_MAX = 64
@@ -142,9 +143,9 @@ REPAIR_AFTER_MS = 10 * 60 * 1000
 up to a minute under load or after a failover.
 """
 REPAIR_STOPPED_AFTER_MS = 3600 * 1000
-"""Time past a run's deadline after which it is taken from a live holder that ignores the stop request."""
+"""Time past a run's deadline after which its claim is revoked from a live node that ignores the stop request."""
 REPAIR_UNFIRED_AFTER_MS = 3600 * 1000
-"""Lateness of a tick at which its bucket is taken from a live owner."""
+"""Time that a tick may stay unfired before its bucket is reassigned, even though the owner is live."""
 REPAIR_HELD_AFTER_MS = 24 * 3600 * 1000
 """Time past its timeout after which a claim is taken from a live session. An unstarted claim may legitimately queue on
 its node behind long attempts.
@@ -152,9 +153,9 @@ its node behind long attempts.
 DISPATCH_MAX = 2048
 """Runs claimed, skipped or moved per apply: about 30 ms."""
 RECOVERY_ITEMS_MAX = 8_000
-"""Jobs and runs that failed steps may process in one log entry before retries stop."""
+"""Jobs and runs whose processing may be rolled back in one log entry before failed steps are no longer retried."""
 RECOVERY_STEP_ITEMS = 20
-"""Fixed cost of a rollback and a quarantine, in items."""
+"""Amount charged to RECOVERY_ITEMS_MAX for each rollback, in addition to the jobs and runs that it processed."""
 RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
 FAILED_ENTRIES_KEPT_MAX = 10_000
@@ -188,13 +189,13 @@ NOTIFICATION_BACKOFF_MAX_MS = 3_600_000
 LATE_ROWS_MAX = 256
 """Waiting runs checked for lateness per renewal: about 2 ms."""
 LATE_THRESHOLD_MS = 1000
-"""A start later than this is queued for the rollup immediately, instead of when the attempt ends."""
+"""A run that starts at least this late is reported to the rollup when it starts, instead of when it ends."""
 SCAN_SEEKS_MAX = 400
-"""Needs, teams and lanes after which one apply reads no further batch of teams; the next apply resumes there."""
+"""Seeks in the ready queue after which one apply stops looking for more teams; the next apply resumes there."""
 SCAN_TEAMS_MAX = 16
-"""Teams with the same need that are read and ranked as one batch."""
+"""Teams that the dispatcher reads from the ready queue and ranks against each other in one batch."""
 REDEFINED_ROWS_MAX = 32
-"""Newest scheduled runs, and as many other runs, that are checked at once when their job is changed or deleted."""
+"""When a job is changed or deleted, this many of its newest scheduled and other runs are superseded immediately."""
 IDEMPOTENCY_KEPT_MS = 7 * 24 * 3600 * 1000
 IDEMPOTENCY_PRUNE_MAX = 2
 """Expired keys removed per new key: more than one, so the table can shrink."""

@@ -88,8 +88,9 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     first_due_ms: int | None = None
     """The first tick of this version, computed by the proposer. For a paused job, the first tick without a record."""
     ticks_after_ms: int = 0
-    """No later version schedules a tick at or before this time. An update goes back by the job's jitter, which without
-    this bound would reach ticks from before the job existed, or ticks that have run and were pruned."""
+    """Later versions schedule only ticks after this time. An update looks back by the job's jitter for unreleased
+    ticks; this bound keeps it from firing ticks that predate the job, or that already ran and were pruned.
+    """
     paused_ms: int | None = None
     """The time of the pause. A paused job has no next tick, and stays paused when it is updated."""
     pause_reason: str | None = None
@@ -207,20 +208,20 @@ class Run(Record, frozen=True, kw_only=True):
     end_by_ms: int | None = None
     """Run deadline, set by the first claim. A run that has not finished by then is dead."""
     rearm_release_ms: int | None = None
-    """The release time that a newer definition gave this tick while a node held the run. It applies on withdrawal."""
+    """The release time under a job version that was created while a node held the run. Used once the node withdraws."""
     late_noted: bool = False
     """True if the run was already reported as late before it started."""
     delivery: DeliveryMode = "at_least_once"
     commit_start: bool = False
-    """The holder must commit the start (which sets `started_ms`) before it begins the work."""
+    """True if the node must commit a Start command, which sets `started_ms`, before it begins the attempt."""
     retries: int = 0
-    """Retries and redrives so far, without redeliveries. Determines the backoff."""
+    """Number of retries and redrives so far, not counting redeliveries. Determines the backoff."""
     losses: int = 0
     """Lost attempts that count towards LOSSES_MAX."""
     redelivered: bool = False
-    """A claim on the run, started or not, was taken back from a lost node."""
+    """True if a claim on the run, started or not, was revoked from a lost node."""
     budget_id: int | None = None
-    """The `max_runs` budget of which the run holds a unit (runs/max_runs.py)."""
+    """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
 
     @property
     def has_started(self) -> bool:
@@ -277,7 +278,7 @@ class Session(Record, frozen=True, kw_only=True):
     down: tuple[str, ...] = ()
     """Target types that the node currently cannot run. It gets no claims for them."""
     off_at_ms: int | None = None
-    """Cluster time before the last open or renewal, if the node's clock was skewed then. It dates that reading."""
+    """The cluster time at which the node last reported a skewed clock. None if its latest report was not skewed."""
 
 
 class BucketOwner(Record, frozen=True, kw_only=True):
@@ -410,7 +411,7 @@ class IdempotencyEntry(Record, frozen=True, kw_only=True):
 
 
 class Proposer(Record, frozen=True, kw_only=True):
-    """A proposer's progress. It never again requests a result at or below `acknowledged`."""
+    """A proposing node's deduplication state. It has received the results of all proposals up to `acknowledged`."""
 
     incarnation: int
     acknowledged: int
@@ -467,7 +468,7 @@ class JobStats(Record, frozen=True, kw_only=True):
     told_ms: dict[str, int] = msgspec.field(default_factory=dict)
     """Time of the last notification for each NotifyEvent."""
     failures_answered: int = 0
-    """The part of `consecutive_failures` for which the job has already been paused."""
+    """The value of `consecutive_failures` that `pause_on_failure` counts from, so that a resume restarts the count."""
 
 
 class Notification(Record, frozen=True, kw_only=True):

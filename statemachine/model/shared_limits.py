@@ -7,10 +7,10 @@ ADMIN_RESERVE_DIVISOR = 8
 
 
 def within_share(*, held: int, used: int, capacity: int, use_reserve: bool = False) -> bool:
-    """Return whether a holder of `held` units may take more, when all holders together use `used` of `capacity`.
+    """Return whether a team that holds `held` units may take another, when `used` of `capacity` are in use overall.
 
-    A holder may grow while it holds less than remains free. This dynamic threshold needs no list of teams: one team
-    gets up to half, and n equally busy teams settle at 1/(n+1) each, which leaves a share for a newcomer.
+    A team may grow while it holds less than remains free. So one team gets up to half, and n equally busy teams get
+    1/(n+1) each, which leaves a share for a new team. `use_reserve` includes the part reserved for cluster admins.
     """
     reserve = 0 if use_reserve else capacity // ADMIN_RESERVE_DIVISOR
     return held < capacity - reserve - used

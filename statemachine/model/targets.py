@@ -23,8 +23,8 @@ Environment = Annotated[
 SigningSecret = Annotated[
     str | None,
     doc(
-        "Key for Standard Webhooks signatures: 16 to 256 characters, `whsec_` and 24 to 64 bytes in base64, or "
-        "`${secret:NAME}`. A literal key is never shown again.",
+        "Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64 "
+        "bytes in base64), or `${secret:NAME}`. A literal key is never shown again.",
         "Signing secret",
         max_length=512,
     ),
@@ -38,7 +38,7 @@ class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
     """The type's number in stored keys: the next unused one, below 16. Never change or reuse a code."""
 
     def destination(self) -> str | None:
-        """Return the name under which slow attempts are tracked, or None if the target is never slow."""
+        """Return the name under which this target's timeouts are counted, such as its host, or None to count none."""
         return None
 
 
@@ -66,7 +66,7 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     heartbeat_s: Annotated[
         float | None,
         doc(
-            "Maximum seconds between heartbeats after the target responds with 202. Not checked by default.",
+            "After an HTTP 202, time out if the target sends no heartbeat for this many seconds. Off by default.",
             "Heartbeat timeout (s)",
             ge=5,
             le=DAY_S,
@@ -97,14 +97,19 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
     memory_mb: Annotated[
         int | None, doc("Memory limit in MiB. Unlimited by default.", "Memory (MiB)", ge=6, le=_MEMORY_MB_MAX)
     ] = None
-    pull: Annotated[Literal["missing", "always", "never"], doc("Image pull policy.", "Pull policy")] = "missing"
+    pull: Annotated[
+        Literal["missing", "always", "never"],
+        doc("When to pull the image. `missing` pulls it only if the node does not have it.", "Pull policy"),
+    ] = "missing"
     network: Annotated[
         str | None, doc("Docker network: none, bridge, host or a network name.", "Network", max_length=128)
     ] = None
     entrypoint: Annotated[
         tuple[str, ...],
         doc(
-            "Entrypoint. Defaults to the image's. Shares its argument limit with `command`.", "Entrypoint", **_ARGUMENTS
+            "Override the image's entrypoint. The limit on arguments applies to this and `command` together.",
+            "Entrypoint",
+            **_ARGUMENTS,
         ),
     ] = ()
 
@@ -166,6 +171,6 @@ else:
 
 
 def host_of(url: str) -> str:
-    """Return the `host:port` of a URL. Never raises, and uses no library, because all replicas must agree."""
+    """Return the `host:port` of a URL. Never raises. Avoids urllib, whose results differ between Python versions."""
     authority = re.split("[/?#]", url.partition("://")[2], maxsplit=1)[0]
     return authority.rpartition("@")[2].lower()

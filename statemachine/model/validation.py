@@ -45,7 +45,7 @@ def _invalid_field(job: Job) -> str | None:
         ),
         ("tz", len(job.tz) <= WORD_LENGTH_MAX),
         ("args", len(job.args) <= ARGS_BYTES_MAX),
-        # Only their own commands set these.
+        # Only quarantine, DeleteJob and PauseJob set these fields; PutJob must not.
         ("quarantine", job.quarantine is None),
         ("deleted_ms", job.deleted_ms is None),
         ("paused_ms", job.paused_ms is None and job.pause_reason is None),

@@ -118,7 +118,7 @@ class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The number of these ticks that already have a record from an earlier job version. The proposer computes it: the
     state machine does not evaluate schedules, and other records in the range may belong to another schedule."""
     offset_ms: int = 0
-    """Distance from `from_ms` to the first tick without a record. The range is stored under that tick."""
+    """Milliseconds from `from_ms` to the first tick that has no record yet. That tick determines the range's run id."""
 
 
 class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -167,7 +167,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
     skip: FireSkip | None = None
-    """The previous version's overdue, unfired ticks. An update that would drop one unrecorded gets `not_due`."""
+    """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
 
 
 class DeleteJob(Command, frozen=True, kw_only=True, tag="delete_job"):
@@ -806,14 +806,14 @@ ERROR_CODES = {
     "unknown_secret": "the team has no secret of this name",
     "secrets_limit": "the secret limit is reached",
     "idempotency_conflict": "the idempotency key was used with another body",
-    "version_conflict": "the version is not the expected one",
-    "not_due": "the job's next tick is not the expected one",
+    "version_conflict": "the current version differs from expected_version",
+    "not_due": "the job's next tick changed after the proposer read it",
     "stale_epoch": "the bucket was reassigned",
     "stale_version": "the job was changed",
     "clock_off": "the proposer's wall clock is too far from the cluster clock",
     "stale_incarnation": "a newer incarnation of the proposer or session exists",
     "stale_proposal": "the result was already acknowledged and is no longer kept",
-    "renewed": "a newer renewal was applied",
+    "renewed": "the session has been renewed since the command was proposed",
     "no_deadline": "the run has another deadline, or none",
     "fenced": "the fencing token is not the run's current one",
     "leased": "the target's lease has not expired",

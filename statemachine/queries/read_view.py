@@ -344,7 +344,7 @@ class ReadView:
     def claims_of_job(self, job_id: str) -> Iterator[str | None]:
         """Yield the ids of the job's claimed runs.
 
-        This scans all claims, and yields None for each claim of another job so that the caller can pause.
+        This scans all claims and yields None for those of other jobs, so that the caller can let other tasks run.
         """
         middle = b"-" + job_id.encode()
         for key, _ in self._scan_prefix(self._tables.claims, b""):
@@ -360,7 +360,7 @@ class ReadView:
             yield split_waiting_key(key)[3]
 
     def needs_waiting(self) -> Iterator[tuple[bytes, Run]]:
-        """Yield each need that has waiting runs, with one of them. Runs that wait for a missing tag are left out."""
+        """Yield each need (runs/lanes.py) with one of its waiting runs, except needs for a tag that no node has."""
         cursor = self._transaction.cursor(db=self._tables.waiting)
         found = cursor.first()
         while found and (key := cursor.key()) < UNMATCHED_START:

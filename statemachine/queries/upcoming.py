@@ -11,7 +11,7 @@ from statemachine.store.schedule_cursor import next_tick
 from statemachine.store.tables import Tables
 
 RUNS_AHEAD_MAX = 100
-"""Runs scanned per job: enough for a job that fires every second, 90 s ahead. The first one nearly always matches."""
+"""Maximum runs scanned per job. Enough for a job that fires every second and has runs created 90 s ahead."""
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
 

@@ -36,7 +36,7 @@ class StepFailed(Exception):
 
 
 class ApplyFailure(NamedTuple):
-    """A contained exception, for the node's log. It is not part of the replicated state."""
+    """A rolled-back exception, reported in the node's log. It is not part of the replicated state."""
 
     log_index: int
     operation: str
@@ -85,7 +85,7 @@ class Recovery:
     def run(self, operation: str, step: Callable[[ApplyContext], T]) -> T | None:
         """Run a step, quarantining each job that makes it fail. Return None if it could not be completed.
 
-        Every step gets one retry. Further retries share the entry's budget; later entries continue the work."""
+        A failed step is retried once, and then for as long as the entry's RECOVERY_ITEMS_MAX budget lasts."""
         is_retry = False
         while True:
             try:
@@ -97,7 +97,7 @@ class Recovery:
                 is_retry = True
 
     def finish(self, first: StepFailed) -> None:
-        """Count the entry's failures. `first` is the failure of the whole entry, which no single step may repeat."""
+        """Record the entry's failures. If no single step failed, record `first`, the failure of the whole entry."""
         if not self.failures:
             self._note("apply", None, first)
         self._entry.run(partial(_record_failures, index=self._entry.index, count=len(self.failures)))
@@ -162,9 +162,11 @@ def commands_failed_at(transaction: Any, tables: Tables, index: int) -> int | No
 
 
 def last_confirmed_failure(transaction: Any, tables: Tables, after: int) -> int | None:
-    """Return the index of the last failed entry, if it is above `after` and all live members report the same failures.
+    """Return the index of the last failed entry if it is above `after` and confirmed, else None.
 
-    Until they do, the failure may be damage to this replica, whose state must not spread by snapshot."""
+    A failure is confirmed once all live members report the same failure count. Until then, it may be caused by
+    corruption of this replica, whose state must not be sent to others in a snapshot.
+    """
     cursor = transaction.cursor(db=tables.failed_entries)
     if not cursor.last() or (index := int(U64.unpack(cursor.key())[0])) <= after:
         return None

@@ -48,7 +48,7 @@ def start(ctx: ApplyContext, command: Start) -> Reply:
 
 
 def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
-    """Commit the intent to start. A rejection changes nothing: the command may duplicate one that was granted."""
+    """Record that the holder is about to start. A rejection leaves the run as it is: the command may be a duplicate."""
     node_state = ctx.holder_of(run)
     if node_state is None or not node_state.session.live:
         return PlainReply(code="unknown_session")
@@ -132,7 +132,7 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     run = held_run(ctx, command, Transition.WITHDRAW)
     if isinstance(run, Reply):
         return run
-    run = replace(run, started_ms=None)  # the holder did not use the start that it may have committed
+    run = replace(run, started_ms=None)  # the attempt never began, even if its start was committed
     if run.stop is not None:
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     elif command.reason is None or _may_still_run(ctx, run, command):
@@ -145,7 +145,7 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
 
 
 def _with_kept_definition(ctx: ApplyContext, run: Run) -> Run:
-    """Move a retry to the job's current definition if its own is no longer kept, so that a node can start it."""
+    """Switch a retry to the current job version if its own version is no longer stored, so that it can start."""
     job = ctx.job(run.job_id)
     if job is None or not run.retries or definition_at(ctx, run.job_id, run.job_version) is not None:
         return run
@@ -153,7 +153,10 @@ def _with_kept_definition(ctx: ApplyContext, run: Run) -> Run:
 
 
 def _may_still_run(ctx: ApplyContext, run: Run, command: Withdraw) -> bool:
-    """Return whether the holder's reason to skip the run does not apply. A retry survives a change of its job."""
+    """Return whether to requeue a withdrawn run although its holder asked to skip it.
+
+    This applies to a retry whose job was updated, and to a run whose start deadline has not actually passed.
+    """
     if command.reason == SkipReason.SUPERSEDED:
         return run.retries > 0 and ctx.job(run.job_id) is not None
     return command.reason == SkipReason.DEADLINE and not missed_start_deadline_at(ctx, run, command.now_ms)

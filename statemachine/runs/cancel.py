@@ -38,7 +38,7 @@ def cancel_run(ctx: ApplyContext, command: CancelRun) -> Reply:
 def stop(ctx: ApplyContext, run: Run, reason: str) -> None:
     """End an unfinished run now, or when its holder releases it.
 
-    A cancellation overrides an earlier stop reason, because it is acknowledged to a user.
+    A cancellation overrides an earlier stop reason, because the user has been told that the run is cancelled.
     """
     if not is_held(run):
         stopped = msgspec.structs.replace(run, stop=reason)
@@ -67,7 +67,7 @@ def end_stopped(ctx: ApplyContext, run: Run, *, in_progress: bool = False, **fie
 
 
 def _cancelled_attempt(ctx: ApplyContext, run: Run, started_ms: int | None) -> Attempt:
-    """Return the record of a cancelled detached attempt. It cannot be killed, but its reports are fenced."""
+    """Return the record of a cancelled asynchronous attempt. The target may continue, but its reports are rejected."""
     assert run.node is not None
     return Attempt(
         attempt=run.attempt,

@@ -3,7 +3,7 @@
 A lane is a priority class (0 is priority 9) and a *need*: the kind of the target, whether the target is slow, and the
 nodes that can run it (store/selectors.py). `keys.waiting_key` turns a lane into a position in the `waiting` table.
 
-    class byte, kind and flags byte, [8 bytes: placement digest]
+    Encoding: priority class (1 byte), target kind and flags (1 byte), digest of the nodes (8 bytes, only with `run_on`)
 """
 
 from __future__ import annotations

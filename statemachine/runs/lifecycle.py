@@ -103,7 +103,7 @@ def attempt_policy(job: Job, first_attempt: int = 1) -> dict[str, Any]:
     return {
         "attempts_max": first_attempt + job.max_retries,
         "delivery": job.delivery,
-        # Both need to know for certain whether a lost claim had started.
+        # `at_most_once` and `max_runs` both need to know for certain whether a lost attempt had started.
         "commit_start": job.delivery == "at_most_once" or job.max_runs is not None,
     }
 
@@ -175,7 +175,7 @@ def is_unstarted(run: Run) -> bool:
 
 
 def _set_deadline(ctx: ApplyContext, run: Run, before_ms: int | None, at_ms: int | None) -> None:
-    if before_ms == at_ms:  # nearly always none
+    if before_ms == at_ms:  # usually both are None
         return
     bucket, deadlines = bucket_of(run.job_id), ctx.tables.deadlines
     if before_ms is not None:
@@ -269,7 +269,7 @@ def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
 
 
 def hold(ctx: ApplyContext, run: Run, change: int) -> None:
-    """Count a claim that started (+1) or ended (-1)."""
+    """Update the session's and team's claim counts when a claim starts (+1) or ends (-1)."""
     ctx.usage[run.team].hold_claim(run, change)
     node_state = ctx.holder_of(run)
     if node_state is not None:

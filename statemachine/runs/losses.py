@@ -47,7 +47,10 @@ def _may_have_started(ctx: ApplyContext, run: Run) -> bool:
 
 
 def _must_stop(run: Run) -> bool:
-    """A short `run_timeout_s` expires before a dead node's session does. That must not end a run that never started."""
+    """Return whether a lost run must end with its stop reason instead of being redelivered.
+
+    A run that timed out without starting is redelivered: its timeout may have passed while its node was already dead.
+    """
     if run.stop == RUN_TIMEOUT:
         return run.state is RunState.RUNNING or run.has_started
     return run.stop is not None
@@ -80,7 +83,7 @@ def _cause(ctx: ApplyContext, run: Run) -> LossCause:
 
 def _lost_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> Attempt:
     assert run.node is not None
-    # A committed start is only an intent. It must not lift the start deadline of a run that is redelivered.
+    # A committed start does not prove that the attempt began, so a redelivered run keeps its start deadline.
     is_started = run.state is RunState.RUNNING or run.delivery == "at_most_once"
     return Attempt(
         attempt=run.attempt,

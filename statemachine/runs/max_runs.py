@@ -26,11 +26,11 @@ class _Budget(NamedTuple):
     """A row of `run_counts`."""
 
     used: int
-    """Ticks that executed or still may."""
+    """Number of runs that have executed, or are unfinished and may still execute."""
     budget_id: int
-    """The job version that first used this budget. Runs reserved under an earlier, removed limit carry another id."""
+    """The job version that created this budget. It tells these runs from those counted under a since-removed limit."""
     stopped_version: int = 0
-    """The job version whose schedule the limit stopped; 0 if there is no tick to continue at."""
+    """The job version whose schedule was stopped by the limit, or 0. A refund restarts it at `stopped_at_ms`."""
     stopped_at_ms: int = 0
 
 
@@ -64,14 +64,14 @@ def fire_within_limit(
 
 
 def refund(ctx: ApplyContext, run: Run) -> None:
-    """Return the unit of a run that ended without executing, and restart the schedule if the limit had stopped it."""
+    """Stop counting a run that never executed against `max_runs`, and restart the schedule if the limit stopped it."""
     budget = _read(ctx, run.job_id)
     if budget is None or budget.budget_id != run.budget_id:
         return
     job = ctx.job(run.job_id)
     assert job is not None and job.max_runs is not None, "a budget is deleted with its limit"
     budget = budget._replace(used=budget.used - 1)
-    # A pause raises the version but keeps the job's position. Any other change sets a new position.
+    # A pause increments the version but keeps the next tick, so `stopped_at_ms` stays valid. Other changes do not.
     version = job.version if job.paused_ms is None else job.version - 1
     if budget.used < job.max_runs and budget.stopped_version == version:
         ctx.put_job(replace(job, first_due_ms=budget.stopped_at_ms))

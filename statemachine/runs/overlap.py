@@ -116,7 +116,7 @@ def _active_id(key: bytes) -> str:
 
 
 def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> bool:
-    """Return whether the run must queue in catch-up order, whatever the policy. A manual `allow` run need not."""
+    """Return whether the run must wait its turn behind catch-up runs, regardless of the job's overlap policy."""
     if run.catch_up:
         return True
     if run.overlap_policy == "allow":
@@ -125,7 +125,7 @@ def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> 
 
 
 def _awaits_catching_up(ctx: ApplyContext, job_id: str) -> bool:
-    """Return whether any catch-up run is parked. It may be behind a run with another policy."""
+    """Return whether any of the job's parked runs, not only the first, is a catch-up run."""
     return any(value == CATCHING_UP for _, value in _scan_prefix(ctx, ctx.tables.parked, parked_prefix(job_id)))
 
 

@@ -33,7 +33,8 @@ def is_skip_from(ticks: FireSkip, first_ms: int | None, until_ms: int) -> bool:
 def revisits_skipped_range(ctx: ApplyContext, job: Job, first_ms: int | None) -> bool:
     """Return whether scheduling from `first_ms` would revisit a skipped range and count its ticks twice.
 
-    The job's own next tick is exempt: a one-off time may lie inside a range of the job's previous schedule.
+    Return False if `first_ms` is already the job's next tick: a job changed to one-off may be due within a range that
+    its old schedule skipped.
     """
     if first_ms is None or first_ms == first_unrecorded(ctx.transaction, ctx.tables, job):
         return False

@@ -1,7 +1,8 @@
 """Skip or re-arm runs when their job is changed or deleted.
 
 An update withdraws all unstarted runs except retries. If the new version has the same tick, the existing run is
-re-armed for it and keeps its fencing token, so each tick has one run and tokens never decrease.
+*re-armed*: it is scheduled again under the new version and keeps its fencing token. Each tick therefore has one run,
+and tokens never decrease.
 """
 
 from __future__ import annotations
@@ -65,7 +66,10 @@ def scheduled_run(
 
 
 def is_superseded(ctx: ApplyContext, run: Run) -> bool:
-    """Return whether the job is deleted, or has changed and the run is not a retry. A redelivery is not a retry."""
+    """Return whether the run is obsolete because its job was deleted or updated.
+
+    A retry survives an update; a run that is only being redelivered does not.
+    """
     job = ctx.job(run.job_id)
     return job is None or (job.version != run.job_version and not run.retries)
 
@@ -95,7 +99,7 @@ def supersede_reserved(ctx: ApplyContext, job: Job) -> None:
 
 
 def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
-    """Return a version of a live job (the current one for any later version), or None if it is no longer kept."""
+    """Return a version of a live job, or None if it is no longer kept. A future version gives the current one."""
     job = ctx.job(job_id)
     if job is None or version >= job.version:
         return job
@@ -104,7 +108,7 @@ def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
 
 
 def is_rearmed_by(run: Run, job: Job) -> bool:
-    """Return whether firing the run's tick under `job` re-arms it. A held run must be withdrawn first."""
+    """Return whether this existing run is reused when version `job` fires its tick. False while a node holds it."""
     if run.job_version == job.version or run.retries or is_range(run):
         return False
     if run.state is RunState.SKIPPED:
@@ -123,9 +127,10 @@ def rearm(ctx: ApplyContext, before: Run, run: Run) -> Run:
 
 
 def _is_still_needed(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether the current version still needs a run of an older one.
+    """Return whether a run of an older job version must be re-armed instead of skipped.
 
-    Manual and backfill runs belong to the job. A tick belongs to the version that last fired it, as its row records.
+    Manual and backfill runs are re-armed. A scheduled run is re-armed if the current version has fired its tick too, or
+    in some cases if it was already due before the update.
     """
     if run.retries or run.job_version == job.version or not allows(run, Transition.REARM):
         return False
@@ -149,7 +154,7 @@ def _is_ready_on_same_schedule(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 
 def _reason(ctx: ApplyContext, run: Run) -> SkipReason:
-    """Return the skip reason: the change that followed the run's version, or a pause that prevents redelivery."""
+    """Return `paused` if a pause made the run obsolete or prevents its redelivery, else `superseded`."""
     job = ctx.job(run.job_id)
     if run.redelivered and job is not None and job.paused_ms is not None:
         return SkipReason.PAUSED

@@ -39,7 +39,7 @@ WATCHERS = "*runs"
 """The topic of run changes, which only observers need."""
 NO_OWNER = BucketOwner(node=None, epoch=0)
 NO_TIME = -1
-"""The time of an apply before its first valid command."""
+"""The value of `now_ms` until the apply has seen a valid command."""
 
 T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
@@ -166,10 +166,10 @@ class ApplyContext:
     # Time
 
     def observe_clock(self, wall_ms: int) -> None:
-        """Take a reading of the proposer's clock from a command.
+        """Update the proposer's clock reading from a command's timestamp.
 
-        A command may have been delayed, so only a renewal moves the reading back. Nor does a command clear skew that a
-        renewal showed: a node that knows its clock is wrong stamps other commands with the cluster's time.
+        The reading only moves forward here, because a command may have been delayed. A skewed reading is left for the
+        next renewal to correct, because a node that knows its clock is wrong puts cluster time in its other commands.
         """
         node_state = self.nodes.get(self.proposer)
         if (
@@ -205,7 +205,7 @@ class ApplyContext:
         return is_clock_skewed(wall_ms, self.clock_ms)
 
     def off_at_ms(self, wall_ms: int) -> int | None:
-        """Return `Session.off_at_ms` for a clock reading that arrives in this apply."""
+        """Return the stored cluster time if `wall_ms` is skewed from it, else None (see `Session.off_at_ms`)."""
         return self._stored_clock_ms if is_clock_skewed(wall_ms, self._stored_clock_ms) else None
 
     def _read_clocks(self) -> None:
@@ -330,7 +330,7 @@ class ApplyContext:
         self._counts[name] = self._counts.get(name, 0) + change
 
     def count_dead(self, team: str) -> None:
-        """Count a dead run in the team's own row: nearly every apply rewrites Counters, so that must stay small."""
+        """Increment the team's dead-run count. It is kept out of `Counters`, which nearly every apply rewrites."""
         key, table = team.encode(), self.tables.dead_counts
         (count,) = U64.unpack(self.transaction.get(key, bytes(U64.size), db=table))
         self.transaction.put(key, U64.pack(count + 1), db=table)

@@ -19,7 +19,7 @@ def is_local_error(error: BaseException) -> bool:
 
 @contextmanager
 def best_effort() -> Iterator[None]:
-    """Ignore a bug in the block. For clean-up of a quarantined job, which may reach the code that failed for it."""
+    """Suppress any exception except a local error. Cleaning up a quarantined job may hit the same bug again."""
     try:
         yield
     except Exception as error:

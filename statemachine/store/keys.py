@@ -26,14 +26,14 @@ SEPARATOR = b"\0"
 AFTER_SEPARATOR = b"\x01"
 
 KIND_MASK, LANE_SLOW, LANE_TAGGED, LANE_UNMATCHED = 0x0F, 0x10, 0x40, 0x80
-"""Bits of a need's first byte: the target kind; the target is slow (slow_targets.py); the digest of a node set follows;
-the digest of a tag that no node had follows (selectors.py).
+"""Masks for the first byte of a need (runs/lanes.py). KIND_MASK: the target kind. LANE_SLOW: the target is slow.
+LANE_TAGGED: a digest of the matching nodes follows. LANE_UNMATCHED: a digest of a tag that no node had follows.
 """
 UNMATCHED_START = bytes((LANE_UNMATCHED,))
-"""Keys of `waiting` from here on wait for a missing tag."""
+"""Keys of `waiting` that sort at or after this belong to runs that require a tag that no node has."""
 TAGS_BYTES = 8
 LANE_END = b"\xff"
-"""Appended to a prefix, sorts after all its keys: no team name starts with this byte."""
+"""A byte to append to a prefix to seek past all its keys. No team name starts with it."""
 
 
 class RunKey(NamedTuple):
@@ -81,7 +81,7 @@ def split_due_key(key: bytes) -> tuple[int, int, str]:
 
 
 def row_prefix(job_id: str, *, scheduled: bool) -> bytes:
-    """Return a job's prefix in `job_runs`. Scheduled runs have their own, so the last tick is one seek away."""
+    """Return a job's key prefix in `job_runs`. Scheduled runs are kept apart, so one seek finds the last tick."""
     return job_id.encode() + (b"\0s" if scheduled else b"\0x")
 
 
@@ -132,7 +132,7 @@ def kind_of_lane(lane: bytes) -> str:
 
 
 def need_of(key: bytes) -> bytes:
-    """Return the prefix of a `waiting` key that is its need."""
+    """Return the need in a `waiting` key: the prefix that encodes the target kind and the nodes that can run it."""
     return key[: 1 + TAGS_BYTES] if key[0] & (LANE_TAGGED | LANE_UNMATCHED) else key[:1]
 
 

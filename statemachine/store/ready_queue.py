@@ -51,7 +51,7 @@ class WaitingQueue:
         return self._transaction.get(key, db=self._tables.waiting) is not None
 
     def restore(self, key: bytes, priority: int) -> None:
-        """Restore a missing row, and count it unless the depth still includes it."""
+        """Put a missing key back into `waiting`, and increment the queue depth unless it still counts that key."""
         if self._transaction.stat(self._tables.waiting)["entries"] >= self._stored:
             self._stored += 1
             self._depth[priority] += 1

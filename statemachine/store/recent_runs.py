@@ -1,6 +1,6 @@
 """Read a job's newest runs during apply, and account for the cost per team.
 
-Each read is limited, but one apply can hold a thousand commands that each ask for one.
+A limit per read is not enough, because one apply can contain a thousand commands that each read a job's history.
 """
 
 from __future__ import annotations

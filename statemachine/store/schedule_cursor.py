@@ -79,9 +79,10 @@ def first_unrecorded(transaction: Any, tables: Tables, job: Job) -> int | None:
 
 
 def is_range(run: Run) -> bool:
-    """Return whether the record is a range of skipped ticks, which no later version may revisit.
+    """Return whether the record is a range of skipped ticks, which later job versions must not fire.
 
-    A single tick excluded by a calendar is not: it is recorded ahead of its time, so an update can still reopen it."""
+    Return False for a single tick excluded by a calendar: it is recorded in advance, so an update may still run it.
+    """
     return run.until_ms is not None and not (run.until_ms == run.due_ms and run.reason == SkipReason.CALENDAR)
 
 
@@ -95,7 +96,7 @@ def skipped_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, 
         if run is not None and run.until_ms is not None and run.until_ms >= from_ms and is_range(run):
             return run.until_ms
         if due_ms < from_ms:
-            # This may be a record of another definition in the middle of a range.
+            # Keep scanning: this run, of another job version, may lie inside a range that starts earlier.
             newest_ms = max(newest_ms, due_ms)
             if due_ms < newest_ms - FIRE_AHEAD_MAX_MS:
                 break

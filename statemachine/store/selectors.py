@@ -1,7 +1,7 @@
 """Resolve `run_on` selectors to sets of nodes.
 
-Users can invent any number of selectors, but only operators create nodes. Runs are therefore queued by the set of nodes
-that their selector matches, and the number of queues that the dispatcher reads does not depend on the selectors.
+Runs are queued by the set of nodes that their selector matches, not by the selector itself. Users can write any number
+of selectors but cannot add nodes, so they cannot inflate the number of queues that the dispatcher reads.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Tag = tuple[str, str]
 
 
 class Placement(NamedTuple):
-    """The nodes that match a selector, sorted, and the flag and digest that stand for them in a lane."""
+    """The sorted nodes that match a `run_on` selector, and the flag and digest that identify them in a queue key."""
 
     nodes: tuple[str, ...]
     flag: int
@@ -42,10 +42,11 @@ class Topology:
         return sorted(map(_digest, self._nodes_by_tag))
 
     def place(self, selector: Mapping[str, str]) -> Placement:
-        """Resolve a non-empty selector.
+        """Return the nodes that match a non-empty selector.
 
-        If no node has one of its tags, the digest is that tag's. Otherwise the digest covers the matching nodes and
-        the whole topology, so that a change of any node's tags makes it stale."""
+        If the selector has a tag that no node has, the result's digest identifies that tag. Otherwise it covers the
+        matching nodes and all nodes' tags, so that the dispatcher notices any change of tags.
+        """
         tags = tuple(sorted(selector.items()))
         if tags not in self._placements:
             self._placements[tags] = self._resolve(tags)

@@ -17,9 +17,9 @@ from statemachine.store.tables import TABLE_NAMES, State, Tables, read_applied_i
 CLEARED_PAGES_MAX = 32_768
 """4 KiB pages freed per `clear_tables` call: a few milliseconds."""
 CLEARED_ENTRIES_MAX = 10_000
-"""Rows deleted per call from a table too large to drop at once: a similar time."""
+"""Rows deleted per `clear_tables` call from a table that is too large to drop at once: a few milliseconds."""
 KEY_BYTES_MAX = 511
-"""LMDB's own limit."""
+"""LMDB's key size limit."""
 
 _LENGTHS = Struct(">II")
 _Chunk = list[tuple[str, list[bytes]]]

@@ -32,7 +32,7 @@ class TeamUse(msgspec.Struct, array_like=True):
     claims: dict[str, tuple[list[int], list[int]]] = {}
     """Node → (due claims, claims ahead of time), each indexed like TARGET_TYPES."""
     turn: int = 0
-    """Cluster-wide sequence number of the team's last completed turn. A turn is as many claims as its weight."""
+    """Sequence number of the team's last turn at dispatch; the lowest wins a tie. A turn lasts `weight` claims."""
     turn_claims: int = 0
     """Claims made in the current turn."""
 
@@ -83,7 +83,7 @@ class Usage(dict[str, TeamUse]):
         return use
 
     def count_dispatch(self, use: TeamUse, weight: int) -> None:
-        """Count a claim against the team's turn. After `weight` claims the team goes behind all others."""
+        """Count a claim against the team's turn. After `weight` claims, the team loses ties to all other teams."""
         use.turn_claims += 1
         if use.turn_claims >= weight:
             if not self._turn:
