@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import urllib.request
@@ -29,7 +30,9 @@ def venv_bin(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     venv = tmp_path_factory.mktemp("venv")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
     pip = [sys.executable, "-m", "pip", "--python", venv / "bin" / "python"]
-    subprocess.run([*pip, "install", "--quiet", "--constraint", ROOT / "requirements.lock", wheel], check=True)
+    install = [*pip, "install", "--quiet", "--constraint", ROOT / "requirements.lock", wheel]
+    # With the source tree on its path, pip would consider Horae already installed.
+    subprocess.run(install, check=True, cwd=venv, env=os.environ | {"PYTHONPATH": ""})
     return venv / "bin"
 
 
@@ -42,6 +45,7 @@ def outside_source_tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
 def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
     packages = [path.parent for path in ROOT.glob("*/__init__.py")]
     sources = [path for package in packages for path in package.rglob("*.py")] + [*(ROOT / "httpapi/ui").iterdir()]
+    sources += ROOT.glob("*/py.typed")
     with zipfile.ZipFile(wheel) as archive:
         packaged = {name for name in archive.namelist() if ".dist-info/" not in name}
     assert packaged == {path.relative_to(ROOT).as_posix() for path in sources}
