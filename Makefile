@@ -30,7 +30,7 @@ check: $(DEV)  ## Check lint rules, formatting, types and import layers
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports
 
-test: $(DEV)  ## Run the fast tests and a real three-node failover (about 4 minutes)
+test: $(DEV)  ## Run the fast tests and a real three-node failover (about 3 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist)'
 
 test-all: test test-slow test-dist chaos-short  ## Run `make test` and the remaining tests (about 25 minutes)

@@ -208,7 +208,7 @@ def test_stored_job_keeps_its_schedule_bounds() -> None:
         ({"url": "alerts.example"}, "notify.url", "http"),
         ({"url": "http://169.254.169.254/x"}, "notify.url", "link-local"),
         ({"url": "http://a", "signing_secret": "short"}, "notify.signing_secret", "must have 16 to 256"),
-        ({"url": "http://a", "signing_secret": "whsec_********"}, "notify.signing_secret", "mask"),
+        ({"url": "http://a", "signing_secret": "whsec_********"}, "notify.signing_secret", "placeholder"),
         ({"url": "http://a", "threshold": 0}, "notify.threshold", "must be from 1 to"),
         ({"url": "http://a", "silence_s": -1}, "notify.silence_s", "must be from 0 to"),
         ({"url": "http://a", "late_s": float("nan")}, "notify.late_s", "must be from 0 to"),
