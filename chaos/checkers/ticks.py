@@ -55,7 +55,8 @@ def _fires(history: History) -> list[Fired]:
 
     The job's next Fired event starts at the first such tick.
     """
-    limited = {job.job_id for job in latest_state(history).jobs.values() if job.max_runs is not None}
+    # The final state is not enough: the job may have been deleted, or its limit removed.
+    limited = {entry.job_id for entry in history.truth if isinstance(entry, Defined) and entry.max_runs is not None}
     next_start_ms: dict[tuple[str, int], int] = {}
     fires = []
     for entry in reversed(history.truth):

@@ -150,6 +150,7 @@ class Defined:
     version: int
     first_ms: int | None
     misfire_grace_s: float
+    max_runs: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -251,6 +251,7 @@ def _defined(index: int, job: Job) -> Defined:
         version=job.version,
         first_ms=job.first_due_ms,
         misfire_grace_s=job.misfire_grace_s,
+        max_runs=job.max_runs,
     )
 
 

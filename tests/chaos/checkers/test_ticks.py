@@ -261,6 +261,9 @@ def test_skipped_range_excludes_ticks_with_their_own_record() -> None:
 def test_fire_cut_short_by_max_runs_is_continued_but_not_repeated() -> None:
     first = Fired(index=1, job_id=JOB, runs_ms=[at_ms(2), at_ms(4)], skips=[])
     rest = replace(first, runs_ms=[at_ms(4)])
-    assert not any(one_run_per_tick(job_history(truth=[first, rest], max_runs=1)))
-    assert any(one_run_per_tick(job_history(truth=[first, first], max_runs=1)))
-    assert any(one_run_per_tick(job_history(truth=[first, rest])))
+    limited = replace(DEFINED, max_runs=1)
+    for jobs in ({JOB: job(max_runs=1)}, {JOB: job()}, {}):  # at the end: limited, no longer limited, deleted
+        history = replace(GOOD, states=[state([], jobs=jobs)])
+        assert not any(one_run_per_tick(replace(history, truth=[limited, first, rest])))
+        assert any(one_run_per_tick(replace(history, truth=[limited, first, first])))
+        assert any(one_run_per_tick(replace(history, truth=[DEFINED, first, rest])))
