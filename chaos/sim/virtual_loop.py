@@ -59,8 +59,9 @@ class Process:
             warnings.filterwarnings("ignore", message="coroutine .* was never awaited", category=RuntimeWarning)
             for task in self.tasks:
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
-                with contextlib.suppress(Exception):
-                    task.get_coro().close()
+                # Not close(): on Python 3.12 it keeps an unstarted coroutine's arguments, which then warn later.
+                with contextlib.suppress(Exception, GeneratorExit):
+                    task.get_coro().throw(GeneratorExit())
             self.tasks.clear()
         self.held.clear()
 
