@@ -66,11 +66,6 @@ class Process:
         self.held.clear()
 
 
-def current_process() -> Process | None:
-    """Return the process that is running, or None outside any process."""
-    return _process.get()
-
-
 class VirtualHandle:
     """A minimal asyncio.Handle. It is kept small because a simulation creates about 100,000."""
 
