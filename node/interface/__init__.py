@@ -91,7 +91,7 @@ from statemachine.model.job_spec import (
     Notify,
     OverlapPolicy,
 )
-from statemachine.model.limits import SCHEDULES_MAX, TEAM_LENGTH_MAX
+from statemachine.model.limits import ARGS_BYTES_MAX, LABELS_MAX, NAME_LENGTH_MAX, SCHEDULES_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import (
     ANONYMOUS,
     FINAL_STATES,
@@ -115,9 +115,6 @@ from statemachine.model.records import (
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, Target, TargetType
 from statemachine.protocol.events import RunChange
 
-NAME_LENGTH_MAX = 200
-LABELS_MAX = 32
-ARGS_BYTES_MAX = 64 * 1024
 REASON_LENGTH_MAX = 500
 """Length limit for the reason given for a pause or cancellation."""
 PREVIEW_TICKS_MAX = 100
