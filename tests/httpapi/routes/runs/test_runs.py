@@ -70,6 +70,15 @@ async def test_retrying_run_shows_its_retry_time_and_lost_attempt(backend: Backe
     assert "n2" in lost["detail"]
 
 
+async def test_attempt_lost_before_its_start_has_no_start_time(backend: Backend, api: TestClient) -> None:
+    run_id = backend.fire((await create_job(api))["job_id"])
+    peer = backend.add_peer("n2")
+    peer.claim(run_id)
+    peer.expire_session()
+    [lost] = (await (await api.get(f"/v1/runs/{run_id}")).json())["attempts"]
+    assert (lost["outcome"], lost["status"], lost["started_at"]) == ("lost", None, None)
+
+
 async def test_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestClient) -> None:
     job_id = (await create_job(api))["job_id"]
     backend.misfire(job_id, 12)
