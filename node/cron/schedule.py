@@ -54,7 +54,10 @@ class ScheduleSpec:
     dst_gap: GapPolicy = "after"
     """Policy for a fixed time that a clock change skips: run at the first minute after the gap, or skip the tick."""
     dst_fold: FoldPolicy = "default"
-    """Which occurrence ticks when a clock change repeats a time. Default: "first" if fixed, "both" for wildcards."""
+    """Policy for a local time that a clock change repeats: run at its first occurrence, its second, or both.
+
+    "default" means "first" for fixed times and "both" for wildcard schedules.
+    """
     starts_at_ms: int | None = None
     """Earliest tick time, inclusive."""
     ends_at_ms: int | None = None

@@ -99,7 +99,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     delivery: Annotated[
         DeliveryMode,
         doc(
-            "What to do if a node fails during an attempt: `at_least_once` runs the attempt again, `at_most_once` "
+            "Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` "
             "marks the run dead. A run that had not started is always reassigned.",
             "Delivery",
         ),
@@ -142,7 +142,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = 5
     overlap_policy: Annotated[
         OverlapPolicy,
-        doc("What to do when a run is due while an earlier run of the job is unfinished.", "Overlap policy"),
+        doc("Policy for a run that is due while an earlier run of the job is unfinished.", "Overlap policy"),
     ] = "allow"
     max_concurrent: Annotated[
         int | None,
@@ -174,8 +174,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     misfire_policy: Annotated[
         MisfirePolicy,
         doc(
-            "What to do with ticks that were missed, such as during an outage. Defaults to `skip`, or `run_once` for "
-            "one-off jobs.",
+            "Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs.",
             "Misfire policy",
         ),
     ] = "skip"

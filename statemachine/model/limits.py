@@ -79,7 +79,7 @@ READING_FRESH_MS = 2_000
 ALONE_SKEW_MAX_MS = 4_000
 """The largest immediate jump of the cluster clock when only one session is live. It exceeds replication delays."""
 FIRE_AHEAD_MAX_MS = 90_000
-"""How far ahead of the cluster clock a tick may be fired: the longest look-ahead, plus a margin and clock skew."""
+"""Maximum lead of a fired tick over the cluster clock: the longest look-ahead, plus a margin and clock skew."""
 ALONE_RENEWALS = 2
 """Renewals after which the only live session may make the cluster clock jump."""
 LEFT_ALONE_RENEWALS = 20
@@ -195,7 +195,7 @@ SCAN_SEEKS_MAX = 400
 SCAN_TEAMS_MAX = 16
 """Teams that the dispatcher reads from the ready queue and ranks against each other in one batch."""
 REDEFINED_ROWS_MAX = 32
-"""When a job is changed or deleted, this many of its newest scheduled and other runs are superseded immediately."""
+"""Number of a job's newest scheduled and other runs that a change or deletion supersedes immediately."""
 IDEMPOTENCY_KEPT_MS = 7 * 24 * 3600 * 1000
 IDEMPOTENCY_PRUNE_MAX = 2
 """Expired keys removed per new key: more than one, so the table can shrink."""

@@ -99,7 +99,7 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
     ] = None
     pull: Annotated[
         Literal["missing", "always", "never"],
-        doc("When to pull the image. `missing` pulls it only if the node does not have it.", "Pull policy"),
+        doc("Image pull policy. `missing` pulls the image only if the node does not have it.", "Pull policy"),
     ] = "missing"
     network: Annotated[
         str | None, doc("Docker network: none, bridge, host or a network name.", "Network", max_length=128)

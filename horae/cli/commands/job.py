@@ -179,7 +179,7 @@ def pause(server: str, output: str | None, team: str | None, job: str, **options
     type=click.Choice(["now", "paused_at"]),
     default="now",
     show_default=True,
-    help="Where the schedule resumes. 'now' skips the ticks missed while paused; 'paused_at' applies the job's "
+    help="Time from which to resume. 'now' skips the ticks missed while paused; 'paused_at' applies the job's "
     "misfire policy to them.",
 )
 @_version_option
