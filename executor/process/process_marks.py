@@ -78,7 +78,8 @@ def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
         group = os.getpgid(pid)
         pidfd_kill(handle)
         if group != os.getpgrp():
-            os.killpg(group, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):  # it was the group's last process and is already reaped
+                os.killpg(group, signal.SIGKILL)
     except OSError:
         return False  # it exited, or belongs to another user
     finally:

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind
+from executor.process import process_marks
 from executor.process.child_process import Child, ProcessPlan, spawn
 from executor.process.command import KILL_GRACE_S, CommandExecutor
 from tests.support.executor.commands import CLUSTER, attempt, is_gone, marked, owner, pids_in, shell, started, until
@@ -108,6 +109,16 @@ async def test_restarted_node_kills_orphaned_commands(output: RecordedOutput) ->
     assert await after.reap() == 1
     await child.ended.wait()
     assert child.code == -signal.SIGKILL
+    await after.close()
+
+
+async def test_orphan_that_is_reaped_before_its_group_is_killed_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    orphan = subprocess.Popen(["sleep", "600"], env=plan(mark=owner().mark).environment, start_new_session=True)
+    await until("the mark is visible", lambda: orphan.pid in marked(lambda _: True))
+    kill = process_marks.pidfd_kill
+    monkeypatch.setattr(process_marks, "pidfd_kill", lambda pidfd: (kill(pidfd), orphan.wait()))
+    after = started()
+    assert await after.reap() == 1
     await after.close()
 
 
