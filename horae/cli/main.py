@@ -46,7 +46,7 @@ COMMANDS = {
     "schedule": LazyCommand("horae.cli.commands.schedule", "Preview schedule expressions without a server."),
     "completion": LazyCommand("horae.cli.commands.completion", "Print a shell completion script."),
     "context": LazyCommand("horae.cli.commands.context", "Manage saved cluster connections."),
-    "cluster": LazyCommand("horae.cli.commands.cluster", "Inspect and administer the cluster."),
+    "cluster": LazyCommand("horae.cli.cluster.group", "Inspect and administer the cluster."),
     "bench": LazyCommand("horae.cli.tools.bench", "Benchmark a temporary three-node cluster."),
     "chaos": LazyCommand("horae.cli.tools.chaos", "Run fault-injection tests on a temporary cluster."),
 }

@@ -1,0 +1,1 @@
+"""The `horae cluster` commands. `group.py` lists them."""

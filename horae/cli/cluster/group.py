@@ -1,0 +1,29 @@
+"""The `horae cluster` command group."""
+
+from __future__ import annotations
+
+import click
+
+from horae.cli.cluster.backup import backup, restore
+from horae.cli.cluster.drain import drain
+from horae.cli.cluster.members import add, remove, transfer
+from horae.cli.cluster.status import status
+
+
+@click.group()
+def cluster() -> None:
+    """Inspect and administer the cluster.
+
+    \b
+    Example:
+      horae cluster status
+    """
+
+
+cluster.add_command(add)
+cluster.add_command(backup)
+cluster.add_command(drain)
+cluster.add_command(remove)
+cluster.add_command(restore)
+cluster.add_command(status)
+cluster.add_command(transfer)
