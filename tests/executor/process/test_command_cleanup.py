@@ -113,7 +113,7 @@ async def test_restarted_node_kills_orphaned_commands(output: RecordedOutput) ->
 
 
 async def test_orphan_that_is_reaped_before_its_group_is_killed_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    orphan = subprocess.Popen(["sleep", "600"], env=plan(mark=owner().mark).environment, start_new_session=True)
+    orphan = subprocess.Popen(["sleep", "600"], env=plan(mark=owner().mark).environment, start_new_session=True)  # noqa: ASYNC220
     await until("the mark is visible", lambda: orphan.pid in marked(lambda _: True))
     kill = process_marks.pidfd_kill
     monkeypatch.setattr(process_marks, "pidfd_kill", lambda pidfd: (kill(pidfd), orphan.wait()))
