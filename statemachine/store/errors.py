@@ -10,11 +10,15 @@ import lmdb
 from statemachine.protocol.codec import Undecodable
 
 
+class CorruptState(Exception):
+    """This node's copy of the state is damaged, or has diverged from the other replicas. Never quotes a value."""
+
+
 def is_local_error(error: BaseException) -> bool:
     """Return whether the error comes from this machine (I/O, memory, corruption), so other replicas may not see it."""
     if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
         return False
-    return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | Undecodable)
+    return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | Undecodable | CorruptState)
 
 
 @contextmanager
