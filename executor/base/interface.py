@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
@@ -15,6 +15,8 @@ class OutcomeKind(StrEnum):
     CANCELLED = "cancelled"
     ACCEPTED = "accepted"
     """The target accepted the attempt and will complete it later through the API."""
+    LOST = "lost"
+    """The attempt was killed because its lease expired or its supervisor exited. This is not the target's failure."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -42,6 +44,12 @@ class Assignment:
     """The attempt's W3C Trace Context header, if tracing is enabled."""
     is_last_attempt: bool = False
     """True if the run has no retries left."""
+    lease_s: float = 30.0
+    """A DurableExecutor's attempt is dead this long after the latest time given to `renew`."""
+    kill_grace_s: float = 10.0
+    """Time between SIGTERM and SIGKILL when a command or container times out or is cancelled."""
+    secret_values: tuple[str, ...] = field(default=(), repr=False)
+    """The secrets in `target`. A DurableExecutor masks them itself, because they may change before `attach`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -55,6 +63,19 @@ class Outcome:
     """A one-line explanation. Never contains a secret or a traceback."""
     retry_after_s: float | None = None
     """The delay that the target requested before a retry. The retry policy caps it."""
+    finished_ms: int | None = field(default=None, compare=False)
+    """When a DurableExecutor's attempt ended: its `started_ms` plus the elapsed time. None means now."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SurvivingAttempt:
+    """An attempt that an earlier start of this node left running or finished."""
+
+    run_id: str
+    fence_token: int
+    attempt: int
+    started_ms: int
+    is_running: bool
 
 
 class OutputSink(Protocol):
@@ -67,6 +88,10 @@ class OutputSink(Protocol):
         """
         ...
 
+    def skip(self, size: int) -> None:
+        """Count `size` bytes that were dropped from the middle of a long output before the node read them."""
+        ...
+
 
 class Executor(Protocol):
     """Runs attempts of one or more target kinds."""
@@ -75,7 +100,7 @@ class Executor(Protocol):
         """Run one attempt and stream its output to `output`.
 
         A target failure is an Outcome, never an exception. After `timeout_s` the attempt is killed and the outcome is
-        `timed_out`. Cancelling the task kills the attempt immediately and re-raises CancelledError.
+        `timed_out`. Cancelling the task kills the attempt and re-raises CancelledError.
         """
         ...
 
@@ -102,6 +127,43 @@ class ReapingExecutor(Executor, Protocol):
 
         Raises Unavailable if they cannot be listed.
         """
+        ...
+
+
+@runtime_checkable
+class DurableExecutor(ReapingExecutor, Protocol):
+    """An executor whose attempts run under a supervisor process, and so survive a restart of the node.
+
+    Cancelling `run` or `attach` sends SIGTERM, then SIGKILL after `kill_grace_s`, and re-raises once the attempt has
+    exited. Cancelling again sends SIGKILL immediately. Every attempt is remembered until `forget` is called for it.
+    """
+
+    def renew(self, boot_s: float) -> None:
+        """Extend the lease of every attempt to `boot_s` (a CLOCK_BOOTTIME reading) plus its `lease_s`. Never blocks.
+
+        An attempt whose lease runs out gets SIGTERM after at least 80% of it, is dead before its end, and has the
+        outcome `lost`. Until the first call, new attempts have no lease and are killed when the node exits.
+        """
+        ...
+
+    async def surviving(self) -> Sequence[SurvivingAttempt]:
+        """Return the attempts of earlier starts of this node that are not forgotten. `reap` spares them."""
+        ...
+
+    async def attach(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        """Like `run`, for a surviving attempt. The outcome is `lost` if there is no such attempt.
+
+        The output is replayed from its first byte, so `output` must be empty. The attempt keeps its original target,
+        secrets, timeout and lease.
+        """
+        ...
+
+    async def hand_over(self) -> None:
+        """Leave the attempts to the next start of the node: from now on, cancelling `run` or `attach` kills nothing."""
+        ...
+
+    def forget(self, run_id: str, token: int) -> None:
+        """Drop an attempt's result and output, and send SIGKILL if it still runs. Unknown attempts are ignored."""
         ...
 
 

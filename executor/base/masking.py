@@ -93,6 +93,11 @@ class MaskedOutput:
         spans = [(0, self._follow(text, len(self._held), form, matched)) for form, matched in matching.items()]
         self._emit(text, spans, self._undecided_from(text))
 
+    def skip(self, size: int) -> None:
+        self.close()
+        if not isinstance(self._output, BytesIO):
+            self._output.skip(size)
+
     def close(self) -> None:
         """Write the buffered output. If it is the start of a secret and has at least PART_CHARS bytes, mask it."""
         if self._held:

@@ -29,6 +29,9 @@ class _NoOutput:
     def write(self, data: bytes) -> None:
         pass
 
+    def skip(self, size: int) -> None:
+        pass
+
 
 NO_OUTPUT = _NoOutput()
 

@@ -62,6 +62,11 @@ class LiveLog:
             self._flush_head()
         self._flush_later()
 
+    def skip(self, size: int) -> None:
+        """Count bytes that the executor dropped. It keeps at least as much of the head and the tail as this log."""
+        self.total_bytes += size
+        self._tail.clear()
+
     def end(self) -> None:
         """Mark the output as complete."""
         self.ended = True
