@@ -109,6 +109,7 @@ def compose(
     )
     shared = Dependencies(
         identity=identity,
+        keys=config.keys,
         log=deps.log,
         reads=Reads(reader=deps.reader, probe=runtime.probe),
         proposer=Proposer(log=deps.log, clock=clock),
@@ -122,7 +123,7 @@ def compose(
 
 
 def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics) -> Scheduler:
-    cipher = SecretCipher(deps.identity.cluster_secret)
+    cipher = SecretCipher(deps.keys)
     return Scheduler(
         jobs=Jobs(deps),
         runs=Runs(deps, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),

@@ -9,7 +9,7 @@ import random
 import secrets
 import selectors
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -29,7 +29,7 @@ from raftlog.replica.disk_pressure import DiskGauge, DiskLimits, DiskMonitor
 from raftlog.replica.node import RaftNode
 from raftlog.storage.corruption import describe_storage_error
 from raftlog.storage.disk import LmdbDisk
-from raftlog.transport.auth import Credentials, cluster_id_of
+from raftlog.transport.auth import Credentials
 from raftlog.transport.peers import PeerInput, Peers
 from raftlog.transport.tls import RaftTls, RaftTlsFiles
 
@@ -67,7 +67,9 @@ class RaftProcessSettings:
     node: str
     listen: str | None
     peers: Mapping[str, str]
-    secret: bytes = field(repr=False)
+    cluster_id: str
+    secrets: Callable[[], Sequence[bytes]] = field(repr=False)
+    """Returns the accepted cluster secrets, newest first. Called on every turn, so that a rotation takes effect."""
     bootstrap: bool = False
     raft: RaftConfig = field(default_factory=RaftConfig)
     disk_limits: DiskLimits = field(default_factory=DiskLimits)
@@ -81,7 +83,7 @@ class RaftProcessSettings:
         return Identity(
             node=self.node,
             members=tuple(sorted(self.peers)),
-            cluster_id=cluster_id_of(self.secret),
+            cluster_id=self.cluster_id,
             addresses=self.peers,
             bootstrap=self.bootstrap,
             learner=self.listen is None,
@@ -108,7 +110,7 @@ def run_raft_process(
             try:
                 driver = _started(settings, applier_factory, monotonic, stack)
             except (LogStartError, LogCorrupted, ValueError, OSError, lmdb.Error) as error:
-                return _reject(describe_storage_error(error, database_path(settings.data_dir)) or str(error))
+                return reject_start(describe_storage_error(error, database_path(settings.data_dir)) or str(error))
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
             return EXIT_DONE
@@ -149,9 +151,7 @@ def _peers(
     tls = None if settings.tls is None else RaftTls(settings.tls, monotonic)
     try:
         return Peers(
-            credentials=Credentials(
-                node=settings.node, cluster_id=settings.identity.cluster_id, secret=settings.secret
-            ),
+            credentials=Credentials(node=settings.node, cluster_id=settings.cluster_id, secrets=settings.secrets),
             listen=listen,
             addresses={peer: parse_address(address) for peer, address in settings.peers.items()},
             node=node,
@@ -199,7 +199,8 @@ def _broken(settings: RaftProcessSettings, error: Exception) -> int:
     return EXIT_FATAL
 
 
-def _reject(reason: str) -> int:
+def reject_start(reason: str) -> int:
+    """Tell the node process why this process cannot start, and return the exit code."""
     logger.critical("Raft process failed to start: %s", reason)
     _notify_parent(START_FAILED + reason.replace("\n", " ").encode())
     return EXIT_START_FAILED

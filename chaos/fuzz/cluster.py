@@ -19,6 +19,7 @@ from chaos.sim.node import SimulatedClock
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from executor.base.interface import Executor
 from node.base.config import NodeConfig
+from node.base.keyring import Keyring, KeyStore
 from node.composition import Node, NodeDependencies, compose
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
@@ -192,11 +193,9 @@ class MemoryNode:
             http=f"{self.name}:80",
             raft=f"{self.name}:81",
             tags={"host": self.name},
-            cluster_secret=CLUSTER_SECRET,
+            keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)),
         )
-        identity = Identity(
-            node=self.name, cluster_id="memory", raft_addresses={}, tzdata="t", cluster_secret=CLUSTER_SECRET
-        )
+        identity = Identity(node=self.name, cluster_id="memory", raft_addresses={}, tzdata="t")
         self.node = compose(config, dependencies, identity, version="0")
         cluster.loop.create_task(self.node.runtime.run()).add_done_callback(self._exited)
 

@@ -16,12 +16,12 @@ import msgspec
 
 from horae.server.settings import ServeSettings
 from node.base.clock import SystemClock
-from node.base.config import read_secret
 from node.base.isolation import contain
+from node.base.keyring import KeyFile, KeyringError
 from node.telemetry.log_format import set_up_logging
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.interface import Applier
-from raftlog.process import RaftProcessSettings, run_raft_process
+from raftlog.process import RaftProcessSettings, reject_start, run_raft_process
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.machine import Machine
 from statemachine.recovery.rollback import ApplyFailure
@@ -83,13 +83,18 @@ def main(text: str) -> int:
     settings = msgspec.json.decode(text, type=ChildSettings)
     set_up_logging(node=settings.node, level=settings.log_level, log_format=settings.log_format)
     gc.set_threshold(*GC_THRESHOLDS)
+    try:
+        keys = KeyFile(Path(settings.secret_file), SystemClock().monotonic, quiet=True)
+    except KeyringError as error:
+        return reject_start(str(error))
     paths = None if settings.tls is None else [Path(path) for path in settings.tls]
     log_settings = RaftProcessSettings(
         data_dir=Path(settings.data_dir),
         node=settings.node,
         listen=settings.raft,
         peers=settings.peers,
-        secret=read_secret(Path(settings.secret_file)),
+        cluster_id=keys.cluster_id,
+        secrets=keys.cluster_secrets,
         bootstrap=settings.bootstrap,
         raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),

@@ -37,7 +37,8 @@ from httpapi.middleware.authorization import Access
 from httpapi.server.listener import BACKLOG
 from httpapi.server.server import serving
 from node.base.clock import SystemClock
-from node.base.config import read_secret, split_address
+from node.base.config import ConfigError, split_address
+from node.base.keyring import KeyFile, KeyringError
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
 from node.runlogs.local import LogFolder
@@ -53,7 +54,6 @@ from raftlog.base.errors import LogError
 from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from raftlog.process import database_path
-from raftlog.transport.auth import cluster_id_of
 from statemachine.reader import StateReader
 
 LOGS_NAME = "logs"
@@ -88,14 +88,14 @@ def run_node(settings: ServeSettings) -> int:
     """
     settings.validate()
     _log_store(settings)
-    read_secret(settings.cluster_secret_file)
+    keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     set_up_logging(node=settings.node_id, level=settings.log_level, log_format=settings.log_format)
     tracer = _tracer(settings)
     gc.set_threshold(*GC_THRESHOLDS)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_serve(settings, tracer, tls))
+            runner.run(_serve(settings, keys, tracer, tls))
     except StoppedEarly:
         return 0
     except StartError as error:
@@ -110,7 +110,7 @@ def run_node(settings: ServeSettings) -> int:
     return 0
 
 
-async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: NodeTls) -> None:
+async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer | None, tls: NodeTls) -> None:
     stop_requested = asyncio.Event()
     notifier = Notifier.from_environment(os.environ, pid=os.getpid())
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -120,13 +120,13 @@ async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: Nod
         log = await stack.enter_async_context(_raft_process(settings, stop_requested))
         reader = StateReader(str(database_path(settings.data_dir)))
         stack.callback(reader.close)
-        executors = _executors(settings)
+        executors = _executors(settings, keys.cluster_id)
         stack.push_async_callback(_close_all, list(executors.values()))
         sender = WebhookSender(rules=settings.egress_rules())
         stack.push_async_callback(sender.close)
         if tracer is not None:
             stack.push_async_callback(asyncio.to_thread, tracer.close)
-        node = _compose(settings, log, reader, executors, sender, tracer)
+        node = _compose(settings, keys, log, reader, executors, sender, tracer)
         app = build_app(
             node.service,
             node=settings.node_id,
@@ -191,10 +191,8 @@ def _on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object]
     work.cancel()
 
 
-def _executors(settings: ServeSettings) -> dict[str, Executor]:
-    owner = Owner(
-        cluster=_cluster_id(settings), node=settings.node_id, incarnation=secrets.token_hex(INCARNATION_BYTES)
-    )
+def _executors(settings: ServeSettings, cluster_id: str) -> dict[str, Executor]:
+    owner = Owner(cluster=cluster_id, node=settings.node_id, incarnation=secrets.token_hex(INCARNATION_BYTES))
     return build_executors(
         rules=settings.egress_rules(),
         allow_commands=settings.allow_commands,
@@ -204,12 +202,17 @@ def _executors(settings: ServeSettings) -> dict[str, Executor]:
     )
 
 
-def _cluster_id(settings: ServeSettings) -> str:
-    return cluster_id_of(read_secret(settings.cluster_secret_file))
+def _key_file(settings: ServeSettings) -> KeyFile:
+    """Open the cluster secret file. Raises ConfigError."""
+    try:
+        return KeyFile(settings.cluster_secret_file, SystemClock().monotonic)
+    except KeyringError as error:
+        raise ConfigError(str(error)) from None
 
 
 def _compose(
     settings: ServeSettings,
+    keys: KeyFile,
     log: LogClient,
     reader: StateReader,
     executors: dict[str, Executor],
@@ -228,13 +231,12 @@ def _compose(
     )
     identity = Identity(
         node=settings.node_id,
-        cluster_id=_cluster_id(settings),
+        cluster_id=keys.cluster_id,
         raft_addresses=settings.peers,
         tzdata=pin_tzdata(),
-        cluster_secret=read_secret(settings.cluster_secret_file),
     )
     return compose(
-        replace(settings.node_config(), cluster_secret=identity.cluster_secret),
+        replace(settings.node_config(), keys=keys),
         dependencies,
         identity,
         version=version("horae"),

@@ -13,6 +13,7 @@ from __future__ import annotations
 import base64
 import hmac
 import re
+from collections.abc import Iterable
 from hashlib import sha256
 from typing import NamedTuple
 
@@ -63,7 +64,7 @@ def token_matches(text: str, digest: bytes) -> bool:
 
 def cluster_token(cluster_secret: bytes, expires_s: int) -> str:
     """Return a bootstrap token, which proves possession of the cluster secret."""
-    return f"{PREFIX}_{CLUSTER}_{expires_s}_{_mac(cluster_secret, _BOOTSTRAP, str(expires_s))}"
+    return f"{PREFIX}_{CLUSTER}_{expires_s}_{_bootstrap_mac(cluster_secret, str(expires_s))}"
 
 
 def is_cluster_token(cluster_secret: bytes, text: str, now_s: float) -> bool:
@@ -72,26 +73,41 @@ def is_cluster_token(cluster_secret: bytes, text: str, now_s: float) -> bool:
     if parsed is None or parsed.token_id != CLUSTER or not cluster_secret:
         return False
     expiry, _, mac = parsed.secret.partition("_")
-    if not hmac.compare_digest(mac, _mac(cluster_secret, _BOOTSTRAP, expiry)):
+    if not hmac.compare_digest(mac, _bootstrap_mac(cluster_secret, expiry)):
         return False
     return expiry.isdigit() and now_s < int(expiry) <= now_s + CLUSTER_TOKEN_S_MAX
 
 
+def completion_key(cluster_secret: bytes) -> bytes:
+    """Return the key that signs completion tokens. It grants nothing else."""
+    return hmac.digest(cluster_secret, _COMPLETION, "sha256")
+
+
 def completion_token(cluster_secret: bytes, run_id: str, fence_token: int) -> str:
     """Return the token that authorizes a target to report on one attempt."""
-    return f"{COMPLETION_PREFIX}_{fence_token}_{_mac(cluster_secret, _COMPLETION, f'{run_id} {fence_token}')}"
+    return _completion_token(completion_key(cluster_secret), run_id, fence_token)
 
 
-def verify_completion_token(cluster_secret: bytes, run_id: str, text: str) -> int | None:
-    """Return the fencing token of the attempt that `text` authorizes, or None if it is not valid for this run."""
+def verify_completion_token(keys: Iterable[bytes], run_id: str, text: str) -> int | None:
+    """Return the fencing token of the attempt that `text` authorizes, or None if it is not valid for this run.
+
+    `keys` are the accepted results of `completion_key`.
+    """
     prefix, _, rest = text.partition("_")
     fence, _, _ = rest.partition("_")
-    if not cluster_secret or not text.isascii() or prefix != COMPLETION_PREFIX or not _FENCE.fullmatch(fence):
+    if not text.isascii() or prefix != COMPLETION_PREFIX or not _FENCE.fullmatch(fence):
         return None
-    expected = completion_token(cluster_secret, run_id, int(fence))
-    return int(fence) if hmac.compare_digest(text, expected) else None
+    is_valid = any(hmac.compare_digest(text, _completion_token(key, run_id, int(fence))) for key in keys)
+    return int(fence) if is_valid else None
 
 
-def _mac(cluster_secret: bytes, purpose: bytes, text: str) -> str:
-    key = hmac.digest(cluster_secret, purpose, "sha256")
+def _completion_token(key: bytes, run_id: str, fence_token: int) -> str:
+    return f"{COMPLETION_PREFIX}_{fence_token}_{_mac(key, f'{run_id} {fence_token}')}"
+
+
+def _bootstrap_mac(cluster_secret: bytes, expiry: str) -> str:
+    return _mac(hmac.digest(cluster_secret, _BOOTSTRAP, "sha256"), expiry)
+
+
+def _mac(key: bytes, text: str) -> str:
     return hmac.digest(key, text.encode(), "sha256").hex()

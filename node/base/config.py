@@ -10,10 +10,9 @@ import ipaddress
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 
+from node.base.keyring import KeyStore
 from node.base.names import label_error
-from raftlog.transport.auth import SECRET_BYTES_MIN
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
 
 SLOTS_DEFAULT = 256
@@ -125,8 +124,8 @@ class NodeConfig:
     http: str
     raft: str
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
-    cluster_secret: bytes = field(default=b"", repr=False)
-    """Key material for completion tokens and secret encryption. If empty, targets get no completion token."""
+    keys: KeyStore = field(default_factory=KeyStore, repr=False, compare=False)
+    """The cluster secret and encryption key, which can change while the node runs."""
     requires_tokens: bool = False
     """Enable authentication for the whole cluster when this node joins."""
     has_tls: bool = False
@@ -246,17 +245,6 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
-
-
-def read_secret(path: Path) -> bytes:
-    """Read the cluster secret. Raise ConfigError if the file is missing, unreadable or too short."""
-    try:
-        secret = path.read_bytes().strip()
-    except OSError as error:
-        raise ConfigError(f"cluster secret file {path}: {error.strerror or error}") from None
-    if len(secret) < SECRET_BYTES_MIN:
-        raise ConfigError(f"cluster secret file {path}: must contain at least {SECRET_BYTES_MIN} bytes")
-    return secret
 
 
 def check_otel_endpoint(address: str | None) -> None:

@@ -1,63 +1,69 @@
-"""Encrypt secret values with AES-256-GCM, using a key derived from the cluster secret with HKDF.
+"""Encrypt secret values with AES-256-GCM, using a key derived from the keyring's encryption key with HKDF.
 
 A ciphertext is bound to its team, name and version, so it cannot be decrypted if it is copied to another record. Its
-first byte identifies the format. The key has no other use (see access_keys.py for the other derived keys).
+first byte identifies the format, and the record holds the fingerprint of the encryption key.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cached_property
+from functools import lru_cache
 
+import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from node.base.keyring import KEY_BYTES, KeyStore, fingerprint
 from statemachine.model.records import Secret
 
 _PURPOSE = b"horae secrets of teams"
 _FORMAT = b"\x01"
-KEY_BYTES = 32
 NONCE_BYTES = 12
 """Nonces are random. A collision is negligible among the few million values that a cluster encrypts."""
 
 
 class DecryptionError(Exception):
-    """The value is corrupt, or was encrypted for another record or with another cluster secret."""
+    """The value is corrupt, or was encrypted for another record."""
 
 
-class NoClusterSecret(Exception):
-    """The node has no cluster secret to derive the key from."""
+class MissingKey(Exception):
+    """This node does not have the encryption key."""
 
 
 class SecretCipher:
-    """Cipher for secret values. It has no custom `repr`, which could leak the cluster secret."""
+    """Cipher for secret values. It always uses the store's current keys."""
 
-    def __init__(self, cluster_secret: bytes) -> None:
-        self._cluster_secret = cluster_secret
+    def __init__(self, keys: KeyStore) -> None:
+        self._keys = keys
 
-    def encrypt(self, secret: Secret, value: str, random_bytes: Callable[[int], bytes]) -> bytes:
-        """Encrypt `value` for the team, name and version of `secret`. Raises NoClusterSecret."""
-        nonce = random_bytes(NONCE_BYTES)
-        return _FORMAT + nonce + self._cipher.encrypt(nonce, value.encode(), _associated_data(secret))
+    def encrypt(self, secret: Secret, value: str, random_bytes: Callable[[int], bytes]) -> Secret:
+        """Return `secret` with `value` encrypted under the primary key. Raises MissingKey."""
+        keyring = self._keys.keyring
+        if keyring is None:
+            raise MissingKey
+        key, nonce = keyring.encryption_key.primary, random_bytes(NONCE_BYTES)
+        sealed = _FORMAT + nonce + _cipher(key).encrypt(nonce, value.encode(), _associated_data(secret))
+        return msgspec.structs.replace(secret, sealed=sealed, key=fingerprint(key))
 
     def decrypt(self, secret: Secret) -> str:
-        """Return the plaintext. Raises DecryptionError or NoClusterSecret."""
+        """Return the plaintext. Raises DecryptionError or MissingKey."""
+        key = None if self._keys.keyring is None else self._keys.decryption_keys.get(secret.key)
+        if key is None:
+            raise MissingKey
         nonce, ciphertext = secret.sealed[1 : 1 + NONCE_BYTES], secret.sealed[1 + NONCE_BYTES :]
         if secret.sealed[:1] != _FORMAT or len(nonce) < NONCE_BYTES:
             raise DecryptionError
         try:
-            return self._cipher.decrypt(nonce, ciphertext, _associated_data(secret)).decode()
+            return _cipher(key).decrypt(nonce, ciphertext, _associated_data(secret)).decode()
         except InvalidTag:
             raise DecryptionError from None
 
-    @cached_property
-    def _cipher(self) -> AESGCM:
-        if not self._cluster_secret:
-            raise NoClusterSecret
-        derived = HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=None, info=_PURPOSE)
-        return AESGCM(derived.derive(self._cluster_secret))
+
+@lru_cache(maxsize=4)
+def _cipher(key: bytes) -> AESGCM:
+    return AESGCM(HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=None, info=_PURPOSE).derive(key))
 
 
 def _associated_data(secret: Secret) -> bytes:

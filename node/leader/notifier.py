@@ -105,7 +105,7 @@ class Notifier:
 
     def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, sender: Sender) -> None:
         self._config = config
-        self._secrets = TargetSecrets(source, SecretCipher(config.cluster_secret))
+        self._secrets = TargetSecrets(source, SecretCipher(config.keys))
         self._log = log
         self._source = source
         self._clock = clock

@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Unpack
 
-import msgspec
-
 from executor.base.secret_refs import NAME_RULE, is_secret_name
-from node.base.encryption import NoClusterSecret, SecretCipher
+from node.base.encryption import MissingKey, SecretCipher
 from node.base.names import identifier_error
 from node.interface import (
     TEAM_LENGTH_MAX,
@@ -89,10 +87,9 @@ class Secrets(BaseService):
     def _put_command(self, team: str, name: str, version: int, value: str) -> PutSecret:
         secret = Secret(team=team, name=name, version=version + 1, sealed=b"")
         try:
-            sealed = self._cipher.encrypt(secret, value, self._deps.random_bytes)
-        except NoClusterSecret:
+            secret = self._cipher.encrypt(secret, value, self._deps.random_bytes)
+        except MissingKey:
             raise Unavailable("The secret was not saved: this node has no cluster secret to encrypt it with.") from None
-        secret = msgspec.structs.replace(secret, sealed=sealed)
         return PutSecret(now_ms=self._clock.wall_ms(), secret=secret, expected_version=version)
 
     async def _version_of(self, team: str, name: str) -> int:

@@ -7,6 +7,7 @@ from typing import Unpack
 
 from node.base.access_keys import (
     SECRET_BYTES,
+    completion_key,
     is_cluster_token,
     new_token,
     parse_token,
@@ -91,7 +92,7 @@ class Tokens(BaseService):
 
     async def authenticate(self, text: str) -> Caller:
         now_ms = self._clock.wall_ms()
-        if is_cluster_token(self._deps.identity.cluster_secret, text, now_ms / 1000):
+        if any(is_cluster_token(secret, text, now_ms / 1000) for secret in self._deps.keys.cluster_secrets()):
             return Caller(caller_id=CLUSTER_KEY, name=CLUSTER_KEY, role="admin")
         parsed = parse_token(text)
         token = None if parsed is None else await self._find(parsed.token_id)
@@ -102,7 +103,18 @@ class Tokens(BaseService):
         return Caller(caller_id=token.token_id, name=token.name, role=token.role, team=token.team)
 
     def verify_completion_token(self, run_id: str, text: str) -> int | None:
-        return verify_completion_token(self._deps.identity.cluster_secret, run_id, text)
+        return verify_completion_token(self._completion_keys(run_id), run_id, text)
+
+    def _completion_keys(self, run_id: str) -> Iterator[bytes]:
+        """Yield the keys that are valid for a run. Attempts in progress keep their tokens through a rotation."""
+        keyring = self._deps.keys.keyring
+        if keyring is None:
+            return
+        yield from map(completion_key, keyring.cluster_secret.newest_first)
+        with self._reads.open_at(0) as (view, _):
+            run = view.run(run_id)
+        if run is not None:
+            yield from (old.key for old in keyring.retired_completion_keys if run.created_ms <= old.until_ms)
 
     async def _find(self, token_id: str) -> Token | None:
         """Look a token up locally. On a miss, read linearizably: another node may have just created it."""

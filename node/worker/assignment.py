@@ -13,6 +13,7 @@ import msgspec
 from executor.base.interface import Assignment
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
+from node.base.keyring import KeyStore
 from node.base.views import DefinitionView
 from node.worker.timers import ClaimKey
 from statemachine.model.records import Job, RunKind
@@ -87,9 +88,9 @@ class ClaimedAttempt:
 class AttemptBuilder:
     """Builder of attempts from claims. Caches job definitions and evicts the oldest first."""
 
-    def __init__(self, api_url: str, *, cluster_secret: bytes = b"") -> None:
+    def __init__(self, api_url: str, *, keys: KeyStore | None = None) -> None:
         self._api_url = api_url
-        self._cluster_secret = cluster_secret
+        self._keys = keys or KeyStore()
         self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
         self._cached_bytes = 0
 
@@ -111,9 +112,9 @@ class AttemptBuilder:
 
     def _completion_token(self, definition: Definition, claim: RunClaimed) -> str | None:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""
-        if not self._cluster_secret or definition.kind != "http":
+        if definition.kind != "http" or (keyring := self._keys.keyring) is None:
             return None
-        return completion_token(self._cluster_secret, claim.run_id, claim.token)
+        return completion_token(keyring.cluster_secret.primary, claim.run_id, claim.token)
 
     def _definition(self, view: DefinitionView, job_id: str, version: int) -> Definition | None:
         cached = self._definitions.get((job_id, version))

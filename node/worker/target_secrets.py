@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from executor.base.interface import Outcome, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.secret_refs import expand, needs_expansion
-from node.base.encryption import DecryptionError, NoClusterSecret, SecretCipher
+from node.base.encryption import DecryptionError, MissingKey, SecretCipher
 from node.base.views import SecretsView
 from statemachine.model.records import Secret
 
@@ -97,10 +97,9 @@ class TargetSecrets:
         try:
             return self._cipher.decrypt(secret)
         except DecryptionError:
+            raise SecretMissing(f"secret {name} of team {team} is corrupt; run `horae secret set` again") from None
+        except MissingKey:
             raise SecretMissing(
-                f"secret {name} of team {team} was encrypted with another cluster secret; run `horae secret set` again"
-            ) from None
-        except NoClusterSecret:
-            raise SecretMissing(
-                f"cannot decrypt secret {name} of team {team}: this node has no cluster secret"
+                f"secret {name} of team {team} needs encryption key {secret.key}, which is not in this node's cluster "
+                "secret file; restore that key, or run `horae secret set` again"
             ) from None

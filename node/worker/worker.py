@@ -88,7 +88,7 @@ class Worker:
         self._session_client = session_client
         self._keeper = SessionKeeper(config.cluster)
         self._timers = ReleaseTimers()
-        self._builder = AttemptBuilder(config.api_url, cluster_secret=config.cluster_secret)
+        self._builder = AttemptBuilder(config.api_url, keys=config.keys)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
             slots=config.slots,
@@ -98,7 +98,7 @@ class Worker:
             executors=executors,
             sink=self,
             may_start=self._may_start_and_report,
-            secrets=TargetSecrets(source, SecretCipher(config.cluster_secret)),
+            secrets=TargetSecrets(source, SecretCipher(config.keys)),
             missing_grant=self._missing_grant,
             tracer=tracer,
         )

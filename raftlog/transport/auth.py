@@ -4,18 +4,21 @@
     hello: version, cluster, both IDs, nonce       ─▶
                                                    ◀─      challenge: cluster, both IDs, nonce
     proof: HMAC(secret, "dialer" + transcript)     ─▶
+           for each of its secrets
                                                    ◀─      welcome: HMAC(secret, "acceptor" + transcript)
 
 The dialer authenticates first, so an unauthenticated client receives no proof to guess secrets against. The transcript
 contains both nonces (against replay) and both IDs (against relaying), and each proof contains the role (against
 reflection). The key for each direction derives from the transcript. A frame's MAC covers its sequence number, so
 replayed, dropped, reordered and reflected frames are detected. Frames are not encrypted; TLS provides that.
+
+A node has two secrets during a rotation. The session uses the newest one that both sides have.
 """
 
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
@@ -32,10 +35,22 @@ _HELLO: Final = "hello"
 _CHALLENGE: Final = "challenge"
 _PROOF: Final = "proof"
 _WELCOME: Final = "welcome"
+_UNKNOWN_SECRET: Final = "unknown secret"
+_PROOF_BYTES = 32
+_NO_COMMON_SECRET = (
+    "this node and the peer have no cluster secret in common; if the secret was rotated, copy the current cluster "
+    "secret file to the node that missed the rotation"
+)
 
 
 class HandshakeRejected(WireError):
     """The peer failed authentication or is not the expected node."""
+
+
+class SecretRejected(HandshakeRejected):
+    """The dialer has none of this node's secrets. `response` tells it so, because it may be the one to be fixed."""
+
+    response = pack([_UNKNOWN_SECRET])
 
 
 class FrameForged(WireError):
@@ -44,14 +59,14 @@ class FrameForged(WireError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Credentials:
-    """This node's identity and the cluster secret. The secret is excluded from the repr to keep it out of logs."""
+    """This node's identity. `secrets` returns the cluster secrets that it accepts now, newest first."""
 
     node: str
     cluster_id: str
-    secret: bytes = field(repr=False)
+    secrets: Callable[[], Sequence[bytes]] = field(repr=False)
 
     def __post_init__(self) -> None:
-        if len(self.secret) < SECRET_BYTES_MIN:
+        if min(map(len, self.secrets()), default=0) < SECRET_BYTES_MIN:
             raise ValueError(f"the cluster secret must have at least {SECRET_BYTES_MIN} bytes")
         if not 0 < len(self.node) <= NODE_ID_LENGTH_MAX:
             raise ValueError(f"a node ID must have 1 to {NODE_ID_LENGTH_MAX} characters")
@@ -97,11 +112,15 @@ class FrameVerifier:
 
 
 class Session(NamedTuple):
-    """The result of a handshake: the authenticated peer and the MAC state for both directions."""
+    """The result of a handshake: the peer, the MAC state for both directions, and the secret that was used."""
 
     peer: str
     signer: FrameSigner
     verifier: FrameVerifier
+    secret: bytes
+
+    def __repr__(self) -> str:
+        return f"<Session with {self.peer}>"
 
 
 class DialerHandshake:
@@ -126,9 +145,11 @@ class DialerHandshake:
         """
         if self._transcript is None:
             return self._challenged(message)
+        if message == [_UNKNOWN_SECRET]:
+            raise HandshakeRejected(_NO_COMMON_SECRET)
         (proof,) = _fields(message, _WELCOME, (bytes,))
-        _check_proof(self._credentials, b"acceptor", self._transcript, proof)
-        self.session = _session(self._credentials, self.peer, self._transcript, dialer=True)
+        secret = _proven_secret(self._credentials, b"acceptor", self._transcript, proof)
+        self.session = _session(secret, self.peer, self._transcript, dialer=True)
         return None
 
     def _challenged(self, message: Any) -> bytes:
@@ -137,7 +158,8 @@ class DialerHandshake:
         if acceptor != self.peer or dialer != self._credentials.node:
             raise HandshakeRejected(f"expected node {self.peer}, but reached {_printable(acceptor)}")
         self._transcript = _transcript(self._credentials, self._credentials.node, acceptor, self._nonce, nonce)
-        return pack([_PROOF, _proof(self._credentials, b"dialer", self._transcript)])
+        proofs = (_proof(secret, b"dialer", self._transcript) for secret in self._credentials.secrets())
+        return pack([_PROOF, b"".join(proofs)])
 
 
 class AcceptorHandshake:
@@ -159,9 +181,9 @@ class AcceptorHandshake:
         if self._transcript is None:
             return self._greeted(message)
         (proof,) = _fields(message, _PROOF, (bytes,))
-        _check_proof(self._credentials, b"dialer", self._transcript, proof)
-        self.session = _session(self._credentials, self._dialer, self._transcript, dialer=False)
-        return pack([_WELCOME, _proof(self._credentials, b"acceptor", self._transcript)])
+        secret = _proven_secret(self._credentials, b"dialer", self._transcript, proof)
+        self.session = _session(secret, self._dialer, self._transcript, dialer=False)
+        return pack([_WELCOME, _proof(secret, b"acceptor", self._transcript)])
 
     def _greeted(self, message: Any) -> bytes:
         version, cluster, dialer, acceptor, nonce = _fields(message, _HELLO, (int, str, str, str, bytes))
@@ -196,9 +218,14 @@ def _check_cluster(credentials: Credentials, cluster: str) -> None:
         raise HandshakeRejected("cluster ID mismatch: the peer has another cluster secret or is in another cluster")
 
 
-def _check_proof(credentials: Credentials, role: bytes, transcript: bytes, proof: bytes) -> None:
-    if not hmac.compare_digest(proof, _proof(credentials, role, transcript)):
-        raise HandshakeRejected("the peer does not know the cluster secret")
+def _proven_secret(credentials: Credentials, role: bytes, transcript: bytes, proofs: bytes) -> bytes:
+    """Return the newest secret that one of the concatenated `proofs` matches. Raises SecretRejected."""
+    offered = [proofs[at : at + _PROOF_BYTES] for at in range(0, len(proofs), _PROOF_BYTES)]
+    for secret in credentials.secrets():
+        expected = _proof(secret, role, transcript)
+        if any(hmac.compare_digest(proof, expected) for proof in offered):
+            return secret
+    raise SecretRejected(_NO_COMMON_SECRET)
 
 
 def _checked_nonce(nonce: bytes) -> bytes:
@@ -215,16 +242,16 @@ def _transcript(
     return pack([PROTOCOL_VERSION, credentials.cluster_id, dialer, acceptor, *nonces])
 
 
-def _proof(credentials: Credentials, role: bytes, transcript: bytes) -> bytes:
-    return hmac.digest(credentials.secret, b"horae raft proof of the " + role + b"\0" + transcript, "sha256")
+def _proof(secret: bytes, role: bytes, transcript: bytes) -> bytes:
+    return hmac.digest(secret, b"horae raft proof of the " + role + b"\0" + transcript, "sha256")
 
 
-def _session(credentials: Credentials, peer: str, transcript: bytes, *, dialer: bool) -> Session:
+def _session(secret: bytes, peer: str, transcript: bytes, *, dialer: bool) -> Session:
     def key(sender: bytes) -> bytes:
-        return hmac.digest(credentials.secret, b"horae raft frames of the " + sender + b"\0" + transcript, "sha256")
+        return hmac.digest(secret, b"horae raft frames of the " + sender + b"\0" + transcript, "sha256")
 
     ours, theirs = (b"dialer", b"acceptor") if dialer else (b"acceptor", b"dialer")
-    return Session(peer, FrameSigner(key(ours)), FrameVerifier(key(theirs)))
+    return Session(peer, FrameSigner(key(ours)), FrameVerifier(key(theirs)), secret)
 
 
 def _frame_mac(key: bytes, count: int, body: bytes) -> bytes:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, Message, pack, unpack
-from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake, Session
+from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake, SecretRejected, Session
 from raftlog.transport.framed_socket import FramedSocket
 from raftlog.transport.tls import TlsLayer
 from raftlog.transport.tls_socket import TlsFramedSocket
@@ -121,7 +121,12 @@ class Connection:
         self._socket.write(self._handshake.start())
 
     def _advance_handshake(self, content: bytes) -> None:
-        response = self._handshake.receive(unpack(content))
+        try:
+            response = self._handshake.receive(unpack(content))
+        except SecretRejected as error:
+            self._socket.write(error.response)
+            self._socket.flush()
+            raise
         if response is not None:
             self._socket.write(response)
             self._socket.flush()

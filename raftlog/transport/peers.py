@@ -149,7 +149,10 @@ class Peers:
         now_s = self._clock()
         if self._tls is not None:
             self._tls.turn(now_s)
+        secrets = self._credentials.secrets()
         for link in [*self._links.values()]:
+            if (live := link.live) and live.session and live.session.secret not in secrets:
+                live.close("the cluster secret that authenticated it was removed")
             self._keep_alive(link, now_s)
             self._report_loss(link)
             self._maybe_remove(link)

@@ -231,6 +231,16 @@ class Run(Record, frozen=True, kw_only=True):
         )
 
 
+class KeyReport(Record, frozen=True, kw_only=True):
+    """The cluster secret file that a node uses, as fingerprints. The primary key comes first."""
+
+    version: int
+    cluster_secrets: tuple[str, ...]
+    encryption_keys: tuple[str, ...]
+    file_invalid: bool = False
+    """True if the file on disk is unusable, so that the node still uses an earlier one."""
+
+
 class Session(Record, frozen=True, kw_only=True):
     """A node's lease, with the capacity that the node offers."""
 
@@ -373,6 +383,8 @@ class Secret(Record, frozen=True, kw_only=True):
     version: int = 1
     created_ms: int = 0
     updated_ms: int = 0
+    key: str = ""
+    """Fingerprint of the encryption key."""
 
 
 class Counters(Record, frozen=True, kw_only=True):

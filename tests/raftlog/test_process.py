@@ -146,7 +146,12 @@ class TestStart:
 
     def test_settings_repr_hides_the_secret(self) -> None:
         settings = RaftProcessSettings(
-            data_dir=Path("d"), node="n1", listen="", peers={"n1": ""}, secret=b"do not tell it 12"
+            data_dir=Path("d"),
+            node="n1",
+            listen="",
+            peers={"n1": ""},
+            cluster_id="c",
+            secrets=[b"do not tell it 12"].copy,
         )
         assert "do not tell" not in repr(settings)
 

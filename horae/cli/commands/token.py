@@ -100,11 +100,11 @@ def bootstrap(cluster_secret_file: Path) -> None:
     """
     from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
     from node.base.clock import SystemClock
-    from node.base.config import ConfigError, read_secret
+    from node.base.keyring import KeyringError, read_keyring
 
     try:
-        secret = read_secret(cluster_secret_file)
-    except ConfigError as error:
+        secret = read_keyring(cluster_secret_file).cluster_secret.primary
+    except KeyringError as error:
         raise click.UsageError(str(error)) from None
     click.echo(cluster_token(secret, SystemClock().wall_ms() // 1000 + CLUSTER_TOKEN_S))
 

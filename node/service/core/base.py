@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from node.base.clock import Clock
+from node.base.keyring import KeyStore
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
 from raftlog.base.interface import Log
@@ -20,8 +21,6 @@ class Identity:
     raft_addresses: Mapping[str, str]
     """Raft addresses by node ID, including this node's."""
     tzdata: str
-    cluster_secret: bytes = field(default=b"", repr=False)
-    """Grants admin access and encrypts secrets. If empty, both are disabled."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -29,6 +28,7 @@ class Dependencies:
     """Everything that a typical service needs from the rest of the node."""
 
     identity: Identity
+    keys: KeyStore
     log: Log
     reads: Reads
     proposer: Proposer

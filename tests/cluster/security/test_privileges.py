@@ -13,7 +13,7 @@ import pytest
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from node.base.access_keys import cluster_token
-from node.base.config import read_secret
+from node.base.keyring import read_keyring
 from tests.support.cluster.conditions import api_time, create, final_runs_of, http_target, runs_of, until
 
 NEW_ADMIN = {"name": "stolen", "role": "admin"}
@@ -32,7 +32,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 async def test_a_team_editor_cannot_become_admin(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
     await check_worker_never_serves_anonymously(cluster, api)
-    bootstrap = cluster_token(read_secret(tmp_path / "secret"), int(time.time()) + 300)
+    bootstrap = cluster_token(read_keyring(tmp_path / "secret").cluster_secret.primary, int(time.time()) + 300)
     async with Api(cluster.urls, token=bootstrap) as admin:
         created = await admin.call("POST", "/v1/tokens", json={"name": "red", "role": "editor", "team": "red"})
         async with Api(cluster.urls, token=created["token"]) as editor:

@@ -49,7 +49,7 @@ def test_settings_reach_the_raft_process_without_the_secret_in_arguments(
     (log,) = received
     assert log.parent == os.getpid()
     assert (log.data_dir, log.node, log.listen, log.peers) == (tmp_path, "n1", "127.0.0.1:7101", settings.peers)
-    assert (log.secret, log.bootstrap) == (b"0123456789abcdef", True)
+    assert (log.secrets(), log.bootstrap) == ((b"0123456789abcdef",), True)
     assert log.raft.log_keep_bytes == 2 * 1024 * 1024
 
 

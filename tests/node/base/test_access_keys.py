@@ -7,6 +7,7 @@ import pytest
 from node.base.access_keys import (
     CLUSTER_TOKEN_S_MAX,
     cluster_token,
+    completion_key,
     completion_token,
     is_cluster_token,
     new_token,
@@ -41,21 +42,21 @@ def test_bootstrap_token_with_modified_expiry_is_rejected() -> None:
 
 def test_tokens_are_rejected_without_a_cluster_secret() -> None:
     assert not is_cluster_token(b"", cluster_token(b"", NOW_S + 1), NOW_S)
-    assert verify_completion_token(b"", "r", completion_token(b"", "r", 1)) is None
+    assert verify_completion_token([], "r", completion_token(b"", "r", 1)) is None
 
 
 def test_completion_token_is_bound_to_one_attempt() -> None:
     text = completion_token(SECRET, "r", 1)
-    assert verify_completion_token(SECRET, "r", text) == 1
-    assert verify_completion_token(SECRET, "r", text.replace("hrc_1_", "hrc_2_")) is None
-    assert verify_completion_token(SECRET, "s", text) is None
-    assert verify_completion_token(OTHER, "r", text) is None
+    assert verify_completion_token([completion_key(SECRET)], "r", text) == 1
+    assert verify_completion_token([completion_key(SECRET)], "r", text.replace("hrc_1_", "hrc_2_")) is None
+    assert verify_completion_token([completion_key(SECRET)], "s", text) is None
+    assert verify_completion_token([completion_key(OTHER)], "r", text) is None
     assert not is_cluster_token(SECRET, f"hor_cluster_{NOW_S + 9}_{text.rpartition('_')[2]}", NOW_S)
 
 
 @pytest.mark.parametrize("text", ["", "hrc", "hrc_1", "hrc_x_y", "hrc_1_ä", "hrc_\u0661_x", "hor_1_x"])
 def test_malformed_completion_token_is_rejected(text: str) -> None:
-    assert verify_completion_token(SECRET, "r", text) is None
+    assert verify_completion_token([completion_key(SECRET)], "r", text) is None
 
 
 def test_api_token_contains_its_id() -> None:

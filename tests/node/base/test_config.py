@@ -12,7 +12,6 @@ from horae.server.settings import ServeSettings, socket_path
 from node.base.config import (
     ConfigError,
     NodeConfig,
-    read_secret,
     split_address,
 )
 
@@ -101,15 +100,3 @@ def test_docker_socket_accepts_a_url_or_a_path(address: str) -> None:
 def test_address_splits_into_host_and_port() -> None:
     assert split_address("http", "[::1]:80") == ("::1", 80)
     assert split_address("http", "localhost:80") == ("localhost", 80)
-
-
-def test_cluster_secret_must_be_at_least_sixteen_bytes(tmp_path: Path) -> None:
-    """See xxl-job#3938."""
-    path = tmp_path / "secret"
-    with pytest.raises(ConfigError, match="No such file"):
-        read_secret(path)
-    path.write_text("too short\n")
-    with pytest.raises(ConfigError, match="16 bytes"):
-        read_secret(path)
-    path.write_text("x" * 16 + "\n")
-    assert read_secret(path) == b"x" * 16

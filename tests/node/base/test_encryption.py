@@ -9,16 +9,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.base.encryption import DecryptionError, NoClusterSecret, SecretCipher
+from node.base.encryption import DecryptionError, MissingKey, SecretCipher
+from node.base.keyring import Keyring, KeyStore
 from statemachine.model.limits import SECRET_SEALED_BYTES_MAX
 from statemachine.model.records import Secret
 
-CIPHER = SecretCipher(b"s" * 32)
+CIPHER = SecretCipher(KeyStore(Keyring.of_secret(b"s" * 32)))
 RECORD = Secret(team="red", name="key", version=3, sealed=b"")
 
 
 def sealed(value: str = "hunter2", cipher: SecretCipher = CIPHER) -> Secret:
-    return msgspec.structs.replace(RECORD, sealed=cipher.encrypt(RECORD, value, os.urandom))
+    return cipher.encrypt(RECORD, value, os.urandom)
 
 
 @given(st.text(max_size=200))
@@ -40,9 +41,9 @@ def test_ciphertext_is_bound_to_team_name_and_version(moved: dict[str, object]) 
 
 
 def test_another_cluster_secret_cannot_decrypt() -> None:
-    with pytest.raises(DecryptionError):
-        SecretCipher(b"t" * 32).decrypt(sealed())
-    assert SecretCipher(b"s" * 32).decrypt(sealed()) == "hunter2"
+    with pytest.raises(MissingKey):
+        SecretCipher(KeyStore(Keyring.of_secret(b"t" * 32))).decrypt(sealed())
+    assert SecretCipher(KeyStore(Keyring.of_secret(b"s" * 32))).decrypt(sealed()) == "hunter2"
 
 
 @given(st.data())
@@ -52,14 +53,14 @@ def test_corrupt_ciphertext_is_rejected(data: st.DataObject) -> None:
     flipped = whole[:at] + bytes([whole[at] ^ data.draw(st.integers(1, 255))]) + whole[at + 1 :]
     for damaged in (flipped, whole[:at]):
         with pytest.raises(DecryptionError):
-            CIPHER.decrypt(msgspec.structs.replace(RECORD, sealed=damaged))
+            CIPHER.decrypt(msgspec.structs.replace(sealed(), sealed=damaged))
 
 
 def test_cipher_requires_a_cluster_secret() -> None:
-    with pytest.raises(NoClusterSecret):
-        sealed(cipher=SecretCipher(b""))
-    with pytest.raises(NoClusterSecret):
-        SecretCipher(b"").decrypt(sealed())
+    with pytest.raises(MissingKey):
+        sealed(cipher=SecretCipher(KeyStore()))
+    with pytest.raises(MissingKey):
+        SecretCipher(KeyStore()).decrypt(sealed())
 
 
 def test_longest_value_fits_the_stored_size_limit() -> None:

@@ -16,6 +16,7 @@ import pytest
 
 from node.base.config import NodeConfig
 from node.base.isolation import error_counts
+from node.base.keyring import Keyring, KeyStore
 from node.interface import SecretRequest
 from node.leader.notifier import DELIVERIES_MAX, RECEIVER_MAX, Notifier
 from node.state_view import ReaderSource
@@ -246,7 +247,7 @@ async def test_internal_error_affects_only_one_notification(idle: LiveNode, monk
     assert error_counts["notification"] == 1
 
 
-WITH_CLUSTER_SECRET = replace(CONFIG, cluster_secret=b"s" * 32)
+WITH_CLUSTER_SECRET = replace(CONFIG, keys=KeyStore(Keyring.of_secret(b"s" * 32)))
 VALUE = "hunter2/and more"
 
 

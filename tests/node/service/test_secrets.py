@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.base.encryption import DecryptionError, SecretCipher
+from node.base.keyring import Keyring, KeyStore
 from node.interface import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, SecretRequest, Unavailable
 from node.service.backup import restore
 from node.state_view import ReaderSource
@@ -27,7 +28,7 @@ VALUE = "hunter2-and-more"
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    async with open_node(tmp_path, replace(CONFIG, cluster_secret=CLUSTER_SECRET)) as created:
+    async with open_node(tmp_path, replace(CONFIG, keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)))) as created:
         yield created
 
 
@@ -35,7 +36,7 @@ def opened(node: LiveNode, team: str = "default") -> str:
     with node.read_view() as state:
         secret = state.secret(team, "key")
     assert secret is not None
-    return SecretCipher(CLUSTER_SECRET).decrypt(secret)
+    return SecretCipher(KeyStore(Keyring.of_secret(CLUSTER_SECRET))).decrypt(secret)
 
 
 async def test_value_is_encrypted_before_it_is_proposed(node: LiveNode) -> None:
@@ -116,7 +117,7 @@ async def test_ciphertext_copied_to_another_team_does_not_decrypt(node: LiveNode
     with node.read_view() as state:
         stolen = state.secret("red", "key")
     assert stolen is not None
-    moved = Secret(team="default", name="key", sealed=stolen.sealed)
+    moved = Secret(team="default", name="key", sealed=stolen.sealed, key=stolen.key)
     node.log.apply([encode_command(PutSecret(now_ms=1, secret=moved, expected_version=0))])
     with pytest.raises(DecryptionError):
         opened(node)
@@ -132,8 +133,8 @@ async def test_restored_secret_needs_the_same_cluster_secret(node: LiveNode, tmp
     reader = StateReader(str(database_path(tmp_path / "n1")))
     target = {"type": "http", "url": "https://a.example/${secret:key}"}
     source = ReaderSource(reader)
-    same = TargetSecrets(source, SecretCipher(CLUSTER_SECRET)).resolve("default", target)
+    same = TargetSecrets(source, SecretCipher(KeyStore(Keyring.of_secret(CLUSTER_SECRET)))).resolve("default", target)
     assert same.target["url"] == f"https://a.example/{VALUE}"
-    with pytest.raises(SecretMissing, match=r"key of team default .* another cluster secret"):
-        TargetSecrets(source, SecretCipher(b"t" * 32)).resolve("default", target)
+    with pytest.raises(SecretMissing, match=r"key of team default needs encryption key"):
+        TargetSecrets(source, SecretCipher(KeyStore(Keyring.of_secret(b"t" * 32)))).resolve("default", target)
     reader.close()

@@ -18,6 +18,7 @@ from aiohttp.test_utils import TestServer
 from executor import build_executors
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.encryption import SecretCipher
+from node.base.keyring import Keyring, KeyStore
 from node.interface import (
     CommandTarget,
     Completion,
@@ -35,7 +36,7 @@ from tests.support.node.fake_secrets import FakeSecrets
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 
 CLUSTER_SECRET = b"s" * 32
-CIPHER = SecretCipher(CLUSTER_SECRET)
+CIPHER = SecretCipher(KeyStore(Keyring.of_secret(CLUSTER_SECRET)))
 VALUE = 'hunter2 "&/?'
 URL = {"type": "http", "url": "https://a.example/x"}
 
@@ -43,12 +44,7 @@ URL = {"type": "http", "url": "https://a.example/x"}
 def stored(*places: tuple[str, str]) -> FakeSecrets:
     secrets = [Secret(team=team, name=name, sealed=b"") for team, name in places]
     nonce = b"n" * 12
-    return FakeSecrets(
-        *(
-            msgspec.structs.replace(secret, sealed=CIPHER.encrypt(secret, VALUE, lambda size: nonce))
-            for secret in secrets
-        )
-    )
+    return FakeSecrets(*(CIPHER.encrypt(secret, VALUE, lambda size: nonce) for secret in secrets))
 
 
 def test_target_gets_only_its_own_teams_secrets() -> None:
@@ -61,16 +57,16 @@ def test_target_gets_only_its_own_teams_secrets() -> None:
 
 
 async def test_target_without_references_is_unchanged() -> None:
-    resolved = TargetSecrets(stored(), SecretCipher(b"")).resolve("red", URL)
+    resolved = TargetSecrets(stored(), SecretCipher(KeyStore())).resolve("red", URL)
     assert resolved.target is URL and resolved.values == ()
     outcome = Outcome(kind=OutcomeKind.FAILED, detail="hunter2")
     assert (await resolved.mask_outcome(outcome)) is outcome
 
 
-@pytest.mark.parametrize(("secret", "message"), [(b"t" * 32, "another cluster secret"), (b"", "no cluster secret")])
-def test_decryption_failure_names_the_secret_and_the_cause(secret: bytes, message: str) -> None:
-    secrets = TargetSecrets(stored(("red", "key")), SecretCipher(secret))
-    with pytest.raises(SecretMissing, match=f"key of team red.*{message}|{message}.*key of team red"):
+@pytest.mark.parametrize("keys", [KeyStore(Keyring.of_secret(b"t" * 32)), KeyStore()])
+def test_decryption_failure_names_the_secret_and_the_cause(keys: KeyStore) -> None:
+    secrets = TargetSecrets(stored(("red", "key")), SecretCipher(keys))
+    with pytest.raises(SecretMissing, match=r"key of team red needs encryption key [0-9a-f]{12}"):
         secrets.resolve("red", URL | {"body": "${secret:key}"})
 
 
@@ -139,7 +135,7 @@ class Broken:
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    config = replace(CONFIG, cluster_secret=CLUSTER_SECRET)
+    config = replace(CONFIG, keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)))
     executors = build_executors(allow_commands=True) | {"container": Broken()}
     async with open_node(tmp_path, config, executors) as created:
         task = asyncio.create_task(created.node.runtime.run())

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
-from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, Session, cluster_id_of
+from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, HandshakeRejected, Session, cluster_id_of
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster
 
@@ -46,7 +46,7 @@ class Attacker:
         return unpack(content)
 
     async def do_handshake(self, target: str, *, secret: bytes = ledger.SECRET, node: str = "n1") -> Session:
-        credentials = Credentials(node=node, cluster_id=cluster_id_of(ledger.SECRET), secret=secret)
+        credentials = Credentials(node=node, cluster_id=cluster_id_of(ledger.SECRET), secrets=lambda: [secret])
         handshake = DialerHandshake(credentials, target, random.randbytes(NONCE_BYTES))
         self.send(frame(handshake.start(), 4096))
         self.send(frame(handshake.receive(await self.receive()) or b"", 4096))
@@ -103,7 +103,7 @@ async def test_cluster_survives_garbage_oversized_frames_and_wrong_secrets(clust
         attacker.writer.write_eof()
         assert await attacker.is_closed()
     attacker = await Attacker.connect(cluster.peers["n2"])
-    with pytest.raises((ConnectionResetError, TimeoutError)):
+    with pytest.raises(HandshakeRejected):
         await attacker.do_handshake("n2", secret=b"not the secret of the cluster")
     attacker.writer.close()
     await still_works(cluster, since)

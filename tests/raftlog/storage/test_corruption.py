@@ -24,6 +24,7 @@ from raftlog.storage.corruption import REJOIN, describe_storage_error
 from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
+from raftlog.transport.auth import cluster_id_of
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import free_port
 from tests.support.raftlog.small_disk import SmallDisk
@@ -52,7 +53,13 @@ def data(tmp_path: Path) -> Path:
     The node runs on a fake clock, because the page layout depends on the number of commits.
     """
     settings = RaftProcessSettings(
-        data_dir=tmp_path, node="n1", listen=ADDRESS, peers={"n1": ADDRESS}, secret=ledger.SECRET, bootstrap=True
+        data_dir=tmp_path,
+        node="n1",
+        listen=ADDRESS,
+        peers={"n1": ADDRESS},
+        cluster_id=cluster_id_of(ledger.SECRET),
+        secrets=lambda: [ledger.SECRET],
+        bootstrap=True,
     )
     disk, now_s = LmdbDisk(tmp_path / "db", synchronous=False), 0.0
     applier = ledger.LedgerApplier(disk.environment)

@@ -25,7 +25,7 @@ SECRET = b"sixteen byte key"
 
 
 def credentials(node: str, *, cluster_id: str = "c1", secret: bytes = SECRET) -> Credentials:
-    return Credentials(node=node, cluster_id=cluster_id, secret=secret)
+    return Credentials(node=node, cluster_id=cluster_id, secrets=lambda: [secret])
 
 
 def dialer(node: str = "n1", peer: str = "n2", nonce: int = 1, **changed: Any) -> DialerHandshake:

@@ -64,8 +64,9 @@ class TestHostile:
         caplog.set_level(logging.DEBUG)
         peer = RawPeer(net, secret=b"another secret!!")
         peer.write(peer.begin())
+        assert peer.read() == pack(["unknown secret"])
         assert peer.is_closed
-        assert "does not know the cluster secret" in caplog.text
+        assert "no cluster secret in common" in caplog.text
         assert "sixteen" not in caplog.text
 
     @pytest.mark.parametrize(
@@ -110,7 +111,7 @@ class TestHostile:
         replayer = net.raw("n2")
         for framed in peer.sent:
             replayer.sendall(framed)
-        net.run_until(lambda: "does not know the cluster secret" in caplog.text)
+        net.run_until(lambda: "no cluster secret in common" in caplog.text)
         assert len(net.nodes["n2"].events) == events
         assert "n1" in net.peers["n2"].connected()
 

@@ -25,6 +25,7 @@ from httpapi.app import build_app
 from httpapi.wire.decode import build
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
+from node.base.keyring import Keyring, KeyStore
 from node.composition import NodeDependencies, compose
 from node.interface import AttemptOutcome, Job, JobRequest, Run, RunState, TokenRequest
 from node.runlogs.live_log import LiveLog
@@ -118,13 +119,13 @@ class Backend:
             clock=clock,
             random=random.Random(name),
         )
-        config = NodeConfig(node=name, http="127.0.0.1:8101", raft="127.0.0.1:7101")
+        self.keys = KeyStore(Keyring.of_secret(CLUSTER_SECRET))
+        config = NodeConfig(node=name, keys=self.keys, http="127.0.0.1:8101", raft="127.0.0.1:7101")
         identity = Identity(
             node=name,
             cluster_id="c1d2",
             raft_addresses={name: config.raft},
             tzdata="2026f",
-            cluster_secret=CLUSTER_SECRET,
         )
         node = compose(config, dependencies, identity, version="0.1.0")
         self.service = node.service
@@ -193,7 +194,7 @@ class Backend:
 
     def secret_value(self, team: str, name: str) -> str:
         with self.reader.read_view() as view:
-            return SecretCipher(CLUSTER_SECRET).decrypt(view.secret(team, name))
+            return SecretCipher(KeyStore(Keyring.of_secret(CLUSTER_SECRET))).decrypt(view.secret(team, name))
 
     # The node's session
 

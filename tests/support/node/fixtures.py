@@ -146,7 +146,6 @@ async def open_node(
         cluster_id="c",
         raft_addresses={config.node: config.raft},
         tzdata="t",
-        cluster_secret=config.cluster_secret,
     )
     yield LiveNode(node=compose(config, around, identity, version="0"), log=log, reader=reader, clock=clock)
     for executor in (*executors.values(), sender):

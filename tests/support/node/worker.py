@@ -8,6 +8,7 @@ from pathlib import Path
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.encryption import SecretCipher
+from node.base.keyring import KeyStore
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import LiveLog
 from node.worker.assignment import ClaimedAttempt, Definition
@@ -18,7 +19,7 @@ from statemachine.protocol.commands import Start
 from statemachine.protocol.events import RunClaimed
 from tests.support.node.fake_secrets import FakeSecrets
 
-NO_SECRETS = TargetSecrets(FakeSecrets(), SecretCipher(b""))
+NO_SECRETS = TargetSecrets(FakeSecrets(), SecretCipher(KeyStore()))
 DONE = Outcome(kind=OutcomeKind.SUCCEEDED)
 
 

@@ -81,7 +81,7 @@ class Net:
     ) -> Peers:
         self.nodes[node] = Recorder()
         self.peers[node] = Peers(
-            credentials=Credentials(node=node, cluster_id="c1", secret=secret),
+            credentials=Credentials(node=node, cluster_id="c1", secrets=lambda: [secret]),
             listen=Address("127.0.0.1", port),
             addresses=others,
             node=self.nodes[node],
@@ -161,7 +161,7 @@ class RawPeer:
         self.net = net
         self.sock = net.raw("n2")
         self.parser = FrameParser(FRAME_BYTES_MAX)
-        credentials = Credentials(node="n1", cluster_id="c1", secret=secret)
+        credentials = Credentials(node="n1", cluster_id="c1", secrets=lambda: [secret])
         self.handshake = DialerHandshake(credentials, "n2", net.nonce(NONCE_BYTES))
         self.sent: list[bytes] = []
 
