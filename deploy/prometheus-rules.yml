@@ -87,8 +87,14 @@ groups:
 
   - name: horae-runs
     rules:
+      - alert: HoraeClusterPaused
+        expr: max(horae_cluster_paused{job="horae"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster is paused, so no job runs"
       - alert: HoraeJobsOverdue
-        expr: max(horae_jobs_overdue{job="horae"}) > 0
+        expr: max(horae_jobs_overdue{job="horae"}) > 0 unless max(horae_cluster_paused{job="horae"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

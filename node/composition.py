@@ -26,6 +26,7 @@ from node.service.core.reads import Reads
 from node.service.events import RunEvents
 from node.service.jobs import Jobs
 from node.service.logs import Logs
+from node.service.pause import Pause
 from node.service.runs import Runs
 from node.service.secrets import Secrets
 from node.service.teams import Teams
@@ -131,6 +132,7 @@ def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metr
         events=RunEvents(deps.log),
         backfills=Backfills(deps),
         calendars=Calendars(deps),
+        pause=Pause(deps),
         teams=Teams(deps),
         secrets=Secrets(deps, cipher=cipher),
         tokens=Tokens(deps),

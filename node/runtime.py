@@ -39,6 +39,7 @@ from statemachine.protocol.codec import Undecodable, decode_event
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import (
     BucketsMoved,
+    ClusterPaused,
     DueChanged,
     JobDeleted,
     JobUpdated,
@@ -252,6 +253,8 @@ class Runtime:
                 self.worker.on_session_ended(event.incarnation)
             case SessionRenewed():
                 self._on_renewed(event)
+            case ClusterPaused():
+                self.worker.on_paused()
             case BucketsMoved():
                 self._ticks.on_event(BucketsReassigned())
                 self._leader.on_buckets_moved()

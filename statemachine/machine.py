@@ -16,6 +16,7 @@ from statemachine.access.secrets import delete_secret, put_secret
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.buckets import assign_buckets
+from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
 from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
 from statemachine.dispatch.dispatcher import dispatch
@@ -99,6 +100,8 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.SuspectSession: suspect_session,
     c.ExpireSession: expire_session,
     c.AssignBuckets: assign_buckets,
+    c.PauseCluster: pause_cluster,
+    c.ResumeCluster: resume_cluster,
     c.PutTeam: put_team,
     c.DeleteTeam: delete_team,
     c.ReportNotification: report_notification,
@@ -198,6 +201,10 @@ class Machine:
             return False
         self._state.flip(transaction)
         return True
+
+    def pause_restored(self, transaction: Any, reason: str) -> None:
+        """Pause the state of a new cluster before its first start. Every member must do the same."""
+        pause_restored(transaction, self.tables(transaction), reason)
 
     def discard(self, transaction: Any) -> bool:
         """Clear part of the standby tables. Return whether they are now empty."""

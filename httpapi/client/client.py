@@ -481,6 +481,18 @@ class Client:
         """Drain a node (default: the one that receives the request), or undo the drain, and return the node."""
         return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo})
 
+    async def pause_cluster(self, *, reason: str | None = None) -> Json:
+        """Pause all jobs. `effective` in the result is true once no attempt can start."""
+        return await self._json("POST", "/v1/cluster:pause", body={"reason": reason})
+
+    async def resume_cluster(self, *, skip_missed: bool = False) -> None:
+        """Resume a paused or restored cluster. With `skip_missed`, record the missed ticks as skipped."""
+        await self._transport.send("POST", "/v1/cluster:resume", body={"skip_missed": skip_missed})
+
+    async def preview_resume(self, *, limit: int | None = None) -> Json:
+        """Return the missed ticks and waiting runs that a resume would start, with up to `limit` jobs."""
+        return await self._json("GET", "/v1/cluster/resume-preview", query=query_of(limit=limit))
+
     async def add_member(self, node: str, *, raft: str) -> Json:
         """Promote a running, caught-up node with the Raft address `raft` to a voter, and return the `members`."""
         return await self._json("POST", "/v1/cluster/members", body={"node": node, "raft": raft})

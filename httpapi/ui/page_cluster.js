@@ -40,6 +40,7 @@ function render(cluster) {
   ];
   return [
     cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, "This node cannot reach a quorum. Writes will fail, and the data may be stale. Start the missing nodes."),
+    cluster.pause ? element("p", { class: "notice failure", role: "alert" }, `The cluster is paused, so no job runs${cluster.pause.reason ? `: ${cluster.pause.reason}` : ""}. To resume it, run `, element("code", {}, "horae cluster resume"), ".") : null,
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
   ].filter(Boolean);

@@ -18,6 +18,7 @@ from node.interface import (
     BackfillPlan,
     BackfillView,
     Calendar,
+    ClusterPause,
     ClusterView,
     Heartbeat,
     Job,
@@ -27,6 +28,7 @@ from node.interface import (
     NodeView,
     Notify,
     Preview,
+    ResumePreview,
     Run,
     RunCancelled,
     SecretView,
@@ -194,7 +196,18 @@ def team(view: TeamView) -> Json:
 
 
 def cluster(view: ClusterView) -> Json:
-    return _fill(responses.ClusterResponse, view, nodes=[node(member) for member in view.nodes])
+    return _fill(
+        responses.ClusterResponse, view, pause=_pause(view.pause), nodes=[node(member) for member in view.nodes]
+    )
+
+
+def _pause(pause: ClusterPause | None) -> Json | None:
+    return None if pause is None else _fill(responses.ClusterPauseResponse, pause)
+
+
+def resume_preview(view: ResumePreview) -> Json:
+    jobs = [_fill(responses.ResumePreviewJobResponse, job) for job in view.jobs]
+    return _fill(responses.ResumePreviewResponse, view, pause=_pause(view.pause), jobs=jobs)
 
 
 def node(view: NodeView) -> Json:

@@ -402,6 +402,44 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     version: Annotated[str, doc("Horae version.")]
 
 
+class ClusterPauseResponse(ResponseBody, frozen=True, kw_only=True):
+    """A cluster-wide pause."""
+
+    since_at: Annotated[Instant, doc("Start of the pause. For a restored cluster, the time of the backup.")]
+    reason: Annotated[str | None, doc("Reason for the pause.")]
+    restored: Annotated[bool, doc("True after a restore. Notifications and history retention are paused too.")]
+
+
+class ClusterPausedResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of pausing the cluster."""
+
+    effective: Annotated[bool, doc("True if no attempt can start. If false, repeat the request.")]
+
+
+class ResumePreviewJobResponse(ResponseBody, frozen=True, kw_only=True):
+    """A job that a resume would affect."""
+
+    job_id: Annotated[str, doc("Job ID.")]
+    name: Annotated[str, doc("Job name.")]
+    team: Annotated[str, doc("Team that owns the job.")]
+    misfire_policy: Annotated[str, doc("The job's misfire policy.")]
+    missed_to_run: Annotated[int, doc("Missed ticks that would run.")]
+    missed_to_skip: Annotated[int, doc("Missed ticks that would be recorded as skipped.")]
+    waiting_runs: Annotated[int, doc("Existing runs that would start, including retries and interrupted runs.")]
+
+
+class ResumePreviewResponse(ResponseBody, frozen=True, kw_only=True):
+    """The effect of resuming the cluster now."""
+
+    pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
+    complete: Annotated[bool, doc("False if the backlog was too large to count completely.")]
+    jobs_affected: Annotated[int, doc("Jobs with missed ticks or waiting runs.")]
+    missed_to_run: Annotated[int, doc("Total missed ticks that would run.")]
+    missed_to_skip: Annotated[int, doc("Total missed ticks that would be recorded as skipped.")]
+    waiting_runs: Annotated[int, doc("Total existing runs that would start.")]
+    jobs: Annotated[list[ResumePreviewJobResponse], doc("The jobs with the most runs to start.")]
+
+
 class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     """The cluster, as seen by the responding node."""
 
@@ -412,6 +450,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     applied_index: Annotated[int, doc("Index of the last Raft log entry that the node applied.")]
     quorum: Annotated[bool, doc("True if the node can reach a majority.")]
     tzdata: Annotated[str, doc("Version of the time zone database.")]
+    pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
 
 

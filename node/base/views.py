@@ -7,7 +7,18 @@ from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
 from statemachine.history.retention import ExpiredRecords, RetentionRule
-from statemachine.model.records import Backfill, BucketOwner, Calendar, Job, Notification, Run, Secret, Session, Team
+from statemachine.model.records import (
+    Backfill,
+    BucketOwner,
+    Calendar,
+    Job,
+    Notification,
+    Run,
+    Scheduling,
+    Secret,
+    Session,
+    Team,
+)
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.repair import RepairScan
 
@@ -208,6 +219,10 @@ class StateView(
     Protocol,
 ):
     """A consistent view of the state at one applied index."""
+
+    def scheduling(self) -> Scheduling:
+        """Return the cluster-wide pause state."""
+        ...
 
     def requires_tokens(self) -> bool:
         """Return whether the cluster requires token authentication."""

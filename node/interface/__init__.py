@@ -20,7 +20,7 @@ from node.interface.access import (
 )
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
-from node.interface.cluster import ClusterView, NodeView
+from node.interface.cluster import ClusterView, NodeView, ResumePreview, ResumePreviewJob
 from node.interface.errors import (
     Conflict,
     DiskFull,
@@ -91,7 +91,14 @@ from statemachine.model.job_spec import (
     Notify,
     OverlapPolicy,
 )
-from statemachine.model.limits import ARGS_BYTES_MAX, LABELS_MAX, NAME_LENGTH_MAX, SCHEDULES_MAX, TEAM_LENGTH_MAX
+from statemachine.model.limits import (
+    ARGS_BYTES_MAX,
+    DETAIL_LENGTH_MAX,
+    LABELS_MAX,
+    NAME_LENGTH_MAX,
+    SCHEDULES_MAX,
+    TEAM_LENGTH_MAX,
+)
 from statemachine.model.records import (
     ANONYMOUS,
     FINAL_STATES,
@@ -101,6 +108,7 @@ from statemachine.model.records import (
     AuditEntry,
     Backfill,
     Calendar,
+    ClusterPause,
     Job,
     JobStats,
     Lease,

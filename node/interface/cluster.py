@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from statemachine.model.records import ClusterPause
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodeView:
@@ -39,3 +41,30 @@ class ClusterView:
     quorum: bool
     tzdata: str
     nodes: Sequence[NodeView]
+    pause: ClusterPause | None = None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ResumePreviewJob:
+    """The missed ticks and waiting runs of one job."""
+
+    job_id: str
+    name: str
+    team: str
+    misfire_policy: str
+    missed_to_run: int
+    missed_to_skip: int
+    waiting_runs: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ResumePreview:
+    """The effect of resuming the cluster now. `complete` is False if only part of the backlog was counted."""
+
+    pause: ClusterPause | None
+    complete: bool
+    jobs_affected: int
+    missed_to_run: int
+    missed_to_skip: int
+    waiting_runs: int
+    jobs: Sequence[ResumePreviewJob]

@@ -14,7 +14,7 @@ from typing import Any, Protocol, Unpack
 from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated, TokenRequest
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
-from node.interface.cluster import ClusterView, NodeView
+from node.interface.cluster import ClusterView, NodeView, ResumePreview
 from node.interface.jobs import (
     ANY_JOB,
     JobChanged,
@@ -332,6 +332,19 @@ class ClusterService(Protocol):
         """Return the HTTP address of each node with a live session."""
 
 
+class PauseService(Protocol):
+    """Cluster-wide pause and resume."""
+
+    async def pause(self, *, reason: str | None = None) -> bool:
+        """Pause the cluster. Return True once no node can start an attempt, or False if that is not yet certain."""
+
+    async def resume(self, *, skip_missed: bool = False) -> None:
+        """Resume the cluster. With `skip_missed`, skip the ticks that are due and have not started."""
+
+    async def preview(self, *, limit: int) -> ResumePreview:
+        """Count what a resume would start now, and list the `limit` jobs with the most runs."""
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Scheduler:
     """All services of one node."""
@@ -343,6 +356,7 @@ class Scheduler:
     backfills: BackfillService
     calendars: CalendarService
     teams: TeamService
+    pause: PauseService
     secrets: SecretService
     tokens: TokenService
     audit: AuditService

@@ -80,6 +80,8 @@ class LeaderLoop:
         now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
         with self._source.view() as view:
             actions = self._coordinator.step(now_s, now_ms, view, done)
+            if view.scheduling().pause is not None:
+                self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
             repair = self._repairer.step(now_s, now_ms, view, finished)
         for action in actions:
             self._spawn(self._propose(action))

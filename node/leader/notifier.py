@@ -138,6 +138,8 @@ class Notifier:
         for team, receiver in self._in_progress.values():
             busy[team].append(receiver)
         with self._source.view() as view:
+            if view.scheduling().is_restored:
+                return
             for notification in view.notifications_until(self._clock.wall_ms()):
                 if len(self._in_progress) >= DELIVERIES_MAX:
                     return

@@ -116,6 +116,8 @@ class RetentionLoop:
             return False
         scan = self._scan or RetentionScan(keep_days=self._config.runs_keep_days)
         with self._source.view() as view:
+            if view.scheduling().is_restored:
+                return False
             items = scan.step(view)
         if items:
             await self._prune(items)

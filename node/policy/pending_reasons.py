@@ -29,7 +29,9 @@ def with_pending_reason(view: ReadView, run: Run) -> Run:
     if run.reason is not None or is_early:
         return run
     reason = None
-    if run.state is RunState.QUEUED:
+    if run.state is RunState.QUEUED and view.scheduling().pause is not None:
+        reason = "the cluster is paused"
+    elif run.state is RunState.QUEUED:
         live = _live(view)
         reason = _unmet_requirement(live, run) or _quota(view, run) or _headroom(view, live, run) or _slow(run)
     elif run.state is RunState.CLAIMED and max(run.release_ms, run.claimed_ms or 0) + START_REPORTED_MS < (

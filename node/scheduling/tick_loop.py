@@ -84,6 +84,7 @@ class TickLoop:
         self.last_step_s = self._clock.monotonic()
         with self._source.view() as view:
             self._read_owned(view)
+            self._ticker.scheduling = view.scheduling()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned, backfill_results)

@@ -17,11 +17,12 @@ from typing import TypeVar
 from node.base.config import COVER_MS
 from node.base.isolation import contain
 from node.base.views import DueTick, TickerView, TimerDue
-from node.policy.misfire import Account, Exclusions, Ticks, account_ticks, without_recorded
+from node.policy.misfire import Account, Exclusions, Ticks, account_ticks, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_queue import TickQueue
 from statemachine.model.clock import is_clock_skewed
+from statemachine.model.records import Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
 from statemachine.store.keys import parse_run_id
 
@@ -121,6 +122,8 @@ class Ticker:
     ) -> None:
         self._monotonic = monotonic
         self._queue = TickQueue()
+        self.scheduling = Scheduling()
+        """The cluster-wide pause state, which the caller sets before each step."""
         self._rewind_ms: int | None = None
         self._next_reread_ms = 0
         self._rows_read = 0
@@ -164,10 +167,11 @@ class Ticker:
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
         self._maybe_rescan(now_ms)
-        fires = self._fires(now_ms, view, owned)
+        firing = owned if self.scheduling.pause is None else {}
+        fires = self._fires(now_ms, view, firing)
         added_ms = {event.at_ms for event in events if isinstance(event, DueAdded)}
         releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
-        more = bool(owned) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
+        more = bool(firing) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
 
     def _handle(self, now_ms: int, event: TickerEvent) -> None:
@@ -292,7 +296,10 @@ class Ticker:
             if plan is None:
                 del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may have the same next tick
                 return None
-            account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
+            if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
+                account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
+            else:
+                account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
             skips = account.skips
             if skips and tick.version > 1:
                 recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
@@ -388,6 +395,12 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) ->
     )
     memo[key] = (plan.ticks, plan.excluded, account)
     return account
+
+
+def _skip_missed(plan: Plan, due_ms: int, until_ms: int) -> Account:
+    """Skip a job's ticks up to `until_ms`, as requested when the cluster was resumed."""
+    skip = skip_range(plan.ticks, due_ms, until_ms, SkipReason.PAUSED)
+    return Account(runs=(), skips=(skip,), next_ms=plan.ticks.next(skip.until_ms))
 
 
 def _job_of(run_id: str) -> str:

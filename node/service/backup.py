@@ -198,6 +198,7 @@ def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
                     disk.commit()
         if not machine.install(disk.transaction, index=header.applied_index):
             raise BadBackup(f"the file is corrupt: its data is not at Raft index {header.applied_index}")
+        machine.pause_restored(disk.transaction, "restored from a backup")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()
         init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)

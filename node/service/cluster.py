@@ -64,6 +64,7 @@ class Cluster(BaseService):
         with await self._reads.open(consistency) as (view, read):
             status = self._log.status
             nodes = self._node_views(status, view)
+            pause = view.scheduling().pause
         return ClusterView(
             cluster_id=self._deps.identity.cluster_id,
             node=self._node,
@@ -71,6 +72,7 @@ class Cluster(BaseService):
             term=status.term,
             applied_index=read.applied_index,
             quorum=status.quorum,
+            pause=pause,
             tzdata=self._deps.identity.tzdata,
             nodes=[
                 replace(member, applied_index=read.applied_index) if member.node == self._node else member

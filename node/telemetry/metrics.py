@@ -40,6 +40,7 @@ class StateGauges:
     """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
     """Ticks that still have no run long after they were due, longer than a failover takes."""
+    paused: bool = False
     notifications_pending: int = 0
     lmdb_used_bytes: int = 0
     lmdb_map_bytes: int = 0
@@ -174,6 +175,7 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
         ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),
+        ("horae_cluster_paused", "1 if the whole cluster is paused.", int(gauges.paused)),
         ("horae_notifications_pending", "Notifications waiting for delivery.", gauges.notifications_pending),
         ("horae_lmdb_used_bytes", "Space used in the LMDB database.", gauges.lmdb_used_bytes),
         ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", gauges.lmdb_map_bytes),

@@ -28,6 +28,7 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGa
             queue_depth=dict(enumerate(view.queue_depth())),
             due_not_queued=_due_before(view, now),
             jobs_overdue=_due_before(view, now - OVERDUE_AFTER_MS),
+            paused=view.scheduling().pause is not None,
             notifications_pending=view.notifications_pending(),
             lmdb_used_bytes=space.used_bytes,
             lmdb_map_bytes=space.map_bytes,

@@ -73,6 +73,11 @@ class ShuttingDown:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Paused:
+    """Event: the cluster was paused. Unstarted claims are withdrawn."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Reconciled:
     """Event: the session's claims in the state at `index`. `unknown` lists those that the timers do not have."""
 
@@ -83,14 +88,14 @@ class Reconciled:
     """Claims that were asked to stop, in case the event was lost."""
 
 
-TimerEvent = Claimed | Finished | Superseded | Stopped | SessionLost | ShuttingDown | Reconciled
+TimerEvent = Claimed | Finished | Superseded | Stopped | SessionLost | ShuttingDown | Paused | Reconciled
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Due:
     """The result of a step: claims to start, in order, and unstarted claims to withdraw.
 
-    `superseded` and `stopped` claims will not run. `returned` claims are requeued because this node is shutting down.
+    `superseded` and `stopped` claims will not run. `returned` claims are requeued because of a shutdown or a pause.
     """
 
     start: Sequence[RunClaimed] = ()
@@ -151,7 +156,8 @@ class ReleaseTimers:
             else:
                 self._handle(event)
         superseded = self._withhold(lambda claim: claim.job_version < versions.get(claim.job_id, 0)) if versions else ()
-        returned = self._withhold(lambda claim: True) if self._shutting_down else ()
+        returns_all = self._shutting_down or Paused() in events
+        returned = self._withhold(lambda claim: True) if returns_all else ()
         return Due(start=self._pop_due(now_ms), superseded=superseded, stopped=stopped, returned=returned)
 
     def _handle(self, event: TimerEvent) -> None:

@@ -33,6 +33,7 @@ from node.worker.timers import (
     Claimed,
     ClaimKey,
     Finished,
+    Paused,
     Reconciled,
     ReleaseTimers,
     SessionLost,
@@ -135,6 +136,12 @@ class Worker:
         self._timer_events.append(Stopped(key=key))
         self._wakeup.wake()
 
+    def on_paused(self) -> None:
+        """Withdraw all unstarted claims, because the cluster was paused."""
+        self._timer_events.append(Paused())
+        self._withdraw([attempt.claim for attempt in self.attempts.remove_waiting(lambda attempt: True)], None)
+        self._wakeup.wake()
+
     def on_session_event(self, event: SessionEvent) -> None:
         self._session_events.append(event)
         self._wakeup.wake()
@@ -145,7 +152,9 @@ class Worker:
     def on_snapshot_installed(self) -> None:
         """Recover the events that a snapshot install skipped. A snapshot older than this session does not end it."""
         with self._source.view() as view:
-            session = view.session(self._config.node)
+            session, pause = view.session(self._config.node), view.scheduling().pause
+        if pause is not None:
+            self.on_paused()
         held = self._keeper.incarnation
         if held is not None and session is not None and _has_ended(held, session):
             self.on_session_ended(held)
@@ -226,6 +235,9 @@ class Worker:
         attempts: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
         with self._source.view() as view:
+            if view.scheduling().pause is not None:  # the event is only a hint
+                self._withdraw(claims, None)
+                return
             for claim in claims:
                 try:
                     attempt = self._builder.build(view, claim)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from statemachine.dispatch.capacity import Capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
-from statemachine.model.records import Run, RunState, SkipReason
+from statemachine.model.records import Run, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import RunClaimed
 from statemachine.runs.abort import abort_run
@@ -43,7 +43,7 @@ _DUE, _AHEAD, _STALE = range(3)
 
 def dispatch(ctx: ApplyContext) -> None:
     """Dispatch waiting runs. At most DISPATCH_MAX runs are claimed, skipped or moved; the next apply continues."""
-    if not ctx.waiting:
+    if not ctx.waiting or ctx.scheduling.pause is not None:
         return
     nodes = {node: node_state for node, node_state in ctx.nodes.items() if takes_claims(ctx, node_state)}
     if nodes:
@@ -248,6 +248,8 @@ class _Dispatcher:
                 return False
         if is_superseded(ctx, run):
             supersede(ctx, run)
+        elif run.due_ms <= ctx.scheduling.skip_until_ms and _is_skipped_by_resume(ctx, run):
+            skip(ctx, run, SkipReason.PAUSED.value)
         elif missed_start_deadline(ctx, run):
             skip(ctx, run, SkipReason.DEADLINE.value)
         elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:
@@ -274,6 +276,11 @@ class _Dispatcher:
         run = self._ctx.run(run_id)
         assert run is not None, "a listed run must exist"
         return run
+
+
+def _is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether the run is an unstarted tick that existed at the last resume with `skip_missed`."""
+    return run.kind is RunKind.SCHEDULED and not run.has_started and run.created_ms <= ctx.scheduling.skip_until_ms
 
 
 def claim(ctx: ApplyContext, run: Run, node: str) -> None:

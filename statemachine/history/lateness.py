@@ -25,7 +25,7 @@ from statemachine.store.tables import LATE_KEY, LATE_UNMATCHED_KEY
 
 def scan_late_runs(ctx: ApplyContext) -> None:
     """Continue the scan for late runs."""
-    if not ctx.waiting:
+    if not ctx.waiting or ctx.scheduling.pause is not None:
         return
     # Two scans, so that runs that wait for a missing tag cannot delay notifications about the others.
     for name, first, end in ((LATE_KEY, b"", UNMATCHED_START), (LATE_UNMATCHED_KEY, UNMATCHED_START, LANE_END)):

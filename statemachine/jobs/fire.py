@@ -35,6 +35,8 @@ from statemachine.store.schedule_cursor import set_next_due
 
 def fire(ctx: ApplyContext, command: Fire) -> FireReply:
     """Apply each item and return one code per item."""
+    if ctx.scheduling.pause is not None:
+        return FireReply(codes=("cluster_paused",) * len(command.items))
     items = ctx.each(command.items, attrgetter("job_id"))
     return FireReply(codes=tuple([_fire_item(ctx, command, item) for item in items]))
 

@@ -387,6 +387,28 @@ class Secret(Record, frozen=True, kw_only=True):
     """Fingerprint of the encryption key."""
 
 
+class ClusterPause(Record, frozen=True, kw_only=True):
+    """The time and reason of a cluster-wide pause."""
+
+    since_ms: int
+    reason: str | None = None
+    restored: bool = False
+    """True if the state comes from another cluster, which may still exist. Notifications and retention wait too."""
+
+
+class Scheduling(Record, frozen=True, kw_only=True):
+    """The cluster-wide scheduling state."""
+
+    pause: ClusterPause | None = None
+    skip_until_ms: int = -1
+    """Time of the last resume with `skip_missed`. Ticks that were due then and had not started are skipped."""
+
+    @property
+    def is_restored(self) -> bool:
+        """Return whether the cluster was restored and has not been resumed since."""
+        return self.pause is not None and self.pause.restored
+
+
 class Counters(Record, frozen=True, kw_only=True):
     """Cluster-wide counters. They are replicated, so a failover does not reset them."""
 

@@ -22,6 +22,7 @@ from statemachine.model.records import (
     Proposer,
     RollupEntry,
     Run,
+    Scheduling,
     Secret,
     Session,
     TargetScore,
@@ -92,6 +93,7 @@ decode_audit_entry: Callable[[bytes], AuditEntry] = decoder_of(AuditEntry)
 decode_bucket: Callable[[bytes], BucketOwner] = decoder_of(BucketOwner)
 decode_due: Callable[[bytes], DueEntry] = decoder_of(DueEntry)
 decode_timer: Callable[[bytes], TimerEntry] = decoder_of(TimerEntry)
+decode_scheduling: Callable[[bytes], Scheduling] = decoder_of(Scheduling)
 decode_counters: Callable[[bytes], Counters] = decoder_of(Counters)
 decode_idempotency: Callable[[bytes], IdempotencyEntry] = decoder_of(IdempotencyEntry)
 decode_proposer: Callable[[bytes], Proposer] = decoder_of(Proposer)

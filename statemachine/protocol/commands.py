@@ -44,6 +44,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import AttemptOutcome, Calendar, Job, Secret, Team, Token
 from statemachine.protocol.events import (
     BucketsMoved,
+    ClusterPaused,
     DueChanged,
     JobDeleted,
     JobUpdated,
@@ -619,6 +620,18 @@ class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
 # Maintenance
 
 
+class PauseCluster(Command, frozen=True, kw_only=True, tag="pause_cluster"):
+    """Stop firing ticks and dispatching runs."""
+
+    reason: Reason | None = None
+
+
+class ResumeCluster(Command, frozen=True, kw_only=True, tag="resume_cluster"):
+    """End a cluster-wide pause. code: ok | clock_off."""
+
+    skip_missed: bool = False
+
+
 class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notification"):
     """Report a delivery attempt for the notification with this outbox key. `error` is None on success.
 
@@ -705,6 +718,8 @@ AuditedCommand = (
     | RevokeToken
     | PutSecret
     | DeleteSecret
+    | PauseCluster
+    | ResumeCluster
 )
 """The commands that API callers cause. Their tags are the verbs of the audit log."""
 
@@ -745,6 +760,8 @@ AnyCommand = (
     | RevokeToken
     | PutSecret
     | DeleteSecret
+    | PauseCluster
+    | ResumeCluster
     | Audited
     | NoteAction
 )
@@ -773,6 +790,7 @@ AnyEvent = (
     | SessionEnded
     | SessionRenewed
     | BucketsMoved
+    | ClusterPaused
     | DueChanged
     | RunsPruned
     | RunsChanged
@@ -786,6 +804,7 @@ ERROR_CODES = {
     "unknown_run": "no such run",
     "unknown_notification": "no such notification, or this delivery attempt was already reported",
     "unknown_session": "no such session, or it has ended",
+    "cluster_paused": "the cluster is paused",
     "draining": "the node is draining",
     "takes_no_buckets": "the node is a worker and owns no buckets",
     "unknown_team": "the team has no settings of its own",

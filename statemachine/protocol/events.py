@@ -74,6 +74,10 @@ class BucketsMoved(msgspec.Struct, frozen=True, kw_only=True, array_like=True, t
     """Sent to every node: reload the bucket assignment."""
 
 
+class ClusterPaused(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="cluster_paused"):
+    """Sent to every node: withdraw all unstarted claims."""
+
+
 class DueChanged(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="due_changed"):
     """Sent to the bucket owner: a tick or timer was added at `at_ms`, for example by a new job or a retry."""
 

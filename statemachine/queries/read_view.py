@@ -41,6 +41,7 @@ from statemachine.model.records import (
     Notification,
     Run,
     RunState,
+    Scheduling,
     Secret,
     Session,
     Team,
@@ -69,7 +70,7 @@ from statemachine.protocol.commands import RepairTable
 from statemachine.queries.repair import RepairScan, find_stuck
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.recovery.rollback import commands_failed_at
-from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters
+from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.keys import (
     LANE_END,
@@ -341,6 +342,11 @@ class ReadView:
         for key, value in self._scan_prefix(self._tables.stops, prefix):
             yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
 
+    def claimed_run_ids(self) -> Iterator[str]:
+        """Yield the run ids of all claims, including those of ended sessions."""
+        for key, _ in self._scan_prefix(self._tables.claims, b""):
+            yield key[key.index(SEPARATOR) + 1 + U64.size :].decode()
+
     def claims_of_job(self, job_id: str) -> Iterator[str | None]:
         """Yield the ids of the job's claimed runs.
 
@@ -416,6 +422,9 @@ class ReadView:
     def clock_ms(self) -> int | None:
         """Return the cluster clock as of the last command, or None before the first session."""
         return read_clock_ms(self._transaction, self._tables)
+
+    def scheduling(self) -> Scheduling:
+        return read_scheduling(self._transaction, self._tables)
 
     def counters(self) -> Counters:
         dead = {key.decode(): U64.unpack(value)[0] for key, value in self._scan_prefix(self._tables.dead_counts, b"")}

@@ -13,12 +13,13 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
-from statemachine.model.records import BucketOwner, Counters, Job, RollupEntry, Run, Session, Team
+from statemachine.model.records import BucketOwner, Counters, Job, RollupEntry, Run, Scheduling, Session, Team
 from statemachine.protocol.codec import (
     decode_bucket,
     decode_counters,
     decode_job,
     decode_run,
+    decode_scheduling,
     decode_session,
     decode_team,
     encode,
@@ -30,7 +31,7 @@ from statemachine.store.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
 from statemachine.store.ready_queue import WaitingQueue
 from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
-from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, Tables
+from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
 from statemachine.store.usage import Usage
 
 EVERY_NODE = "*"
@@ -38,6 +39,7 @@ EVERY_NODE = "*"
 WATCHERS = "*runs"
 """The topic of run changes, which only observers need."""
 NO_OWNER = BucketOwner(node=None, epoch=0)
+NEVER_PAUSED = Scheduling()
 NO_TIME = -1
 """The value of `now_ms` until the apply has seen a valid command."""
 
@@ -121,6 +123,7 @@ class ApplyContext:
         self._now_ms = NO_TIME
         self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
         self._clocks_changed = False
+        self.scheduling = read_scheduling(transaction, tables)
         self.events: list[Event] = []
         self.waiting = WaitingQueue(transaction, tables)
         self.usage = Usage(transaction, tables)
@@ -411,6 +414,11 @@ def read_clock_ms(transaction: Any, tables: Tables) -> int | None:
     """Return the cluster clock as of the last command, or None before the first session."""
     value = transaction.get(CLOCK_KEY, db=tables.meta)
     return None if value is None else int(U64.unpack(value)[0])
+
+
+def read_scheduling(transaction: Any, tables: Tables) -> Scheduling:
+    value = transaction.get(SCHEDULING_KEY, db=tables.meta)
+    return NEVER_PAUSED if value is None else decode_scheduling(value)
 
 
 def read_counters(transaction: Any, tables: Tables) -> Counters:

@@ -33,6 +33,7 @@ TURN_KEY = b"turn"
 OUTBOX_KEY = b"outbox"
 LATE_KEY = b"late"
 LATE_UNMATCHED_KEY = b"late_unmatched"
+SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 
 

@@ -7,6 +7,7 @@ import click
 from horae.cli.cluster.backup import backup, restore
 from horae.cli.cluster.drain import drain
 from horae.cli.cluster.members import add, remove, transfer
+from horae.cli.cluster.pause import pause, resume
 from horae.cli.cluster.status import status
 
 
@@ -23,7 +24,9 @@ def cluster() -> None:
 cluster.add_command(add)
 cluster.add_command(backup)
 cluster.add_command(drain)
+cluster.add_command(pause)
 cluster.add_command(remove)
 cluster.add_command(restore)
+cluster.add_command(resume)
 cluster.add_command(status)
 cluster.add_command(transfer)

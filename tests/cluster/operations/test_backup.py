@@ -45,6 +45,8 @@ async def test_restored_cluster_resumes_from_the_backup(cluster: LocalCluster, t
         assert (await client.run_job(jobs[0]))["run_id"]
         [beat] = [job async for job in client.all_jobs(name="beat")]
         newest = (await client.runs(beat["job_id"], limit=1))["items"][0]["due_at"]
+        assert (await client.preview_resume())["pause"]["restored"]
+        await client.resume_cluster()
         await until("ticks continue", lambda: has_newer(client, beat["job_id"], newest), 30)
         assert len(set((await digests_at_one_index(restored, api)).values())) == 1
 

@@ -45,7 +45,9 @@ async def test_restore_reproduces_the_state(idle: LiveNode, tmp_path: Path, monk
     reader = StateReader(str(database_path(tmp_path / "made" / "n1")))
     with reader.read_view() as restored, idle.read_view() as state:
         assert restored.applied_index() == header.applied_index
-        assert restored.digest() == state.digest()
+        assert restored.scheduling().is_restored
+        assert restored.jobs() == state.jobs()
+        assert list(restored.waiting_run_ids()) == list(state.waiting_run_ids())
     reader.close()
 
 

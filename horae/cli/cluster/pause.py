@@ -1,0 +1,83 @@
+"""`horae cluster pause` and `resume`."""
+
+from __future__ import annotations
+
+import click
+
+from horae.cli.support.api import CommandFailed, call
+from horae.cli.support.connection import server_option
+from horae.cli.support.output import Json, output_option, sanitize, show, table
+
+
+@click.command()
+@click.option("--reason", help="Reason for the pause, shown to all users.")
+@server_option
+@output_option
+def pause(server: str, output: str | None, reason: str | None) -> None:
+    """Pause all jobs in the cluster.
+
+    No attempt starts until `horae cluster resume`, including retries, backfills and manual runs. Running attempts
+    continue, and jobs can still be changed.
+
+    \b
+    Example:
+      horae cluster pause --reason "database maintenance"
+    """
+    response = call(server, lambda client: client.pause_cluster(reason=reason))
+    if not response["effective"]:
+        raise CommandFailed(
+            "The pause was recorded, but a node has not confirmed it and may still start runs. Run the command again."
+        )
+    show(response, output, lambda _: "the cluster is paused; running attempts continue")
+
+
+@click.command()
+@click.option("--dry-run", is_flag=True, help="Show what would run, without resuming.")
+@click.option(
+    "--skip-missed", is_flag=True, help="Record the missed ticks as skipped, regardless of each job's misfire policy."
+)
+@click.option("--limit", type=click.IntRange(1), help="Maximum number of jobs that --dry-run lists.  [default: 50]")
+@server_option
+@output_option
+def resume(server: str, output: str | None, dry_run: bool, skip_missed: bool, limit: int | None) -> None:
+    """Resume a paused or restored cluster.
+
+    Waiting runs start, and each job's misfire policy applies to the ticks that it missed. Jobs that were paused
+    individually stay paused.
+
+    \b
+    Examples:
+      horae cluster resume --dry-run
+      horae cluster resume
+      horae cluster resume --skip-missed
+    """
+    if dry_run and skip_missed:
+        raise click.UsageError("--dry-run previews a normal resume; with --skip-missed, no missed tick runs.")
+    if dry_run:
+        show(call(server, lambda client: client.preview_resume(limit=limit)), output, _preview)
+        return
+    call(server, lambda client: client.resume_cluster(skip_missed=skip_missed))
+    show({"paused": False}, output, lambda _: "the cluster is running")
+
+
+def describe_pause(pause: Json) -> str:
+    """Return one line with the time and reason of a cluster pause."""
+    reason = f" ({pause['reason']})" if pause["reason"] else ""
+    return sanitize(f"The cluster has been paused since {pause['since_at']}{reason}.")
+
+
+def _preview(preview: Json) -> str:
+    if preview["pause"] is None:
+        return "The cluster is not paused."
+    lines = [
+        describe_pause(preview["pause"]),
+        f"A resume would run up to {preview['missed_to_run']} missed ticks and {preview['waiting_runs']} waiting runs, "
+        f"and skip {preview['missed_to_skip']} ticks, in {preview['jobs_affected']} jobs.",
+    ]
+    if not preview["complete"]:
+        lines.append("The backlog is too large to count completely, so the real numbers are higher.")
+    keys = ("team", "name", "misfire_policy", "missed_to_run", "missed_to_skip", "waiting_runs")
+    if preview["jobs"]:
+        rows = [[job[key] for key in keys] for job in preview["jobs"]]
+        lines += ["", table([key.upper().replace("_", " ") for key in keys], rows)]
+    return "\n".join(lines)

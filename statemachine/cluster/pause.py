@@ -1,0 +1,48 @@
+"""Pause and resume the whole cluster.
+
+A paused cluster fires no ticks and dispatches no runs. Ticks stay in the `due` index, so after a resume each job's
+misfire policy applies to them, as after an outage.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from statemachine.model.records import ClusterPause, Scheduling
+from statemachine.protocol.codec import encode
+from statemachine.protocol.commands import PauseCluster, PlainReply, Reply, ResumeCluster
+from statemachine.protocol.events import ClusterPaused
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_clock_ms, read_scheduling
+from statemachine.store.tables import SCHEDULING_KEY, Tables
+
+
+def pause_cluster(ctx: ApplyContext, command: PauseCluster) -> Reply:
+    """Pause the cluster. A paused cluster keeps its original time and reason."""
+    if ctx.scheduling.pause is None:
+        _put(ctx, replace(ctx.scheduling, pause=ClusterPause(since_ms=ctx.now_ms, reason=command.reason)))
+        ctx.emit(EVERY_NODE, ClusterPaused())
+    return PlainReply()
+
+
+def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
+    """Resume the cluster. A cluster that is not paused is left unchanged."""
+    if ctx.scheduling.pause is None:
+        return PlainReply()
+    if ctx.is_clock_skewed(command.now_ms):
+        # The cluster clock of a restored cluster starts at the time of the backup, so too few ticks would be skipped.
+        return PlainReply(code="clock_off")
+    _put(ctx, Scheduling(skip_until_ms=ctx.now_ms if command.skip_missed else ctx.scheduling.skip_until_ms))
+    return PlainReply()
+
+
+def pause_restored(transaction: Any, tables: Tables, reason: str) -> None:
+    """Pause a state that no node is using. The result depends only on the state and `reason`."""
+    pause = ClusterPause(since_ms=read_clock_ms(transaction, tables) or 0, reason=reason, restored=True)
+    transaction.put(SCHEDULING_KEY, encode(replace(read_scheduling(transaction, tables), pause=pause)), db=tables.meta)
+
+
+def _put(ctx: ApplyContext, scheduling: Scheduling) -> None:
+    ctx.scheduling = scheduling
+    ctx.transaction.put(SCHEDULING_KEY, encode(scheduling), db=ctx.tables.meta)
