@@ -12,8 +12,11 @@ from httpapi.client.client import Client
 from tests.support.reference_pages import sample_exposition
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("*/DESIGN.md"), ROOT / "deploy" / "README.md"])
+PAGES = sorted(
+    [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("*/DESIGN.md"), ROOT / "deploy" / "README.md"]
+)
 INDEX = ROOT / "docs" / "README.md"
+RUNBOOKS = ROOT / "docs" / "runbooks" / "README.md"
 LINK = re.compile(r"\[[^\]]*\]\((?!https?:)(?P<path>[^)#]*)(?:#(?P<anchor>[^)]+))?\)")
 
 
@@ -36,8 +39,9 @@ def test_links_resolve(page: Path) -> None:
 
 
 def test_index_lists_every_page() -> None:
-    listed = {target.resolve() for target, _ in links_of(INDEX)}
-    pages = {path for path in (ROOT / "docs").iterdir() if path != INDEX and path.name != "images"}
+    listed = {target.resolve() for index in (INDEX, RUNBOOKS) for target, _ in links_of(index)}
+    pages = {path for path in (ROOT / "docs").iterdir() if path != INDEX and path.name not in ("images", "runbooks")}
+    pages |= set(RUNBOOKS.parent.iterdir())
     assert pages - listed == set()
 
 

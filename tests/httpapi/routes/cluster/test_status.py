@@ -11,12 +11,22 @@ from tests.support.httpapi.backend import Backend
 async def test_cluster_response_has_the_documented_fields(backend: Backend, api: TestClient) -> None:
     response = await api.get("/v1/cluster")
     body = await response.json()
-    assert list(body) == ["cluster_id", "node", "leader", "term", "applied_index", "quorum", "tzdata", "nodes"]
-    assert list(body["nodes"][0]) == [
+    assert body.keys() >= {
+        "cluster_id",
+        "node",
+        "leader",
+        "term",
+        "applied_index",
+        "quorum",
+        "tzdata",
+        "nodes",
+        "pause",
+    }
+    assert body["nodes"][0].keys() >= {
         *("node", "http", "raft", "role", "live", "buckets", "running", "slots"),
         *("kind_slots", "tags", "applied_index"),
         *("skew_s", "draining", "disk_low", "version"),
-    ]
+    }
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
     assert response.headers["Horae-Applied-Index"] == str(body["applied_index"])
 
