@@ -7,7 +7,8 @@ local error propagates, which stops the node before anything is committed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -32,6 +33,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, decode_command, encode_reply
 from statemachine.recovery.quarantine import release_quarantine
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
+from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.async_completion import complete, detach, heartbeat
 from statemachine.runs.attempts import finish, start, withdraw
@@ -41,6 +43,7 @@ from statemachine.runs.overlap import promote_freed
 from statemachine.runs.redrive import redrive
 from statemachine.runs.release import release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
+from statemachine.store.checksums import Transaction
 from statemachine.store.dedupe import (
     Proposal,
     last_incarnation,
@@ -50,7 +53,7 @@ from statemachine.store.dedupe import (
     stored_result,
 )
 from statemachine.store.keys import U64
-from statemachine.store.snapshot import StateCopy, clear_tables, write_chunk
+from statemachine.store.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
@@ -129,40 +132,59 @@ class Machine:
     def __init__(self, environment: Any, on_failure: Callable[[ApplyFailure], None] = lambda _: None) -> None:
         """Open or create the tables; must not be called inside a write transaction of the environment.
 
-        `on_failure` receives each exception that was rolled back. Raises ValueError for an unknown state format."""
+        `on_failure` receives each exception that was rolled back. Raises ValueError for an unknown state format, and
+        CorruptState if one of the smaller tables, which are verified now, is damaged."""
         self._on_failure = on_failure
         self._environment = environment
         self._state = create_state(environment)
+        with self.begin() as transaction:
+            verify_tables(transaction, START_PAGES_MAX)
 
-    def tables(self, transaction: Any) -> Tables:
-        """Return the active tables as of this transaction."""
-        return self._state.tables(transaction)
+    @contextmanager
+    def begin(self, *, write: bool = False) -> Iterator[Transaction]:
+        """Open a transaction on the active tables, for offline tools and tests. Writes are not replicated."""
+        with self._environment.begin(write=write) as raw:
+            transaction = self.wrap(raw)
+            yield transaction
+            if write:
+                transaction.save()
+
+    def wrap(self, transaction: Any) -> Transaction:
+        """Wrap an LMDB transaction for access to the active tables. After writing, call its `save`."""
+        return self._state.active(transaction)
 
     def applied_index(self, transaction: Any) -> int:
         """Return the index of the last applied entry, or 0 for an empty store."""
-        return read_applied_index(transaction, self.tables(transaction))
+        state = self.wrap(transaction)
+        return read_applied_index(state, state.tables)
 
     def unreplayable_index(self, transaction: Any, after: int) -> int | None:
         """Return the index of the last entry after `after` that hit a bug on all replicas, or None.
 
         Other nodes must not replay that entry: a release that fixes the bug would apply it differently.
         """
-        return last_confirmed_failure(transaction, self.tables(transaction), after)
+        state = self.wrap(transaction)
+        return last_confirmed_failure(state, state.tables, after)
 
     def incarnation_of(self, transaction: Any, node: str) -> int:
         """Return the node's latest incarnation that has proposed anything, or 0."""
-        return last_incarnation(transaction, self.tables(transaction), node)
+        state = self.wrap(transaction)
+        return last_incarnation(state, state.tables, node)
 
     def newest_incarnation(self, transaction: Any) -> int:
         """Return the highest incarnation of any proposer, or 0."""
-        return newest_incarnation(transaction, self.tables(transaction))
+        state = self.wrap(transaction)
+        return newest_incarnation(state, state.tables)
 
     def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
         """Apply the entry at `index`, which must be the next one. `proposal` is None for an entry without commands."""
-        tables = self.tables(transaction)
+        transaction = self.wrap(transaction)
+        tables = transaction.tables
         assert index == read_applied_index(transaction, tables) + 1, "entries are applied in order, each once"
+        scrub_if_due(transaction)
         applied = Applied(()) if proposal is None else self._apply_once(transaction, tables, index, proposal)
         transaction.put(APPLIED_KEY, U64.pack(index), db=tables.meta)
+        transaction.save()
         return applied
 
     def _apply_once(self, transaction: Any, tables: Tables, index: int, proposal: Proposal) -> Applied:
@@ -193,11 +215,11 @@ class Machine:
 
     def receive(self, transaction: Any, chunk: bytes) -> bool:
         """Write the next chunk of a snapshot to the standby tables. Return False if it is invalid or out of order."""
-        return write_chunk(transaction, self._state.standby(transaction), chunk)
+        return write_chunk(self._state.standby(transaction), chunk)
 
     def install(self, transaction: Any, *, index: int) -> bool:
-        """Activate the received snapshot. Return False, changing nothing, if it is not at `index`."""
-        if read_applied_index(transaction, self._state.standby(transaction)) != index:
+        """Activate the received snapshot. Return False, changing nothing, if it is incomplete or not at `index`."""
+        if not is_complete(self._state.standby(transaction), index):
             return False
         self._state.flip(transaction)
         return True
@@ -208,7 +230,7 @@ class Machine:
 
     def discard(self, transaction: Any) -> bool:
         """Clear part of the standby tables. Return whether they are now empty."""
-        return clear_tables(transaction, self._state.standby(transaction))
+        return clear_tables(self._state.standby(transaction))
 
 
 def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | None]) -> list[bytes]:

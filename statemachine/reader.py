@@ -12,8 +12,9 @@ from typing import Any, NamedTuple
 import lmdb
 
 from statemachine.queries.read_view import ReadView
+from statemachine.recovery.scrub import verify_tables
 from statemachine.store.snapshot import StateCopy
-from statemachine.store.tables import open_environment, open_state
+from statemachine.store.tables import State, open_environment
 
 
 class StateMissing(Exception):
@@ -39,7 +40,7 @@ class StateReader:
         self.closed = False
         try:
             self._environment = open_environment(source, readonly=True) if self._owned else source
-            self._state = open_state(self._environment)
+            self._state = State(self._environment)
         except lmdb.Error as error:
             raise StateMissing(f"no Horae state found in {source}; start the node first") from error
 
@@ -48,9 +49,16 @@ class StateReader:
         """Open a view of the committed state.
 
         The active generation is read in the same transaction, because a snapshot install can change it at any time.
+        Raise CorruptState if this reader has ever found damage.
         """
-        with self._environment.begin() as transaction:
-            yield ReadView(transaction, self._state.tables(transaction))
+        with self._state.recording_damage(), self._environment.begin() as raw:
+            transaction = self._state.active(raw)
+            yield ReadView(transaction, transaction.tables)
+
+    def verify(self) -> None:
+        """Verify every row and table sum in one read transaction, for a stopped node. Raise CorruptState."""
+        with self._state.recording_damage(), self._environment.begin() as raw:
+            verify_tables(self._state.active(raw))
 
     def open_snapshot(self) -> StateCopy:
         """Open a snapshot of the committed state. The caller must close it."""

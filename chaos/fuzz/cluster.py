@@ -107,8 +107,8 @@ class MemoryCluster:
 
     def table(self, name: str) -> dict[bytes, bytes]:
         """Return the raw rows of a table."""
-        with self.disk.environment.begin() as transaction:
-            return dict(transaction.cursor(db=getattr(self.machine.tables(transaction), name)))
+        with self.machine.begin() as transaction:
+            return dict(transaction.cursor(db=getattr(transaction.tables, name)))
 
     def elect(self) -> None:
         """Elect the first running node if there is a quorum and no leader."""

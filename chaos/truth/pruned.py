@@ -31,7 +31,8 @@ class PrunedRecords:
         for content in () if proposal is None else proposal.commands:
             command = decode_command(content) if TAG in content else None
             if isinstance(command, c.PruneRuns):
-                view = ReadView(transaction, machine.tables(transaction))
+                state = machine.wrap(transaction)
+                view = ReadView(state, state.tables)
                 for item in command.items:
                     self._save_item(view, item)
 

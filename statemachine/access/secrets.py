@@ -62,7 +62,7 @@ def _limit_error(ctx: ApplyContext, team: str) -> str | None:
     """Return an error message if the team cannot add a secret, else None."""
     prefix = team_prefix(team)
     cursor = ctx.transaction.cursor(db=ctx.tables.secrets)
-    keys = list(islice(cursor.iternext(values=False), SECRETS_TEAM_MAX)) if cursor.set_range(prefix) else []
+    keys = [key for key, _ in islice(cursor, SECRETS_TEAM_MAX)] if cursor.set_range(prefix) else []
     own = sum(1 for key in keys if key.startswith(prefix))
     if not within_share(held=own, used=ctx.transaction.stat(ctx.tables.secrets)["entries"], capacity=SECRETS_MAX):
         return f"team {team} has used its share of the cluster's {SECRETS_MAX} secrets"

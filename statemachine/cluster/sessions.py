@@ -150,8 +150,8 @@ def _claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
     cursor = ctx.transaction.cursor(db=ctx.tables.claims)
     if not cursor.set_range(prefix):
         return []
-    keys = islice(cursor.iternext(keys=True, values=False), REAP_SLICE_MAX + 1)
-    return [key[len(prefix) :].decode() for key in keys if key.startswith(prefix)]
+    rows = islice(cursor, REAP_SLICE_MAX + 1)
+    return [key[len(prefix) :].decode() for key, _ in rows if key.startswith(prefix)]
 
 
 def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int) -> None:

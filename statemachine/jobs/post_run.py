@@ -67,4 +67,5 @@ def _is_backfilled(ctx: ApplyContext, job: Job) -> bool:
     own = ctx.transaction.cursor(db=ctx.tables.job_backfills)
     if not (own.set_range(prefix) and own.key().startswith(prefix)):
         return False
-    return any(own.set_key(prefix + key) for key, _ in ctx.transaction.cursor(db=ctx.tables.active_backfills))
+    active = ctx.transaction.cursor(db=ctx.tables.active_backfills)
+    return any(ctx.transaction.get(prefix + key, db=ctx.tables.job_backfills) is not None for key, _ in active)

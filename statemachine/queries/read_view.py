@@ -412,12 +412,11 @@ class ReadView:
 
     def buckets(self) -> list[BucketOwner]:
         """Return the owners of all buckets, indexed by bucket."""
-        cursor = self._transaction.cursor(db=self._tables.buckets)
-        values = list(cursor.iternext(keys=False))
-        decoded = {value: decode_bucket(value) for value in dict.fromkeys(values)}
-        if len(values) == BUCKETS:  # every bucket has a row, so the keys need not be read
-            return [decoded[value] for value in values]
-        return [decoded.get(cursor.get(U16.pack(bucket)), NO_OWNER) for bucket in range(BUCKETS)]
+        rows = dict(self._transaction.cursor(db=self._tables.buckets))
+        decoded = {value: decode_bucket(value) for value in dict.fromkeys(rows.values())}
+        if len(rows) == BUCKETS:
+            return [decoded[value] for value in rows.values()]
+        return [decoded.get(rows.get(U16.pack(bucket)), NO_OWNER) for bucket in range(BUCKETS)]
 
     def clock_ms(self) -> int | None:
         """Return the cluster clock as of the last command, or None before the first session."""

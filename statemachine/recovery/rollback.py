@@ -57,7 +57,7 @@ class Entry:
 
     def run(self, step: Callable[[ApplyContext], T]) -> T:
         """Run a step atomically. Raise StepFailed for a bug; local errors propagate unchanged."""
-        with self._environment.begin(write=True, parent=self._transaction) as transaction:
+        with self._transaction.nested(self._environment) as transaction:
             ctx = ApplyContext(transaction, self._tables, self._proposer)
             try:
                 result = step(ctx)

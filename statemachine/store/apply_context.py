@@ -386,7 +386,7 @@ class ApplyContext:
         cursor = self.transaction.cursor(db=self.tables.ended)
         number = U64.unpack(cursor.key())[0] + 1 if cursor.last() else 0
         for sequence, entry in enumerate(self._rollup_entries, number):
-            cursor.put(U64.pack(sequence), encode(entry), append=True)
+            self.transaction.put(U64.pack(sequence), encode(entry), append=True, db=self.tables.ended)
 
     def _flush_clock(self) -> None:
         clock_ms = self.clock_ms

@@ -1,7 +1,8 @@
 """Read and write snapshots of the whole state in chunks, and compute its digest.
 
-A chunk is msgpack `[[table, [key, value, key, value, ...]], ...]`, ordered by table name and key. A snapshot is a read
-transaction, so it does not block the writer.
+A chunk is msgpack `[[table, [key, value, key, value, ...]], ...]`, ordered by table name and key. Values include
+their checksums, and the last chunk ends with `["#digest", [digest]]`; the sender and the receiver verify both. A
+snapshot is a read transaction, so it does not block the writer.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from statemachine.store.tables import TABLE_NAMES, State, Tables, read_applied_index
+from statemachine.store.checksums import CHECKSUM_BYTES, SUM_MODULUS, Table, Transaction
+from statemachine.store.tables import TABLE_NAMES, State, Tables, pages_of, read_applied_index
 
 CLEARED_PAGES_MAX = 32_768
 """4 KiB pages freed per `clear_tables` call: a few milliseconds."""
@@ -22,6 +24,9 @@ KEY_BYTES_MAX = 511
 """LMDB's key size limit."""
 
 _LENGTHS = Struct(">II")
+_POSITION = Struct(">BQ")
+"""The table's number and the sum of its rows so far. The last key read follows."""
+_DIGEST = "#digest"
 _Chunk = list[tuple[str, list[bytes]]]
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(_Chunk)
@@ -38,87 +43,91 @@ class StateCopy:
     """A point-in-time view of the whole state. It stops LMDB from reusing pages, so close it promptly."""
 
     def __init__(self, environment: Any, state: State) -> None:
-        self._transaction = environment.begin()
-        self._tables = state.tables(self._transaction)
-        self.index = read_applied_index(self._transaction, self._tables)
-        """The applied index of the snapshot."""
+        self._state = state
+        with state.recording_damage():
+            self._transaction = state.active(environment.begin())
+            self.index = read_applied_index(self._transaction, self._transaction.tables)
+            """The applied index of the snapshot."""
 
     def read(self, position: bytes, bytes_max: int) -> ChunkRead:
         """Return the chunk at `position` (b"" for the start), exceeding `bytes_max` by at most one row.
 
-        The same arguments always return the same chunk.
+        The same arguments always return the same chunk. Raise CorruptState if a row is damaged or a table does not
+        match its sum, so a copy of a damaged state never gets its last chunk.
         """
-        number, after = (position[0], position[1:]) if position else (0, b"")
+        number, total = _POSITION.unpack_from(position) if position else (0, 0)
+        after = position[_POSITION.size :]
         chunk: _Chunk = []
-        for name in TABLE_NAMES[number:]:
-            pairs, bytes_left = self._read_table(name, after, bytes_max)
-            if pairs:
-                chunk.append((name, pairs))
-            if bytes_left <= 0:
-                return ChunkRead(_ENCODER.encode(chunk), bytes([number]) + pairs[-2])
-            number, after, bytes_max = number + 1, b"", bytes_left
-        return ChunkRead(_ENCODER.encode(chunk), None)
-
-    def _read_table(self, name: str, after: bytes, bytes_left: int) -> tuple[list[bytes], int]:
-        """Return the keys and values after `after`, and the remaining byte budget."""
-        pairs: list[bytes] = []
-        with self._transaction.cursor(db=getattr(self._tables, name)) as cursor:
-            found = cursor.set_range(after) if after else cursor.first()
-            if found and cursor.key() == after:
-                found = cursor.next()
-            while found and bytes_left > 0:
-                key, value = cursor.item()
-                pairs += (key, value)
-                bytes_left -= len(key) + len(value)
-                found = cursor.next()
-        return pairs, bytes_left
+        with self._state.recording_damage():
+            for name in TABLE_NAMES[number:]:
+                table = getattr(self._transaction.tables, name)
+                rows = self._transaction.scan(table, after, bytes_max)
+                total, bytes_max = (total + rows.total) % SUM_MODULUS, bytes_max - rows.size
+                if rows.pairs:
+                    chunk.append((name, rows.pairs))
+                if bytes_max <= 0:
+                    return ChunkRead(_ENCODER.encode(chunk), _POSITION.pack(number, total) + rows.pairs[-2])
+                self._transaction.ledger.check(table, total)
+                number, total, after = number + 1, 0, b""
+        return ChunkRead(_ENCODER.encode([*chunk, (_DIGEST, [self._transaction.ledger.digest()])]), None)
 
     def close(self) -> None:
         """End the read transaction. Idempotent."""
-        self._transaction.abort()
+        self._transaction.raw.abort()
 
 
-def write_chunk(transaction: Any, tables: Tables, data: bytes) -> bool:
+def write_chunk(standby: Transaction, data: bytes) -> bool:
     """Append a chunk to the tables. Return False if it is invalid or out of order; the tables must then be cleared."""
     try:
         chunk = _DECODER.decode(data)
     except msgspec.DecodeError:
         return False
-    return all(
-        name in TABLE_NAMES and len(pairs) % 2 == 0 and _append(transaction, getattr(tables, name), pairs)
-        for name, pairs in chunk
-    )
+    for name, pairs in chunk:
+        if name == _DIGEST:
+            standby.ledger.expected_digest = b"".join(pairs)
+        elif name not in TABLE_NAMES or len(pairs) % 2 or not _append(standby, getattr(standby.tables, name), pairs):
+            return False
+    standby.save()
+    return True
 
 
-def _append(transaction: Any, table: Any, pairs: list[bytes]) -> bool:
+def _append(standby: Transaction, table: Table, pairs: list[bytes]) -> bool:
     """Append rows. LMDB fills pages completely in this mode, and rejects keys that are out of order."""
-    keys, values = pairs[::2], pairs[1::2]
-    if not all(0 < len(key) <= KEY_BYTES_MAX for key in keys):
-        return False
-    return all(transaction.put(key, value, append=True, db=table) for key, value in zip(keys, values, strict=True))
+    for key, stored in zip(pairs[::2], pairs[1::2], strict=True):
+        value = stored[:-CHECKSUM_BYTES]
+        is_valid = 0 < len(key) <= KEY_BYTES_MAX and table.seal(key, value) == stored
+        if not (is_valid and standby.put(key, value, append=True, db=table)):
+            return False
+    return True
 
 
-def clear_tables(transaction: Any, tables: Tables) -> bool:
-    """Delete a bounded amount of data from the tables. Return whether they are now empty."""
+def is_complete(standby: Transaction, index: int) -> bool:
+    """Return whether the tables hold every row of a snapshot at `index`."""
+    ledger = standby.ledger
+    return ledger.expected_digest == ledger.digest() and read_applied_index(standby, standby.tables) == index
+
+
+def clear_tables(standby: Transaction) -> bool:
+    """Delete a bounded amount of data from the tables, without verifying it. Return whether they are now empty."""
+    standby.reset_ledger()
     pages = 0
     for name in TABLE_NAMES:
-        table = getattr(tables, name)
-        stat = transaction.stat(table)
-        if stat["entries"] == 0:
+        table = getattr(standby.tables, name)
+        if standby.stat(table)["entries"] == 0:
             continue
-        size = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+        size = pages_of(standby, table)
         if size > CLEARED_PAGES_MAX:
-            _clear_entries(transaction, table)
+            _clear_entries(standby.raw, table.handle)
             return False
         pages += size
         if pages > CLEARED_PAGES_MAX:
             return False
-        transaction.drop(table, delete=False)
+        standby.raw.drop(table.handle, delete=False)
     return True
 
 
-def _clear_entries(transaction: Any, table: Any) -> None:
-    with transaction.cursor(db=table) as cursor:
+def _clear_entries(transaction: Any, handle: Any) -> None:
+    with transaction.cursor(db=handle) as cursor:
         cursor.first()
         for _ in range(CLEARED_ENTRIES_MAX):
             if not cursor.delete():

@@ -7,12 +7,16 @@ handles of readers in other processes stay valid.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, fields
-from typing import Any, NamedTuple
+from typing import Any
 
 import lmdb
 
 from statemachine.model.records import FORMAT_VERSION
+from statemachine.store.checksums import Table, Transaction
+from statemachine.store.errors import CorruptState
 from statemachine.store.keys import U64
 
 MAP_SIZE_BYTES = 64 * 1024**3
@@ -22,7 +26,6 @@ DATABASES_MAX = 128
 READERS_MAX = 512
 
 FIRST_GENERATION = 1
-_META = b"state/meta"
 _GENERATION = b"generation"
 _FORMAT = b"format"
 APPLIED_KEY = b"applied_index"
@@ -39,7 +42,7 @@ TOKENS_REQUIRED_KEY = b"tokens_required"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Tables:
-    """LMDB handles of one set of tables. Each comment gives key → value."""
+    """The `Table` handles of one set. Each comment gives key → value."""
 
     meta: Any  # applied_index, counters, queue_depth, clock, turn, late
     jobs: Any  # job_id → Job (live ones only)
@@ -107,66 +110,84 @@ def open_environment(path: Any, *, readonly: bool = False) -> Any:
     )
 
 
-class State(NamedTuple):
-    """Handles of both sets of tables. Each transaction determines which set is active."""
+class State:
+    """Handles of both sets of tables. Each transaction determines which set is active.
 
-    meta: Any
-    slots: tuple[Tables, Tables]
-    """Indexed by the parity of the generation."""
+    Once a damaged row has been found, `active` raises the same CorruptState again, so the state is never used further.
+    """
 
-    def generation(self, transaction: Any) -> int:
-        """Return the active generation as of this transaction."""
-        return int(U64.unpack(transaction.get(_GENERATION, db=self.meta))[0])
+    def __init__(self, environment: Any, transaction: Any = None) -> None:
+        """Open the tables, or create them in a write transaction. Raise `lmdb.NotFoundError` if there are none."""
+        self.damage: list[CorruptState] = []
+        create = transaction is not None
 
-    def tables(self, transaction: Any) -> Tables:
-        """Return the active tables as of this transaction."""
-        return self.slots[self.generation(transaction) % 2]
+        def table(prefix: str, name: str) -> Table:
+            handle = environment.open_db(f"state/{prefix}{name}".encode(), txn=transaction, create=create)
+            return Table(name, handle, self.damage)
 
-    def standby(self, transaction: Any) -> Tables:
-        """Return the standby tables, which hold an incoming snapshot or the remains of the previous generation."""
-        return self.slots[(self.generation(transaction) + 1) % 2]
+        self.meta = table("", "meta")
+        self._slots = [
+            (Tables(**{name: table(prefix, name) for name in TABLE_NAMES}), table(prefix, "ledger"))
+            for prefix in ("00000002/", "00000001/")
+        ]
+
+    def active(self, transaction: Any) -> Transaction:
+        """Wrap an LMDB transaction for access to the active tables."""
+        if self.damage:
+            raise self.damage[0].with_traceback(None)
+        return Transaction(transaction, *self._slots[self.read(transaction, _GENERATION) % 2])
+
+    def standby(self, transaction: Any) -> Transaction:
+        """Wrap an LMDB transaction for the standby tables: an incoming snapshot, or the previous generation."""
+        return Transaction(transaction, *self._slots[(self.read(transaction, _GENERATION) + 1) % 2])
 
     def flip(self, transaction: Any) -> None:
         """Make the standby tables active."""
-        transaction.put(_GENERATION, U64.pack(self.generation(transaction) + 1), db=self.meta)
+        self.write(transaction, _GENERATION, self.read(transaction, _GENERATION) + 1)
+
+    def read(self, transaction: Any, key: bytes) -> int:
+        """Return a number from `state/meta`. Raise CorruptState if it is missing or damaged."""
+        stored = transaction.get(key, b"", self.meta.handle)
+        self.meta.verify(key, stored)
+        return int(U64.unpack_from(stored)[0])
+
+    def write(self, transaction: Any, key: bytes, number: int) -> None:
+        transaction.put(key, self.meta.seal(key, U64.pack(number)), db=self.meta.handle)
+
+    @contextmanager
+    def recording_damage(self) -> Iterator[None]:
+        """Turn LMDB's own reports of a damaged file into a recorded CorruptState."""
+        try:
+            yield
+        except (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.ProblemError) as error:
+            self.damage.append(CorruptState(f"state database: {error}"))
+            raise self.damage[-1] from error
 
 
 def create_state(environment: Any) -> State:
     """Open or create all tables. Must not be called inside a write transaction."""
     with environment.begin(write=True) as transaction:
-        meta = environment.open_db(_META, txn=transaction)
-        if transaction.get(_GENERATION, db=meta) is None:
-            transaction.put(_FORMAT, U64.pack(FORMAT_VERSION), db=meta)
-            transaction.put(_GENERATION, U64.pack(FIRST_GENERATION), db=meta)
-        (stored,) = U64.unpack(transaction.get(_FORMAT, db=meta))
+        is_new = not any(name.startswith(b"state/") for name, _ in transaction.cursor())
+        state = State(environment, transaction)
+        if is_new:
+            state.write(transaction, _FORMAT, FORMAT_VERSION)
+            state.write(transaction, _GENERATION, FIRST_GENERATION)
+        stored = state.read(transaction, _FORMAT)
         if stored != FORMAT_VERSION:
             raise ValueError(
                 f"the data directory has state format {stored} and this version requires {FORMAT_VERSION}; "
                 "run the version that wrote it, or start with an empty directory"
             )
-        return State(meta, _open_slots(environment, transaction, create=True))
+        return state
 
 
-def open_state(environment: Any) -> State:
-    """Open the existing tables. Raise `lmdb.NotFoundError` if the writer has never started."""
-    meta = environment.open_db(_META, create=False)
-    return State(meta, _open_slots(environment, None, create=False))
+def pages_of(transaction: Transaction, table: Table) -> int:
+    """Return the number of LMDB pages that a table uses."""
+    stat = transaction.stat(table)
+    return int(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
 
 
 def read_applied_index(transaction: Any, tables: Tables) -> int:
     """Return the index of the last applied entry, or 0 for an empty store."""
     value = transaction.get(APPLIED_KEY, db=tables.meta)
     return 0 if value is None else int(U64.unpack(value)[0])
-
-
-def _open_slots(environment: Any, transaction: Any, *, create: bool) -> tuple[Tables, Tables]:
-    even, odd = (
-        Tables(
-            **{
-                name: environment.open_db(f"state/{slot:08d}/{name}".encode(), txn=transaction, create=create)
-                for name in TABLE_NAMES
-            }
-        )
-        for slot in (FIRST_GENERATION + 1, FIRST_GENERATION)
-    )
-    return even, odd

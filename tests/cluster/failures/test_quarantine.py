@@ -75,8 +75,9 @@ async def test_a_damaged_index_stops_only_its_node(cluster: LocalCluster, api: A
     await cluster.stop("n3")
     with open_environment(str(cluster.places["n3"].data_dir / "db")) as environment:
         machine = Machine(environment)
-        with environment.begin(write=True) as transaction:
-            transaction.drop(machine.tables(transaction).due, delete=False)
+        with machine.begin(write=True) as transaction:
+            for key in dict(transaction.cursor(db=transaction.tables.due)):
+                transaction.delete(key, db=transaction.tables.due)
     await api.call("POST", f"{path}:pause", node="n1", json={})
 
     async def stopped() -> bool:

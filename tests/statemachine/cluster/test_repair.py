@@ -28,9 +28,9 @@ PROPOSAL_TABLES = ("results", "proposers")
 def tables_after(driver: Driver, sent: list[c.Command]) -> dict[str, dict[bytes, bytes]]:
     """Return all tables as these commands would leave them, without committing."""
     proposal = Proposal(seq=driver.seq + 1, acknowledged=driver.seq, commands=[encode_command(item) for item in sent])
-    with driver.environment.begin(write=True) as transaction:
+    with driver.machine.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=driver.index + 1, proposal=proposal)
-        tables = driver.machine.tables(transaction)
+        tables = transaction.tables
         found = {
             name: dict(transaction.cursor(db=getattr(tables, name)))
             for name in TABLE_NAMES

@@ -138,8 +138,8 @@ def test_creating_a_queued_run_assigns_its_lane(driver: Driver) -> None:
         state=RunState.QUEUED,
         created_ms=NOW_MS,
     )
-    with driver.environment.begin(write=True) as transaction:
-        created = create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run)
+    with driver.machine.begin(write=True) as transaction:
+        created = create(ApplyContext(transaction, transaction.tables, "n1"), run)
     assert (kind_of_lane(created.lane), created.run_on) == ("http", {"zone": "eu"})
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from statemachine.machine import Machine
 from statemachine.protocol.codec import encode, encode_command
-from statemachine.store.tables import TABLE_NAMES, open_environment
+from statemachine.store.tables import TABLE_NAMES, create_state, open_environment
 from tests.support.paths import ROOT
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, a_job, fire, put_job, tick
 from tests.support.statemachine.reference.histories import random_history
@@ -71,8 +71,8 @@ def test_a_restarted_machine_continues_from_the_stored_state(driver: Driver) -> 
 def test_the_digest_covers_every_table(driver: Driver) -> None:
     digests = {driver.digest()}
     for name in TABLE_NAMES:
-        with driver.environment.begin(write=True) as transaction:
-            transaction.put(b"k", b"v", db=getattr(driver.machine.tables(transaction), name))
+        with driver.machine.begin(write=True) as transaction:
+            transaction.put(b"k", b"v", db=getattr(transaction.tables, name))
         digests.add(driver.digest())
     assert len(digests) == len(TABLE_NAMES) + 1
 
@@ -80,9 +80,9 @@ def test_the_digest_covers_every_table(driver: Driver) -> None:
 def test_the_digest_keeps_keys_and_values_apart(driver: Driver) -> None:
     digests = set()
     for key, value in ((b"ab", b"c"), (b"a", b"bc")):
-        with driver.environment.begin(write=True) as transaction:
-            table = driver.machine.tables(transaction).rotation
-            transaction.drop(table, delete=False)
+        with driver.machine.begin(write=True) as transaction:
+            table = transaction.tables.rotation
+            transaction.delete(b"ab", db=table)
             transaction.put(key, value, db=table)
         digests.add(driver.digest())
     assert len(digests) == 2
@@ -136,17 +136,17 @@ def test_the_same_log_in_two_processes_gives_the_same_digest(tmp_path: Path) -> 
 
 def test_an_unknown_state_format_is_rejected(tmp_path: Path) -> None:
     environment = open_environment(str(tmp_path))
-    Machine(environment)
+    state = create_state(environment)
     with environment.begin(write=True) as transaction:
-        transaction.put(b"format", (99).to_bytes(8, "big"), db=environment.open_db(b"state/meta", txn=transaction))
+        state.write(transaction, b"format", 99)
     with pytest.raises(ValueError, match="format 99"):
         Machine(environment)
     environment.close()
 
 
 def test_an_undecodable_record_stops_the_node(owned: Driver) -> None:
-    with owned.environment.begin(write=True) as transaction:
-        transaction.put(b"A", b"\x09" + encode(a_job())[1:], db=owned.machine.tables(transaction).jobs)
+    with owned.machine.begin(write=True) as transaction:
+        transaction.put(b"A", b"\x09" + encode(a_job())[1:], db=transaction.tables.jobs)
     with pytest.raises(ValueError, match="format version 09"):
         owned.apply(fire(tick(NOW_MS + 1000)))
 

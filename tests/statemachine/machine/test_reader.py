@@ -86,8 +86,7 @@ def test_a_directory_without_state_raises_state_missing(tmp_path: Path) -> None:
 def test_a_read_view_opened_before_a_snapshot_install_sees_the_old_state(driver: Driver) -> None:
     driver.put("A")
     with driver.read_view() as before:
-        with driver.environment.begin(write=True) as transaction:
-            assert driver.machine.install(transaction, index=0), "nothing was received, so the standby index is 0"
+        driver.install_empty_snapshot()
         assert before.applied_index() == 1
         assert [job.job_id for job in before.jobs()] == ["A"]
     with driver.read_view() as view:

@@ -75,22 +75,20 @@ def test_a_transition_missing_from_the_table_is_illegal(driver: Driver, state: R
     run = a_run(state)
     assert allows(run, move) == ((state, move) in TRANSITIONS)
     if not allows(run, move):
-        with driver.environment.begin() as transaction, pytest.raises(AssertionError, match=state.value):
-            change(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run, move)
+        with driver.machine.begin() as transaction, pytest.raises(AssertionError, match=state.value):
+            change(ApplyContext(transaction, transaction.tables, "n1"), run, move)
 
 
 @pytest.mark.parametrize("state", sorted(set(RunState) - set(INITIAL_STATES)))
 def test_a_run_can_be_created_only_in_an_initial_state(driver: Driver, state: RunState) -> None:
-    with driver.environment.begin() as transaction, pytest.raises(AssertionError):
-        create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), a_run(state))
+    with driver.machine.begin() as transaction, pytest.raises(AssertionError):
+        create(ApplyContext(transaction, transaction.tables, "n1"), a_run(state))
 
 
 @pytest.mark.parametrize("state", [RunState.QUEUED, RunState.CLAIMED, RunState.SCHEDULED, RunState.RETRYING])
 def test_a_transition_fails_if_the_index_row_is_missing(driver: Driver, state: RunState) -> None:
     move = next(move for (start, move), end in TRANSITIONS.items() if start is state and end is not RunState.RUNNING)
-    transaction = driver.environment.begin(write=True)
-    with pytest.raises(AssertionError, match="must"):
+    with pytest.raises(AssertionError, match="must"), driver.machine.begin(write=True) as transaction:
         change(
-            ApplyContext(transaction, driver.machine.tables(transaction), "n1"), a_run(state), move, retry_at_ms=7000
+            ApplyContext(transaction, transaction.tables, "n1"), a_run(state), move, retry_at_ms=7000
         )
-    transaction.abort()

@@ -299,9 +299,9 @@ def test_counters_reflect_results_and_session_expiry(many_runs: Driver) -> None:
 
 
 def test_a_read_view_can_use_a_write_transaction(driver: Driver) -> None:
-    with driver.environment.begin(write=True) as transaction:
-        driver.machine.apply(transaction, index=1, proposal=None)
-        assert ReadView(transaction, driver.machine.tables(transaction)).applied_index() == 1
+    with driver.machine.begin(write=True) as transaction:
+        driver.machine.apply(transaction.raw, index=1, proposal=None)
+        assert ReadView(transaction, transaction.tables).applied_index() == 1
 
 
 def test_names_longer_than_an_lmdb_key_are_listed(driver: Driver) -> None:

@@ -129,8 +129,8 @@ def test_session_expiry_requeues_the_other_claims(machine: Driver, plant: Plant)
 
 def test_a_claim_without_a_run_is_dropped(machine: Driver) -> None:
     machine.apply(FIRE_ALL)
-    with machine.environment.begin(write=True) as transaction:
-        transaction.delete(BAD_RUN.encode(), db=machine.machine.tables(transaction).runs)
+    with machine.machine.begin(write=True) as transaction:
+        transaction.delete(BAD_RUN.encode(), db=transaction.tables.runs)
     machine.apply(c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
     assert (quarantined(machine), machine.table("claims")) == (["BAD"], {})
 

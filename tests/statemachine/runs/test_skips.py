@@ -59,8 +59,8 @@ def test_the_search_for_a_range_does_not_read_old_history(owned: Driver) -> None
     owned.put("A", first_due_ms=at(-300).due_ms)
     owned.apply(fire(tick(at(-300).due_ms, at(1).due_ms, runs=(at(-300), at(-200), at(-100)))))
     read: list[str] = []
-    with owned.environment.begin() as transaction:
-        assert skipped_until(transaction, owned.machine.tables(transaction), read.append, "A", NOW_MS) is None
+    with owned.machine.begin() as transaction:
+        assert skipped_until(transaction, transaction.tables, read.append, "A", NOW_MS) is None
     assert len(read) == 2
 
 

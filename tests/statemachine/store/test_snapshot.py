@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from statemachine.store import snapshot
+from statemachine.store.checksums import Table
 from statemachine.store.snapshot import KEY_BYTES_MAX
 from statemachine.store.tables import TABLE_NAMES
 from tests.support.paths import ROOT
@@ -34,6 +35,11 @@ reader.close()
 
 def pack(*tables: tuple[str, list[bytes]]) -> bytes:
     return msgspec.msgpack.encode(tables)
+
+
+def rows(*keys: bytes) -> bytes:
+    """Return a chunk with valid rows of the jobs table."""
+    return pack(("jobs", [part for key in keys for part in (key, Table("jobs", None, []).seal(key, b"v"))]))
 
 
 def transfer(source: Driver, target: Driver, bytes_max: int = 1000) -> None:
@@ -68,10 +74,11 @@ def other(tmp_path: Path) -> Driver:
     "chunk",
     [
         pack(("jobs", [b"a"])),
-        pack(("jobs", [b"", b"v"])),
-        pack(("jobs", [b"k" * (KEY_BYTES_MAX + 1), b"v"])),
-        pack(("jobs", [b"b", b"v", b"a", b"v"])),
-        pack(("jobs", [b"a", b"v", b"a", b"v"])),
+        pack(("jobs", [b"a", b"no checksum"])),
+        rows(b""),
+        rows(b"k" * (KEY_BYTES_MAX + 1)),
+        rows(b"b", b"a"),
+        rows(b"a", b"a"),
         pack(("unknown", [b"a", b"v"])),
         msgspec.msgpack.encode([["jobs", ["text", "text"]]]),
         b"\x00",
@@ -88,12 +95,12 @@ def test_an_invalid_chunk_is_rejected_and_changes_nothing(driver: Driver, chunk:
 
 def test_the_largest_key_fits(driver: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
-        assert driver.machine.receive(transaction, pack(("jobs", [b"k" * KEY_BYTES_MAX, b"v"])))
+        assert driver.machine.receive(transaction, rows(b"k" * KEY_BYTES_MAX))
 
 
 def test_a_snapshot_covers_every_table(driver: Driver, other: Driver) -> None:
-    with driver.environment.begin(write=True) as transaction:
-        tables = driver.machine.tables(transaction)
+    with driver.machine.begin(write=True) as transaction:
+        tables = transaction.tables
         for number, name in enumerate(TABLE_NAMES):
             transaction.put(b"key %d" % number, bytes(number), db=getattr(tables, name))
     transfer(driver, other, bytes_max=3)
@@ -112,14 +119,14 @@ def test_the_standby_tables_are_cleared_in_steps(driver: Driver, monkeypatch: py
     for number in range(60):
         driver.put(f"J{number}", args=b"x" * 500)
     before = driver.digest()
-    with driver.environment.begin(write=True) as transaction:
-        assert driver.machine.install(transaction, index=0)
+    driver.install_empty_snapshot()
     monkeypatch.setattr(snapshot, "CLEARED_PAGES_MAX", 3)
     if limit == "CLEARED_ENTRIES_MAX":
         monkeypatch.setattr(snapshot, limit, 7)
     assert cleared(driver) > (10 if limit == "CLEARED_ENTRIES_MAX" else 2)
-    with driver.environment.begin(write=True) as transaction:
-        assert driver.machine.install(transaction, index=0), "the standby tables are empty"
+    driver.install_empty_snapshot()
+    with driver.read_view() as view:
+        assert view.jobs() == []
     assert cleared(driver) == 1
     assert driver.digest() != before
 

@@ -35,9 +35,9 @@ def drop(driver: Driver, table: str, name: str) -> None:
     """Delete the rows whose keys contain this run, job or node id."""
     keys = [key for key in driver.table(table) if name.encode() in key]
     assert keys, f"{table} has no row of {name}"
-    with driver.environment.begin(write=True) as transaction:
+    with driver.machine.begin(write=True) as transaction:
         for key in keys:
-            transaction.delete(key, db=getattr(driver.machine.tables(transaction), table))
+            transaction.delete(key, db=getattr(transaction.tables, table))
 
 
 def add(driver: Driver, table: str, name: str, at: str = "0") -> None:
@@ -47,8 +47,8 @@ def add(driver: Driver, table: str, name: str, at: str = "0") -> None:
 
 
 def put(driver: Driver, table: str, key: bytes, value: Any) -> None:
-    with driver.environment.begin(write=True) as transaction:
-        transaction.put(key, value, db=getattr(driver.machine.tables(transaction), table))
+    with driver.machine.begin(write=True) as transaction:
+        transaction.put(key, value, db=getattr(transaction.tables, table))
 
 
 def _row(table: str, name: str, at: str) -> tuple[bytes, bytes]:

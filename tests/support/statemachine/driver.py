@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import lmdb
+import msgspec
 
 from statemachine.machine import Applied, Machine
 from statemachine.model.records import BUCKETS, FORMAT_VERSION, Job, Run
@@ -33,6 +34,7 @@ from statemachine.protocol.events import RunChange, RunsChanged
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.apply_context import WATCHERS
+from statemachine.store.checksums import Ledger
 from statemachine.store.tables import DATABASES_MAX
 
 NOW_MS = 1_000_000
@@ -120,8 +122,14 @@ class Driver:
 
     def table(self, name: str) -> dict[bytes, bytes]:
         """Return all rows of a table, undecoded."""
-        with self.environment.begin() as transaction:
-            return dict(transaction.cursor(db=getattr(self.machine.tables(transaction), name)))
+        with self.machine.begin() as transaction:
+            return dict(transaction.cursor(db=getattr(transaction.tables, name)))
+
+    def install_empty_snapshot(self) -> None:
+        """Replace the state with an empty one, which turns the active tables into the standby tables."""
+        with self.environment.begin(write=True) as transaction:
+            assert self.machine.receive(transaction, msgspec.msgpack.encode([("#digest", [Ledger().digest()])]))
+            assert self.machine.install(transaction, index=0)
 
     # Common set-up
 

@@ -1,0 +1,318 @@
+"""Row checksums and table sums: the only code that reads or writes the state's LMDB rows.
+
+A stored value is followed by a CRC-32 of its table name, key and value. A table's *sum* is the sum of these checksums,
+which does not depend on the order of writes. `Transaction` and `Cursor` have the methods of their LMDB counterparts,
+verify every row that they touch, and update the sums. LMDB does not accept a `Table`, so no code bypasses them by
+mistake.
+
+A damaged key makes LMDB's binary search miss intact rows. That search always ends next to the key that misled it, so a
+lookup that finds no exact match verifies both neighbours.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import blake2b
+from struct import Struct
+from typing import Any, NamedTuple
+from zlib import crc32
+
+import msgspec
+
+from statemachine.store.errors import CorruptState
+
+CHECKSUM_BYTES = 4
+SUM_MODULUS = 2**64
+KEY_SHOWN_BYTES_MAX = 64
+LEDGER_KEY = b"ledger"
+
+_pack = Struct("<I").pack
+_VALID = 0x2144DF1C
+"""The CRC-32 of any data followed by its own little-endian CRC-32, so a row is verified without being split. The hot
+paths repeat `Table.verify` inline, because the call costs as much as the checksum.
+"""
+_NO_ROW = (b"", b"")
+
+
+class Rows(NamedTuple):
+    """Consecutive verified rows of a table: alternating keys and stored values, their sum and their size in bytes."""
+
+    pairs: list[bytes]
+    total: int
+    size: int
+
+
+class Table:
+    """A named LMDB database with checksummed rows. `damage` collects the errors of all tables of one state."""
+
+    __slots__ = ("damage", "handle", "name", "seed")
+
+    def __init__(self, name: str, handle: Any, damage: list[CorruptState]) -> None:
+        self.name = name
+        self.handle = handle
+        self.seed = crc32(name.encode())
+        self.damage = damage
+
+    def checksum(self, key: bytes, value: bytes) -> int:
+        return crc32(value, crc32(key, self.seed ^ len(key)))
+
+    def seal(self, key: bytes, value: bytes) -> bytes:
+        """Return the value as it is stored."""
+        return value + _pack(self.checksum(key, value))
+
+    def verify(self, key: bytes, stored: bytes) -> int:
+        """Return the checksum of a stored row. Raise CorruptState if it is wrong."""
+        if crc32(stored, crc32(key, self.seed ^ len(key))) != _VALID:
+            raise self.corrupt("wrong checksum", key)
+        return int.from_bytes(stored[-CHECKSUM_BYTES:], "little")
+
+    def corrupt(self, problem: str, key: bytes | None = None) -> CorruptState:
+        """Return the error to raise, and record it, so that the node stops even if a caller suppresses it."""
+        where = "" if key is None else f" at key {key[:KEY_SHOWN_BYTES_MAX]!r}"
+        self.damage.append(CorruptState(f"state table {self.name}: {problem}{where}"))
+        return self.damage[-1]
+
+
+class Ledger(msgspec.Struct, array_like=True):
+    """The sums of one set of tables, and the progress of verifying them. It is local to the node."""
+
+    sums: dict[str, int] = {}
+    """By table name. An empty table has no entry, so adding a table does not change the digest."""
+    expected_digest: bytes = b""
+    """In the standby set, the sender's digest, once the last chunk of a snapshot has arrived."""
+    scrub_table: str = ""
+    """The table being scrubbed, or "" between scrubs."""
+    scrub_key: bytes = b""
+    scrub_sum: int = 0
+    """The sum of the rows of `scrub_table` up to and including `scrub_key`."""
+    scrub_step_ms: int = 0
+    """The cluster time of the last scrub step."""
+    scrubbed_ms: int | None = None
+    """The cluster time at which the last scrub was completed."""
+
+    def digest(self) -> bytes:
+        """Return the digest of the whole state. Nodes of different versions compare it, so it must never change."""
+        text = "".join(f"{name}={total}\n" for name, total in sorted(self.sums.items()))
+        return blake2b(text.encode(), digest_size=8).digest()
+
+    def add(self, table: str, change: int) -> None:
+        total = (self.sums.pop(table, 0) + change) % SUM_MODULUS
+        if total:
+            self.sums[table] = total
+
+    def check(self, table: Table, total: int) -> None:
+        """Raise CorruptState unless `total`, the sum of all rows found in the table, is the sum of those written."""
+        if total % SUM_MODULUS != self.sums.get(table.name, 0):
+            raise table.corrupt("rows are missing, outdated or were never written")
+
+
+_encode_ledger = msgspec.msgpack.Encoder().encode
+_decode_ledger = msgspec.msgpack.Decoder(Ledger).decode
+
+
+class Transaction:
+    """An LMDB transaction on one set of `tables`. Every method raises CorruptState for a damaged row.
+
+    After writing, call `save`. `local` is the node-local table that holds the set's ledger.
+    """
+
+    __slots__ = ("_changes", "_ledger", "_local", "_scrub_change", "raw", "tables")
+
+    def __init__(self, raw: Any, tables: Any, local: Table, ledger: Ledger | None = None) -> None:
+        self.raw = raw
+        self.tables = tables
+        self._local = local
+        self._ledger = ledger
+        self._changes: defaultdict[str, int] = defaultdict(int)
+        self._scrub_change = 0
+
+    @property
+    def ledger(self) -> Ledger:
+        """The ledger as of the last `save`."""
+        if self._ledger is None:
+            value = self.get(LEDGER_KEY, db=self._local)
+            self._ledger = Ledger() if value is None else _decode_ledger(value)
+        return self._ledger
+
+    def get(self, key: bytes, default: Any = None, *, db: Table) -> Any:
+        stored = self.raw.get(key, None, db.handle)
+        if stored is None:
+            self._verify_absent(db, key)
+            return default
+        if crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID:
+            raise db.corrupt("wrong checksum", key)
+        return stored[:-CHECKSUM_BYTES]
+
+    def put(self, key: bytes, value: bytes, *, db: Table, overwrite: bool = True, append: bool = False) -> bool:
+        """Write a row. Return False if it exists and not `overwrite`, or if `append` and it would not be the last."""
+        if not overwrite and self.get(key, db=db) is not None:
+            return False
+        change = crc32(value, crc32(key, db.seed ^ len(key)))
+        if append:
+            if not self.raw.put(key, value + _pack(change), append=True, db=db.handle):
+                return False
+        elif (old := self.raw.replace(key, value + _pack(change), db.handle)) is not None:
+            change -= db.verify(key, old)
+        self._record(db, key, change)
+        return True
+
+    def delete(self, key: bytes, *, db: Table) -> bool:
+        """Delete a row. Return whether it existed."""
+        old = self.raw.pop(key, db.handle)
+        if old is None:
+            self._verify_absent(db, key)
+            return False
+        self._record(db, key, -db.verify(key, old))
+        return True
+
+    def cursor(self, *, db: Table) -> Cursor:
+        return Cursor(self, db)
+
+    def stat(self, db: Table) -> Any:
+        return self.raw.stat(db.handle)
+
+    def scan(self, db: Table, after: bytes, bytes_max: int, row_overhead_bytes: int = 0) -> Rows:
+        """Return the rows after the key `after`, until their size reaches `bytes_max` or the table ends."""
+        pairs: list[bytes] = []
+        total = size = 0
+        cursor = self.raw.cursor(db.handle)
+        if cursor.set_range(after) and (not after or cursor.key() != after or cursor.next()):
+            for key, stored in cursor:
+                total += db.verify(key, stored)
+                if key <= after:
+                    raise db.corrupt("keys are out of order", key)
+                after = key
+                pairs += (key, stored)
+                size += len(key) + len(stored) + row_overhead_bytes
+                if size >= bytes_max:
+                    break
+        return Rows(pairs, total, size)
+
+    @contextmanager
+    def nested(self, environment: Any) -> Iterator[Transaction]:
+        """Open a child transaction. An exception discards its writes and their effect on the sums."""
+        with environment.begin(write=True, parent=self.raw) as raw:
+            child = Transaction(raw, self.tables, self._local, self.ledger)
+            yield child
+        for name, change in child._changes.items():
+            self._changes[name] += change
+        self._scrub_change += child._scrub_change
+
+    def save(self) -> None:
+        """Add the writes so far to the ledger, and store it. Not for a child transaction."""
+        ledger = self.ledger
+        for name, change in self._changes.items():
+            ledger.add(name, change)
+        ledger.scrub_sum = (ledger.scrub_sum + self._scrub_change) % SUM_MODULUS
+        self._changes.clear()
+        self._scrub_change = 0
+        self.raw.put(LEDGER_KEY, self._local.seal(LEDGER_KEY, _encode_ledger(ledger)), db=self._local.handle)
+
+    def reset_ledger(self) -> None:
+        """Delete the ledger, because the tables are being cleared."""
+        self.raw.delete(LEDGER_KEY, db=self._local.handle)
+        self._ledger = None
+
+    def _record(self, db: Table, key: bytes, change: int) -> None:
+        self._changes[db.name] += change
+        ledger = self._ledger or self.ledger
+        if db.name == ledger.scrub_table and key <= ledger.scrub_key:
+            self._scrub_change += change
+
+    def _verify_absent(self, db: Table, key: bytes) -> None:
+        _verify_neighbours(db, cursor := self.raw.cursor(db.handle), key, cursor.set_range(key))
+
+
+def _verify_neighbours(db: Table, cursor: Any, key: bytes, found: bool) -> None:
+    """Verify the rows around a missing key, given an LMDB cursor that has just sought it. This moves the cursor."""
+    if found:
+        after, stored = cursor.item()
+        if crc32(stored, crc32(after, db.seed ^ len(after))) != _VALID or after <= key:
+            raise db.corrupt("wrong checksum or key order", after)
+    if cursor.prev() if found else cursor.last():
+        before, stored = cursor.item()
+        if crc32(stored, crc32(before, db.seed ^ len(before))) != _VALID or before >= key:
+            raise db.corrupt("wrong checksum or key order", before)
+
+
+class Cursor:
+    """An LMDB cursor that verifies each row when it moves there. Key and value are b"" while it is not on a row."""
+
+    __slots__ = ("_db", "_raw", "_row", "_transaction")
+
+    def __init__(self, transaction: Transaction, db: Table) -> None:
+        self._transaction = transaction
+        self._db = db
+        self._raw = transaction.raw.cursor(db.handle)
+        self._row = _NO_ROW
+
+    def key(self) -> bytes:
+        return self._row[0]
+
+    def value(self) -> bytes:
+        return self._row[1][:-CHECKSUM_BYTES]
+
+    def item(self) -> tuple[bytes, bytes]:
+        key, stored = self._row
+        return key, stored[:-CHECKSUM_BYTES]
+
+    def first(self) -> bool:
+        return self._load(self._raw.first())
+
+    def last(self) -> bool:
+        return self._load(self._raw.last())
+
+    def next(self) -> bool:
+        before = self._row[0]
+        found = self._load(self._raw.next())
+        if found and self._row[0] <= before:
+            raise self._db.corrupt("keys are out of order", before)
+        return found
+
+    def prev(self) -> bool:
+        after = self._row[0]
+        found = self._load(self._raw.prev())
+        if found and b"" < after <= self._row[0]:
+            raise self._db.corrupt("keys are out of order", after)
+        return found
+
+    def set_range(self, key: bytes) -> bool:
+        """Move to the first row at or after `key`. Return whether there is one."""
+        raw = self._raw
+        found = raw.set_range(key)
+        if found and raw.key() == key:
+            return self._load(True)
+        self._row = raw.item() if found else _NO_ROW
+        _verify_neighbours(self._db, raw, key, found)
+        return bool(raw.set_range(key))
+
+    def delete(self) -> bool:
+        """Delete the current row and move to the next. Return False if the cursor is not on a row."""
+        key = self._row[0]
+        if not key:
+            return False
+        self._transaction.delete(key, db=self._db)
+        self._load(self._raw.set_range(key))
+        return True
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield keys and values from the current row, or from the first if the cursor is not on a row."""
+        db, before = self._db, b""
+        for row in self._raw:
+            key, stored = self._row = row
+            if crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID or key <= before:
+                raise db.corrupt("wrong checksum or key order", key)
+            before = key
+            yield key, stored[:-CHECKSUM_BYTES]
+        self._row = _NO_ROW
+
+    def _load(self, found: bool) -> bool:
+        if not found:
+            self._row = _NO_ROW
+            return False
+        key, stored = self._row = self._raw.item()
+        if crc32(stored, crc32(key, self._db.seed ^ len(key))) != _VALID:
+            raise self._db.corrupt("wrong checksum", key)
+        return True
