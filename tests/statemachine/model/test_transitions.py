@@ -89,6 +89,4 @@ def test_a_run_can_be_created_only_in_an_initial_state(driver: Driver, state: Ru
 def test_a_transition_fails_if_the_index_row_is_missing(driver: Driver, state: RunState) -> None:
     move = next(move for (start, move), end in TRANSITIONS.items() if start is state and end is not RunState.RUNNING)
     with pytest.raises(AssertionError, match="must"), driver.machine.begin(write=True) as transaction:
-        change(
-            ApplyContext(transaction, transaction.tables, "n1"), a_run(state), move, retry_at_ms=7000
-        )
+        change(ApplyContext(transaction, transaction.tables, "n1"), a_run(state), move, retry_at_ms=7000)
