@@ -19,6 +19,7 @@ from statemachine.model.limits import (
     KEEP_RUNS_MAX,
     LABEL_LENGTH_MAX,
     LABELS_MAX,
+    LEASE_S_MIN,
     NAME_LENGTH_MAX,
     RUN_ON_MAX,
     SCHEDULES_MAX,
@@ -26,7 +27,7 @@ from statemachine.model.limits import (
 )
 from statemachine.model.targets import SigningSecret, Target
 
-TIMEOUT_S_MAX = 24 * 3600.0
+TIMEOUT_S_MAX = 366.0 * DAY_S
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
@@ -95,6 +96,25 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = b"null"
     timeout_s: Annotated[
         float, doc("Timeout for each attempt, in seconds.", "Attempt timeout (s)", ge=0.001, le=TIMEOUT_S_MAX)
+    ] = 60.0
+    kill_grace_s: Annotated[
+        float,
+        doc(
+            "Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out.",
+            "Kill grace period (s)",
+            ge=0,
+            le=1800,
+        ),
+    ] = 10.0
+    lease_s: Annotated[
+        float,
+        doc(
+            "Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is "
+            "then killed and counts as lost.",
+            "Attempt lease (s)",
+            ge=LEASE_S_MIN,
+            le=DAY_S,
+        ),
     ] = 60.0
     delivery: Annotated[
         DeliveryMode,
@@ -168,7 +188,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             "Timeout for a run and all its retries, in seconds from when it is first assigned to a node.",
             "Run timeout (s)",
             ge=0.001,
-            le=30 * DAY_S,
+            le=TIMEOUT_S_MAX,
         ),
     ] = None
     misfire_policy: Annotated[

@@ -69,6 +69,8 @@ ATTEMPTS_KEPT_MAX = 50
 """The most recent attempts stored in a run."""
 DAY_S = 24 * 3600
 SLOTS_MAX = 1_000_000
+LEASE_S_MIN = 10
+"""The shortest `lease_s`. It exceeds the session TTL, so a lease never ends an attempt that its session would keep."""
 
 CLOCK_SKEW_MAX_MS = 15_000
 """Tolerated distance between a node's clock and the cluster clock. It exceeds both the error of a synchronized clock

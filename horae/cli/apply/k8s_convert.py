@@ -67,7 +67,6 @@ IGNORED = {
     f"{_JOB}.managedBy": _INTERNAL,
     f"{_JOB}.template.metadata": "runs have no labels",
     f"{_POD}.restartPolicy": "failed attempts are retried, on another node if possible",
-    f"{_POD}.terminationGracePeriodSeconds": "Horae always gives a container one second to stop",
     f"{_POD}.automountServiceAccountToken": "service accounts are not supported",
     f"{_POD}.tolerations": "nodes have tags but no taints",
     f"{_POD}.topologySpreadConstraints": "a run goes to the node that scheduled it, or to one with free capacity",
@@ -102,7 +101,6 @@ HARMLESS = {
     f"{_POD}.schedulerName": "default-scheduler",
     f"{_POD}.serviceAccountName": "default",
     f"{_POD}.serviceAccount": "default",
-    f"{_POD}.terminationGracePeriodSeconds": 30,
     f"{_CONTAINER}.name": str,
     f"{_CONTAINER}.terminationMessagePath": "/dev/termination-log",
     f"{_CONTAINER}.terminationMessagePolicy": "File",
@@ -319,7 +317,7 @@ def _job(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
         "timeout_s": float(min(limit or TIMEOUT_S_MAX for limit in (limit_s, attempt_s, TIMEOUT_S_MAX))),
     }
     if limit_s is None and attempt_s is None:
-        reader.note(f"{path}.activeDeadlineSeconds", "not set; using the maximum timeout_s of one day")
+        reader.note(f"{path}.activeDeadlineSeconds", "not set; using the maximum timeout_s of 366 days")
     if limit_s is not None:
         job["run_timeout_s"] = float(limit_s)
     job |= _pod(reader, pod)
@@ -344,6 +342,8 @@ def _pod(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     target: dict[str, Any] = {"type": "container"}
     for container in containers:
         target |= _container(reader, reader.mapping(container, f"{path}.containers[0]"))
+    if (grace_s := reader.take(members, "terminationGracePeriodSeconds", path, int)) is not None:
+        job["kill_grace_s"] = float(grace_s)
     if reader.take(members, "hostNetwork", path, bool):
         target["network"] = "host"
         reader.note(f"{path}.hostNetwork", "converted to network: host; nodes need --allow-host-network")

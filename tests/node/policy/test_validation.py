@@ -130,7 +130,7 @@ def test_past_run_at_is_accepted_only_within_the_misfire_grace() -> None:
         ({"labels": {str(number): "" for number in range(33)}}, "labels", "32"),
         ({"args": "x" * ARGS_BYTES_MAX}, "args", "bytes"),
         ({"timeout_s": 0}, "timeout_s", "from"),
-        ({"timeout_s": TIMEOUT_S_MAX + 1}, "timeout_s", "to 86400"),
+        ({"timeout_s": TIMEOUT_S_MAX + 1}, "timeout_s", "to 31622400"),
         ({"timeout_s": float("nan")}, "timeout_s", "from"),
         ({"max_retries": -1}, "max_retries", "from 0"),
         ({"max_retries": 10**400}, "max_retries", "to 100"),

@@ -89,6 +89,8 @@ def test_job_defaults_never_change() -> None:
         "tz": "UTC",
         "args": b"null",
         "timeout_s": 60,
+        "kill_grace_s": 10,
+        "lease_s": 60,
         "delivery": "at_least_once",
         "max_retries": 3,
         "backoff_base_s": 10,

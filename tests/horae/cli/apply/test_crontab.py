@@ -41,7 +41,7 @@ def test_imported_jobs_preserve_cron_behaviour(horae: Horae, file: Path) -> None
     assert backup["target"]["argv"] == ["/bin/bash", "-c", "/opt/backup.sh --full"]
     assert (backup["target"]["env"], backup["target"]["cwd"]) == ({"HOME": "/srv"}, "/srv")
     assert (backup["schedule"], backup["tz"], backup["team"]) == ("0 2 * * *", "Europe/Berlin", "ops")
-    assert (backup["timeout_s"], backup["max_retries"], backup["overlap_policy"]) == (86_400, 0, "allow")
+    assert (backup["timeout_s"], backup["max_retries"], backup["overlap_policy"]) == (366 * 86_400, 0, "allow")
     assert backup["labels"] == {"source": "crontab", "user": "root"}
     date = json.loads(horae("job", "show", "date").stdout)
     assert (date["tz"], date["jitter_s"], date["target"]["argv"][2]) == ("Asia/Tokyo", 600, "date +%F | tee x")

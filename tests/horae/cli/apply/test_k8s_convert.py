@@ -37,7 +37,7 @@ def test_minimal_cronjob_is_converted() -> None:
         "misfire_policy": "run_once",
         "max_retries": 6,
         "backoff_max_s": 360.0,
-        "timeout_s": 86_400.0,
+        "timeout_s": 366 * 86_400.0,
         "target": {"type": "container", "image": "a:1", "pull": "missing"},
     }
 
