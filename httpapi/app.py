@@ -34,6 +34,7 @@ from httpapi.routes import (
 from httpapi.web.connections import CONNECTIONS, Connections
 from httpapi.web.event_stream import STREAMS, EventStreams
 from httpapi.web.forwarding import PEERS, Peers
+from httpapi.web.proxy import PROXY, ReverseProxy
 from httpapi.web.routing import SCHEDULER
 from httpapi.web.time_slices import SLICES, TimeSlices
 from node.base.config import REQUESTS_PER_S_DEFAULT
@@ -65,6 +66,8 @@ def build_app(
     *,
     node: str = "",
     address: str = "127.0.0.1:8101",
+    advertised: str | None = None,
+    proxy: ReverseProxy = ReverseProxy(),  # noqa: B008 (frozen)
     version: str = "",
     access_log: bool = False,
     access: Access = Access(),  # noqa: B008 (frozen)
@@ -76,17 +79,20 @@ def build_app(
 ) -> web.Application:
     """Build the HTTP API for `scheduler`. Serve it with httpapi.server.
 
-    `node` is this node's ID. `address` is its 'host:port'; on loopback, requests with a foreign Host header are
-    rejected. `requests_per_s` is the rate limit per client (0 for none). `peer_tls` verifies other nodes when requests
+    `node` is this node's ID. `address` is its listen address; on loopback, the Host header must be a loopback name,
+    the `advertised` address or the public URL's host.
+    `requests_per_s` is the rate limit per client (0 for none). `peer_tls` verifies other nodes when requests
     are forwarded (None for plain HTTP). `more_metrics` returns Prometheus text to append to /metrics.
     """
     slices = TimeSlices()
     middlewares = [logged()] if access_log else []
-    middlewares += [problems(slices), origin_checked(address), failures_rate_limited(requests_per_s)]
+    middlewares += [problems(slices), origin_checked(address, advertised, proxy.public_url)]
+    middlewares += [failures_rate_limited(requests_per_s)]
     middlewares += [authorized(scheduler, access), with_tenant(scheduler), rate_limited(requests_per_s)]
     middlewares += [until_revoked, bounded(slices, requests_max, writes_max)]
     app = web.Application(middlewares=middlewares)
     app[SCHEDULER] = scheduler
+    app[PROXY] = proxy
     app[SLICES] = slices
     app[CONNECTIONS] = Connections()
     app[PEERS] = Peers(node, peer_tls)

@@ -8,6 +8,8 @@ from __future__ import annotations
 import selectors
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from raftlog.consensus.outbox import Outgoing
 from raftlog.ipc.server import LogServer
 from raftlog.replica.disk_pressure import DiskMonitor
@@ -51,7 +53,8 @@ class Driver:
         self._send(ready.immediate)
         self._node.commit()
         self._send(ready.held)
-        self._server.deliver(self._disk_monitor.completed(ready))
+        ready = self._disk_monitor.completed(ready)
+        self._server.deliver(replace(ready, status=replace(ready.status, peer_errors=self._peers.errors())))
         self._send(self._disk_monitor.turn())
         self._peers.reach(self._node.peers_to_connect())
         self._peers.set_isolated(self._disk_monitor.should_isolate())

@@ -5,15 +5,24 @@ A non-loopback listener needs TLS, and the API also needs tokens, unless the ope
 
 from __future__ import annotations
 
+import re
+import socket
 from collections.abc import Sequence
+from contextlib import suppress
 
 from executor.http.egress import EgressRules, parse_networks
-from node.base.config import is_loopback
+from node.base.config import ConfigError, is_loopback, split_address
 
 AUTH_MODES = ("tokens", "none")
 PROBES = ("healthz", "readyz", "metrics")
 PROBES_OPEN_DEFAULT = "healthz,readyz"
 """Metrics are not open by default because they contain team names."""
+PUBLIC_URL = re.compile(
+    r"(?P<scheme>https?)://(?P<host>[\w.-]+|\[[0-9a-fA-F:.]+\])(:(?P<port>\d{1,5}))?(?P<path>(/[\w~-][\w.~-]*)*)/?",
+    re.ASCII,
+)
+API_ROOTS = ("v1", "ui", "docs", "openapi.json", *PROBES)
+"""The first segments of the API's own paths. A path prefix that starts with one would be ambiguous."""
 
 
 class ListenerError(Exception):
@@ -47,6 +56,46 @@ def check_http(address: str, host: str, *, auth: str | None, has_tls: bool, inse
         raise ListenerError(
             f"http {address}: not a loopback address, and tokens would be sent unencrypted; set --tls-cert and "
             "--tls-key, listen on 127.0.0.1 behind a TLS proxy, or pass --insecure to accept the risk"
+        )
+
+
+def is_wildcard(host: str) -> bool:
+    """Return True if `host` means all interfaces, in any spelling such as 0.0.0.0, 0 or ::."""
+    with suppress(OSError, UnicodeError):
+        address = socket.getaddrinfo(host, None, flags=socket.AI_NUMERICHOST)[0][4][0]
+        return address in ("0.0.0.0", "::", "::ffff:0.0.0.0")
+    return False
+
+
+def check_advertised(name: str, address: str) -> None:
+    """Raise ConfigError, naming the setting `name`, unless other nodes could connect to `address`."""
+    host, _ = split_address(name, address)
+    if is_wildcard(host):
+        raise ConfigError(
+            f"{name}: {address} is a wildcard, which other nodes cannot connect to; set it to an IP address or DNS "
+            "name at which they reach the node"
+        )
+    if re.fullmatch(r"[\w.:%-]+", host) is None:
+        raise ConfigError(f"{name} {address!r}: must be HOST:PORT, without a scheme or path")
+
+
+def check_public_url(url: str, *, auth: str | None, insecure: bool) -> None:
+    """Raise ConfigError for an invalid or unsafe URL. The message omits the URL, which may contain a password."""
+    found = PUBLIC_URL.fullmatch(url)
+    if found is None or not 0 < int(found["port"] or 1) < 65536 or is_wildcard(found["host"].strip("[]")):
+        raise ConfigError("public-url: must be like https://example.com or https://example.com/horae")
+    if (first := found["path"][1:].partition("/")[0]) in API_ROOTS:
+        raise ConfigError(f"public-url: the path must not start with /{first}, which the API uses; try /horae")
+    if insecure or is_loopback(found["host"].strip("[]")):
+        return
+    if auth == "none":
+        raise ConfigError(
+            "auth none: anyone who can reach --public-url would have full access; remove --auth none, or pass "
+            "--insecure if the proxy authenticates every request"
+        )
+    if found["scheme"] == "http":
+        raise ConfigError(
+            "public-url: tokens would be sent unencrypted; use https, or pass --insecure to accept the risk"
         )
 
 

@@ -131,6 +131,8 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
             node.service,
             node=settings.node_id,
             address=settings.http,
+            advertised=settings.advertised_http,
+            proxy=settings.reverse_proxy(),
             version=version("horae"),
             access_log=settings.access_log,
             access=Access(requires_tokens=settings.requires_tokens, open_probes=open_probes(settings.open)),
@@ -265,7 +267,7 @@ def _bind_api_port(address: str) -> socket.socket:
     host, port = split_address("http", address)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
-        return socket.create_server((host, port), family=family, backlog=BACKLOG)
+        return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
     except OSError as error:
         reason = error.strerror or error
         raise StartError(f"cannot listen for the API on {address}: {reason}; choose another --http") from None

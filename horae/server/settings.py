@@ -5,17 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from urllib.parse import urlsplit
 
-from executor.http.egress import EgressRules
+from executor.http.egress import EgressRules, parse_networks
 from horae.server.bind_policy import (
     PROBES_OPEN_DEFAULT,
     ListenerError,
+    check_advertised,
     check_http,
+    check_public_url,
     check_raft,
     egress_rules,
+    is_wildcard,
     open_probes,
     requires_tokens,
 )
+from httpapi.web.proxy import LOOPBACK, ReverseProxy
 from node.base.config import (
     AHEAD_DEFAULT,
     NODE_ID,
@@ -26,6 +31,7 @@ from node.base.config import (
     NodeConfig,
     check_log_store,
     check_otel_endpoint,
+    is_loopback,
     split_address,
 )
 from raftlog.base.config import MIB, RaftConfig
@@ -55,6 +61,10 @@ class ServeSettings:
     raft: str
     peers: Mapping[str, str]
     cluster_secret_file: Path
+    advertise_http: str | None = None
+    advertise_raft: str | None = None
+    public_url: str | None = None
+    trusted_proxies: str | None = None
     bootstrap: bool = False
     """Allow this node to vote with an empty data directory. Safe only when a new cluster first starts."""
     worker: bool = False
@@ -95,8 +105,9 @@ class ServeSettings:
     def node_config(self) -> NodeConfig:
         return NodeConfig(
             node=self.node_id,
-            http=self.http,
-            raft="" if self.worker else self.raft,
+            http=self.advertised_http,
+            raft=self.advertised_raft,
+            public_url=self.public_url and self.public_url.rstrip("/"),
             requires_tokens=self.requires_tokens,
             has_tls=self.has_tls,
             callback_url=self.callback_url,
@@ -108,6 +119,36 @@ class ServeSettings:
             runs_keep_days=self.keep_days,
         )
 
+    @property
+    def advertised_raft(self) -> str:
+        """The Raft address that other nodes connect to, or "" for a worker. Raises ConfigError."""
+        if self.worker:
+            return ""
+        host, _ = split_address("raft", self.raft)
+        return self.advertise_raft or (self.peers.get(self.node_id, "") if is_wildcard(host) else self.raft)
+
+    @property
+    def advertised_http(self) -> str:
+        """The API address that other nodes connect to. Raises ConfigError."""
+        host, port = split_address("http", self.http)
+        if self.advertise_http is None and is_wildcard(host) and self.advertised_raft:
+            return f"{self.advertised_raft.rpartition(':')[0]}:{port}"
+        return self.advertise_http or self.http
+
+    def reverse_proxy(self) -> ReverseProxy:
+        """Return the reverse proxy settings. Raises ConfigError."""
+        text = self.trusted_proxies
+        try:
+            trusted = parse_networks((LOOPBACK if self.public_url else "") if text is None else text)
+        except ValueError as error:
+            raise ConfigError(f"trusted-proxies: {error}") from None
+        return ReverseProxy(public_url=self.node_config().public_url, trusted=trusted)
+
+    def _api_hosts(self) -> list[str]:
+        """Return every host at which the API can be reached, starting with the listen address."""
+        hosts = [split_address("http", self.http)[0], split_address("advertise-http", self.advertised_http)[0]]
+        return hosts if self.public_url is None else [*hosts, urlsplit(self.public_url).hostname or ""]
+
     def _kind_slots(self) -> dict[str, int]:
         """Return the slot limits by target type. The default container limit is capped at `slots`."""
         containers = self.container_slots
@@ -118,6 +159,7 @@ class ServeSettings:
 
     def validate(self) -> None:
         """Raise ConfigError for invalid settings. Reads no files and opens no sockets."""
+        self._check_addresses()
         self.node_config().validate()
         if self.docker_socket is not None:
             socket_path(self.docker_socket)
@@ -132,7 +174,6 @@ class ServeSettings:
                     f"peers: {node!r} is not a valid node ID; use 1 to 63 lowercase letters, digits, '_', '.' or '-', "
                     "starting with a letter or digit"
                 )
-            split_address(f"peers {node}", address)
         if len(set(self.peers.values())) != len(self.peers):
             raise ConfigError("peers: two nodes have the same address; give each node its own HOST:PORT")
 
@@ -152,22 +193,41 @@ class ServeSettings:
 
     @property
     def requires_tokens(self) -> bool:
-        return requires_tokens(self.auth, split_address("http", self.http)[0])
+        return requires_tokens(self.auth, next((host for host in self._api_hosts() if not is_loopback(host)), "::1"))
 
     def egress_rules(self) -> EgressRules:
         # The peers count too: a worker that listens on loopback still runs jobs submitted on other machines.
-        addresses = {"http": self.http} | {f"peers {node}": address for node, address in self.peers.items()}
+        addresses = {f"peers {node}": address for node, address in self.peers.items()}
         if not self.worker:
             addresses["raft"] = self.raft
         hosts = [split_address(name, address)[0] for name, address in addresses.items()]
-        return egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts)
+        return egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts + self._api_hosts())
+
+    def _check_addresses(self) -> None:
+        """Check the addresses that are given to other nodes and to clients."""
+        if self.worker and self.advertise_raft is not None:
+            raise ConfigError("advertise-raft: cannot be used with --worker; a worker accepts no Raft connections")
+        for node, address in self.peers.items():
+            check_advertised(f"peers {node}", address)
+        if self.advertise_raft is not None:
+            check_advertised("advertise-raft", self.advertise_raft)
+        if self.worker or self.node_id in self.peers:
+            check_advertised("advertise-http", self.advertised_http)
+        if self.public_url is not None:
+            check_public_url(self.public_url, auth=self.auth, insecure=self.insecure)
 
     def _check_listeners(self) -> None:
+        self.reverse_proxy()
         host, _ = split_address("http", self.http)
         try:
             open_probes(self.open)
             self.egress_rules()
             check_http(self.http, host, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure)
+            if self.advertise_http is not None:
+                advertised, _ = split_address("advertise-http", self.advertise_http)
+                check_http(
+                    self.advertise_http, advertised, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure
+                )
             if not self.worker:
                 raft_host, _ = split_address("raft", self.raft)
                 check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
@@ -191,9 +251,11 @@ class ServeSettings:
                 raise ConfigError("bootstrap: cannot be used with --worker; a worker joins an existing cluster")
         elif self.node_id not in self.peers:
             raise ConfigError(f"peers: must include this node ({self.node_id}) unless --worker is set")
-        elif self.peers[self.node_id] != self.raft:
+        elif self.peers[self.node_id] != self.advertised_raft:
             raise ConfigError(
-                f"raft: {self.raft} must match this node's address in --peers, {self.peers[self.node_id]}"
+                f"{'advertise-raft' if self.advertise_raft else 'raft'}: {self.advertised_raft} must match this node's "
+                f"address in --peers, {self.peers[self.node_id]}; if the other nodes reach it there through NAT or a "
+                "DNS name, set --advertise-raft to that address"
             )
 
 

@@ -13,6 +13,7 @@ from typing import Any
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
+from httpapi.web.proxy import client_address
 from httpapi.web.routing import RouteRole, endpoint_of
 from httpapi.wire.problem import Forbidden
 from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Role, Scheduler, Unauthorized, Unavailable
@@ -65,7 +66,7 @@ async def is_still_authorized(request: web.Request) -> bool:
 
 async def _authorize(request: web.Request, scheduler: Scheduler, access: Access) -> Caller | None:
     """Return the caller, or None for a public route. Raise Unauthorized or Forbidden."""
-    role, address = _route_role(request), request.remote or ""
+    role, address = _route_role(request), client_address(request)
     if role == "public" or (role == "probe" and request.path.strip("/") in access.open_probes):
         return None
     if not access.requires_tokens and await _is_anonymous(request, scheduler):

@@ -12,6 +12,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_exceptions import HTTPException
 
+from httpapi.web.proxy import client_address
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.problem import (
     MethodNotAllowed,
@@ -93,7 +94,7 @@ def logged() -> Middleware:
             "path": request.path,
             "status": response.status,
             "duration_ms": round((loop.time() - started_s) * 1000, 1),
-            "remote": request.remote,
+            "remote": client_address(request),
         } | _subject(request)
         access_logger.info(" ".join(f"{name}={value}" for name, value in fields.items()), extra=fields)
         return response

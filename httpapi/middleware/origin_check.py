@@ -1,8 +1,8 @@
 """Protect an unauthenticated API from web pages: DNS rebinding and cross-site request forgery.
 
-Any page open in a local browser can reach a node on loopback. So the Host header must be a loopback name (a page that
-rebinds its own name to 127.0.0.1 still sends that name), and cross-origin writes are rejected. Clients other than
-browsers send no Origin header and are not affected.
+Any page open in a local browser can reach a node on loopback. So the Host header must be a loopback name or a
+configured one (a page that rebinds its own name to 127.0.0.1 still sends that name), and cross-origin writes are
+rejected. Clients other than browsers send no Origin header and are not affected.
 """
 
 from __future__ import annotations
@@ -16,20 +16,31 @@ from httpapi.wire.problem import SAFE_METHODS, Forbidden
 from node.base.config import is_loopback
 
 
-def origin_checked(address: str) -> Middleware:
+def origin_checked(address: str, advertised: str | None = None, public_url: str | None = None) -> Middleware:
     """Respond with 403 to requests from foreign web pages. `address` is the 'host:port' that the node listens on."""
     on_loopback = is_loopback(_host_of(address))
+    public = urlsplit((public_url or "").lower())
+    known_hosts = {_host_of(advertised or ""), public.hostname} - {"", None}
+    # Browsers omit a default port from the Origin header.
+    netloc = public.netloc.removesuffix(":443" if public.scheme == "https" else ":80")
+    public_origin = public_url and f"{public.scheme}://{netloc}"
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         host, origin = request.headers.get("Host"), request.headers.get("Origin")
-        if on_loopback and host is not None and not is_loopback(_host_of(host)):
+        if on_loopback and host is not None and not is_loopback(name := _host_of(host)) and name not in known_hosts:
             raise Forbidden(
                 "The Host header is neither this node's address nor a loopback address. "
-                "If you use a proxy, configure it to send the node's address as Host."
+                "If you use a reverse proxy, set --public-url to its URL."
             )
-        if origin is not None and request.method not in SAFE_METHODS and not _same_origin(origin, host):
-            raise Forbidden("Cross-origin writes are not allowed.")
+        if (
+            origin not in (None, public_origin)
+            and request.method not in SAFE_METHODS
+            and not _same_origin(origin or "", host)
+        ):
+            raise Forbidden(
+                "Cross-origin writes are not allowed. If you use a reverse proxy, set --public-url to its URL."
+            )
         return await handler(request)
 
     return middleware

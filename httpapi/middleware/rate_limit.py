@@ -15,6 +15,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.middleware.request_limits import UNCOUNTED_PATHS
+from httpapi.web.proxy import PROXY, client_address
 from httpapi.wire.problem import TooMany
 from node.interface import TENANT, Unauthorized
 
@@ -48,10 +49,7 @@ class RateLimit:
 
 
 def client_of(address: str | None) -> str | None:
-    """Return the rate limit key for an IP address, or None for loopback.
-
-    Loopback is exempt because a local proxy serves many clients and applies its own limits.
-    """
+    """Return the rate limit key for an IP address, or None for loopback."""
     try:
         found = ipaddress.ip_address((address or "").partition("%")[0])
     except ValueError:
@@ -102,7 +100,9 @@ def _rate_check(per_s: float) -> Callable[[web.Request], None]:
     limit = RateLimit(per_s, _loop_time_s)
 
     def check(request: web.Request) -> None:
-        client = client_of(request.remote)
+        client = client_of(client_address(request))
+        if client is None and (proxy := request.app.get(PROXY)) is not None and proxy.public_url:
+            client = "localhost"  # not exempt: this may be a proxy that does not send X-Forwarded-For
         if per_s and client is not None and request.path not in UNCOUNTED_PATHS:
             wait_s = limit.wait_s(f"{client} {TENANT.get().name}")
             if wait_s:

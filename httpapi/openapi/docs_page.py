@@ -39,7 +39,7 @@ def page_of(document: Json, *, style: str) -> str:
         f'<title>{_text(info["title"])} API</title><link rel="stylesheet" href="{_text(style)}"></head><body>'
         f"<header><h1>{_text(info['title'])} API <small>{_text(info['version'])}</small></h1>"
         f"<p>{_text(info['description'])} Machine-readable version: "
-        '<a href="/openapi.json">openapi.json</a>.</p>'
+        '<a href="openapi.json">openapi.json</a>.</p>'
         f"<nav>{links}</nav></header><main>{sections}{_schemas(document['components']['schemas'])}</main></body></html>"
     )
 

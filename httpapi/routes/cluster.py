@@ -169,7 +169,8 @@ async def snapshot(api: Scheduler, request: web.Request) -> web.StreamResponse:
     """
     async with contextlib.aclosing(api.cluster.backup()) as chunks:
         first = await anext(chunks)  # before the headers are sent, so that an early failure is a normal error response
-        response = web.StreamResponse(headers={"Content-Type": BINARY})
+        # Without this header, nginx would copy the backup to a temporary file.
+        response = web.StreamResponse(headers={"Content-Type": BINARY, "X-Accel-Buffering": "no"})
         await response.prepare(request)
         try:
             await write_chunk(request, response, first)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -11,6 +12,7 @@ from httpapi.openapi.docs_page import STYLE, page_of
 from httpapi.openapi.document import described_routes
 from httpapi.openapi.document import document as build_document
 from httpapi.web import scopes
+from httpapi.web.proxy import PROXY
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import HTML, Response
 
@@ -29,12 +31,17 @@ class Docs:
         self._version = version
 
     @cached_property
+    def _document(self) -> dict[str, Any]:
+        servers = [{"url": self._app[PROXY].public_url or "/"}]
+        return build_document(described_routes(self._app), version=self._version) | {"servers": servers}
+
+    @cached_property
     def json(self) -> bytes:
-        return msgspec.json.encode(build_document(described_routes(self._app), version=self._version))
+        return msgspec.json.encode(self._document)
 
     @cached_property
     def html(self) -> str:
-        return page_of(build_document(described_routes(self._app), version=self._version), style=STYLE_PATH)
+        return page_of(self._document, style=self._app[PROXY].prefix + STYLE_PATH)
 
 
 DOCS = web.AppKey("docs", Docs)

@@ -24,6 +24,7 @@ from httpapi.web.parsing import (
     merge_idempotency_keys,
     read_any_json,
 )
+from httpapi.web.proxy import public_path
 from httpapi.web.query import Query
 from httpapi.web.respond import (
     READ_HEADERS,
@@ -147,10 +148,10 @@ class ResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     },
     errors=(409,),
 )
-async def create(api: Scheduler, body: JobRequest, key: IdempotencyKey) -> web.Response:
+async def create(api: Scheduler, request: web.Request, body: JobRequest, key: IdempotencyKey) -> web.Response:
     """Create a job."""
     created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
-    headers = {"Location": f"/v1/jobs/{created.job_id}"} | etag(created.version)
+    headers = {"Location": public_path(request, f"/v1/jobs/{created.job_id}")} | etag(created.version)
     return json_response(render.job_created(created), status=201 if created.created else 200, headers=headers)
 
 
@@ -205,10 +206,14 @@ async def show(api: Scheduler, job_id: str, consistency: ReadConsistency) -> web
     responses={201: Response("The manual run.", RunResponse, headers=("Location",))},
     errors=(409,),
 )
-async def run_now(api: Scheduler, job_id: str, body: RunNowBody, key: IdempotencyKey) -> web.Response:
+async def run_now(
+    api: Scheduler, request: web.Request, job_id: str, body: RunNowBody, key: IdempotencyKey
+) -> web.Response:
     """Run a job now."""
     run = await api.jobs.run_now(job_id, args=body.args, overlap_policy=body.overlap_policy, idempotency_key=key)
-    return json_response(render.run(run), status=201, headers={"Location": f"/v1/runs/{run.run_id}"})
+    return json_response(
+        render.run(run), status=201, headers={"Location": public_path(request, f"/v1/runs/{run.run_id}")}
+    )
 
 
 @route(

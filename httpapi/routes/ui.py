@@ -12,6 +12,7 @@ from importlib import resources
 from aiohttp import web
 
 from httpapi.web import scopes
+from httpapi.web.proxy import PROXY, public_path
 from httpapi.web.routing import Routes
 
 route = Routes(tag="ui")
@@ -38,9 +39,9 @@ CONTENT_TYPES = {"css": "text/css", "html": "text/html", "js": "text/javascript"
 
 
 @route("GET", "/", role="public", scope=scopes.shared, ignore_query=True)
-async def root() -> web.Response:
+async def root(request: web.Request) -> web.Response:
     """Redirect to the dashboard, because people open the bare address that a node prints."""
-    return web.Response(status=302, headers={"Location": "/ui"})
+    return web.Response(status=302, headers={"Location": public_path(request, "/ui")})
 
 
 async def page(request: web.Request) -> web.Response:
@@ -54,14 +55,14 @@ for _path in PAGE_PATHS:
 @route("GET", "/ui/assets/{name:[a-z_]+[.][a-z]+}", role="public", scope=scopes.shared, ignore_query=True)
 async def asset(request: web.Request) -> web.Response:
     name = request.match_info["name"]
-    if name == PAGE_FILE or name not in _files():
+    if name == PAGE_FILE or name not in _files(request.app[PROXY].prefix):
         raise web.HTTPNotFound
     return _file_response(request, name)
 
 
 def _file_response(request: web.Request, name: str) -> web.Response:
     """Return a file, or 304 if the browser has it. Browsers always revalidate, since an upgrade changes the files."""
-    body, tag = _files()[name]
+    body, tag = _files(request.app[PROXY].prefix)[name]
     headers = {"ETag": f'"{tag}"', "Cache-Control": "no-cache", "Referrer-Policy": "no-referrer"}
     headers["Content-Security-Policy"] = UI_POLICY
     if any(known.value == tag for known in request.if_none_match or ()):
@@ -72,12 +73,14 @@ def _file_response(request: web.Request, name: str) -> web.Response:
 
 
 @cache
-def _files() -> dict[str, tuple[bytes, str]]:
-    """Return the content and ETag of every dashboard file, by name."""
+def _files(prefix: str) -> dict[str, tuple[bytes, str]]:
+    """Return the content and ETag of every dashboard file, by name. `prefix` is added to the page's links."""
     folder = resources.files("httpapi").joinpath("ui")
     found = {}
     for file in folder.iterdir():
         if file.name.rpartition(".")[2] in CONTENT_TYPES:
             body = file.read_bytes()
+            if file.name == PAGE_FILE:
+                body = body.replace(b'="/', f'="{prefix}/'.encode())
             found[file.name] = (body, hashlib.sha256(body).hexdigest()[:16])
     return found

@@ -22,6 +22,7 @@ from httpapi.middleware.core import harden_headers
 from httpapi.server.listener import Listener
 from httpapi.web.connections import CONNECTIONS, Connections
 from httpapi.web.parsing import has_undecoded_body
+from httpapi.web.proxy import PROXY
 from httpapi.wire.decode import shorten
 from httpapi.wire.problem import ExpectationFailed, Unexpected, problem_response
 from node.interface import Malformed
@@ -157,6 +158,9 @@ async def serving(
     runner = web.AppRunner(app, access_log=None, handle_signals=False, shutdown_timeout=close_s)
     await runner.setup()
     manager: Any = runner.server
+    if (proxy := app.get(PROXY)) is not None and proxy.prefix:  # middleware would be too late: it runs after routing
+        make_request = manager.request_factory
+        manager.request_factory = lambda message, *rest: make_request(proxy.without_prefix(message), *rest)
     connections = app.get(CONNECTIONS) or Connections()
     try:
         with closing(Listener(listening, lambda: ProblemHandler(manager, connections), tls)):

@@ -2,6 +2,7 @@
 
 import { syncClock } from "./clock.js";
 import { promptForToken, authorization, token } from "./token.js";
+import { withPrefix } from "./urls.js";
 
 export class Problem extends Error {
   /** `errors` is a list of {path, message}. `outcome` is "indefinite" if a failed write may have been applied. */
@@ -59,7 +60,7 @@ export function newIdempotencyKey() {
 
 /** Send a request and return its successful response. On 401, prompt for a token and retry. */
 export async function request(method, path, { query = {}, body, headers = {}, signal } = {}) {
-  const options = { method, signal, cache: "no-store", credentials: "omit", headers: { ...headers } };
+  const options = { method, signal, cache: "no-store", credentials: "same-origin", headers: { ...headers } };
   if (body !== undefined) {
     options.headers["Content-Type"] = "application/json";
     options.body = JSON.stringify(body);
@@ -76,7 +77,7 @@ export async function request(method, path, { query = {}, body, headers = {}, si
 
 async function send(url, options) {
   try {
-    return await fetch(url, options);
+    return await fetch(withPrefix(url), options);
   } catch (error) {
     if (options.signal?.aborted) throw error;
     const outcome = options.method === "GET" ? null : "indefinite";

@@ -1,5 +1,7 @@
 // DOM construction. Strings always become text nodes; the dashboard never parses markup.
 
+import { withPrefix } from "./urls.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 
 /** Create an HTML element, for example element("a", {href: "/ui", on: {click: f}}, "text", child). */
@@ -18,7 +20,7 @@ function populate(node, attributes, children) {
     } else if (value === true) {
       node.setAttribute(name, "");
     } else if (value !== false && value !== null && value !== undefined) {
-      node.setAttribute(name, String(value));
+      node.setAttribute(name, name === "href" ? withPrefix(value) : String(value));
     }
   }
   node.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));

@@ -3,6 +3,7 @@
 import { element } from "./dom.js";
 import { routeOf } from "./routes.js";
 import { updateSignOutButton } from "./token.js";
+import { withPrefix, withoutPrefix } from "./urls.js";
 import { empty } from "./view.js";
 
 const main = document.getElementById("main");
@@ -12,7 +13,7 @@ let pageController = new AbortController();
 function showPage({ focus }) {
   pageController.abort();
   pageController = new AbortController();
-  const route = routeOf(location.pathname);
+  const route = routeOf(withoutPrefix(location.pathname));
   for (const link of document.querySelectorAll("nav [data-page]")) {
     if (link.dataset.page === route?.name) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
@@ -43,7 +44,7 @@ function showPage({ focus }) {
 
 /** Navigate to a dashboard URL. */
 function go(url, { replace = false } = {}) {
-  history[replace ? "replaceState" : "pushState"](null, "", url);
+  history[replace ? "replaceState" : "pushState"](null, "", withPrefix(url));
   showPage({ focus: true });
 }
 
@@ -52,7 +53,7 @@ document.addEventListener("click", (event) => {
   const plain = event.button === 0 && !event.metaKey && !event.ctrlKey && !event.shiftKey && !event.altKey;
   if (!link || !plain || event.defaultPrevented || link.origin !== location.origin || link.hasAttribute("download")) return;
   if (link.hash && link.pathname === location.pathname) return;
-  if (!link.pathname.startsWith("/ui")) return;
+  if (!link.pathname.startsWith(withPrefix("/ui"))) return;
   event.preventDefault();
   go(link.href);
 });

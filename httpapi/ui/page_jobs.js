@@ -5,6 +5,7 @@ import { read } from "./api.js";
 import { everySecond, coalesce } from "./clock.js";
 import { JobRows } from "./job_rows.js";
 import { liveRuns } from "./live.js";
+import { withPrefix } from "./urls.js";
 import { empty, failed, loading, staleNotice } from "./view.js";
 import { count, refreshCountdowns } from "./format.js";
 
@@ -44,7 +45,7 @@ export function showJobs(page) {
 
   const changed = () => {
     const kept = Object.entries(filters()).filter(([, value]) => value);
-    history.replaceState(null, "", kept.length ? `/ui?${new URLSearchParams(kept)}` : "/ui");
+    history.replaceState(null, "", withPrefix(kept.length ? `/ui?${new URLSearchParams(kept)}` : "/ui"));
     load();
   };
   controls.search.addEventListener("input", coalesce(changed, DEBOUNCE_MS, page.signal));

@@ -122,7 +122,11 @@ class NodeConfig:
 
     node: str
     http: str
+    """The advertised API address, which may differ from the listen address."""
     raft: str
+    """The advertised Raft address, or "" for a worker."""
+    public_url: str | None = None
+    """Base URL of the API behind a reverse proxy, without a trailing slash."""
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
     keys: KeyStore = field(default_factory=KeyStore, repr=False, compare=False)
     """The cluster secret and encryption key, which can change while the node runs."""
@@ -131,7 +135,7 @@ class NodeConfig:
     has_tls: bool = False
     """True if the API uses TLS."""
     callback_url: str | None = None
-    """Base URL at which targets reach the API, such as a load balancer. Defaults to this node's own URL."""
+    """Base URL at which targets reach the API, such as a load balancer. Defaults to `public_url` or `own_url`."""
     slots: int = SLOTS_DEFAULT
     ahead: int = AHEAD_DEFAULT
     kind_slots: Mapping[str, int] = field(default_factory=dict)
@@ -183,7 +187,7 @@ class NodeConfig:
     @property
     def api_url(self) -> str:
         """Base URL that targets use to complete attempts asynchronously."""
-        return self.callback_url or self.own_url
+        return self.callback_url or self.public_url or self.own_url
 
     def validate(self) -> None:
         """Raise ConfigError listing every violated constraint."""

@@ -72,7 +72,7 @@ def headers_of(notification: Notification, body: bytes, now_ms: int) -> Mapping[
     return headers | signature_headers(key, message_id=number, timestamp_s=timestamp_s, body=body)
 
 
-def body_of(notification: Notification) -> bytes:
+def body_of(notification: Notification, public_url: str | None = None) -> bytes:
     """Return the JSON payload (docs/notifications.md). Every field is always present."""
     key = parse_run_id(notification.run_id)
     assert key is not None, "a notification always refers to a run"
@@ -81,6 +81,7 @@ def body_of(notification: Notification) -> bytes:
         "job_name": notification.job_name,
         "team": notification.team,
         "run_id": notification.run_id,
+        "run_url": public_url and f"{public_url}/ui/runs/{notification.run_id}",
         "due_at": rfc3339(key.due_ms),
         "attempt": notification.attempt,
         "reason": notification.reason,
@@ -181,7 +182,7 @@ class Notifier:
         try:
             resolved = self._secrets.resolve(notification.team, receiver)
             filled = msgspec.structs.replace(notification, **resolved.target)
-            body = body_of(filled)
+            body = body_of(filled, self._config.public_url)
             headers = headers_of(filled, body, self._clock.wall_ms())
         except (SecretMissing, ValueError) as invalid:
             return str(invalid)

@@ -172,6 +172,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Members known to be low on disk space."""
     rejects_clients: bool = False
     """True if client writes are rejected because this node, or too many members, is low on disk space."""
+    peer_errors: dict[str, str | None] = {}
+    """Why each peer is not connected, or None for a peer that is. A learner is listed only while it is connected."""
 
 
 EventListener = Callable[[int, Sequence[bytes]], None]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 
-from raftlog.base.addresses import Address
+from raftlog.base.addresses import Address, Target
 from raftlog.transport.connection import Connection
 
 PING_PERIOD_S = 1.0
@@ -33,6 +34,8 @@ class Link:
     dial_at_s: float = 0.0
     failure: str = ""
     """The reason for the last failure, kept to avoid logging it twice in a row."""
+    tried: dict[Address, set[Target]] = field(default_factory=dict)
+    """For each DNS name, the targets dialled in the current round."""
 
     @property
     def live(self) -> Connection | None:
@@ -44,6 +47,16 @@ class Link:
     def address(self) -> Address:
         """The address for the current attempt."""
         return self.addresses[self.attempts % len(self.addresses)]
+
+    def next_target(self, targets: Sequence[Target]) -> Target:
+        """Choose among a name's targets, so that each is tried once per round even if the name server reorders them."""
+        tried = self.tried.setdefault(self.address, set())
+        tried.intersection_update(targets)
+        if tried.issuperset(targets):
+            tried.clear()
+        target = next(target for target in targets if target not in tried)
+        tried.add(target)
+        return target
 
     def dial_after(self, earliest_s: float) -> None:
         self.dial_at_s = earliest_s if self.dials else earliest_s + PASSIVE_DIAL_DELAY_S
@@ -64,6 +77,7 @@ class Link:
         """
         if lasted_s > BACKOFF_MAX_S:
             self.attempts = 0
+            self.tried.clear()
         self.connection = None
         self.failure = reason
         backoff_s = min(BACKOFF_MAX_S, BACKOFF_MIN_S * 2 ** min(self.attempts, 10))

@@ -95,6 +95,10 @@ class Peers:
         """Return the peers with an established connection."""
         return [peer for peer, link in self._links.items() if link.live]
 
+    def errors(self) -> dict[str, str | None]:
+        """Return why each peer is not connected, or None for a peer that is."""
+        return {peer: None if link.live else link.failure or "not connected yet" for peer, link in self._links.items()}
+
     def reach(self, members: Members) -> None:
         """Set the nodes to keep connections to. Other connected nodes stay connected as learners."""
         if members == self._reached:
@@ -258,7 +262,7 @@ class Peers:
         if link.connection is not None or not link.addresses:
             return  # the peer connected meanwhile, or is no longer needed
         if resolved.targets and not self._isolated:
-            self._dial(link, resolved.targets[link.attempts // len(link.addresses) % len(resolved.targets)])
+            self._dial(link, link.next_target(resolved.targets))
         else:
             self._not_dialled(link, resolved.failure)
 

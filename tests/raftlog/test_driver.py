@@ -76,6 +76,9 @@ class Script:
     def flush(self) -> None:
         self.call("flush")
 
+    def errors(self) -> dict[str, str | None]:
+        return {"n2": None}
+
     def peers_to_connect(self) -> dict[str, str]:
         return {"n2": ""}
 

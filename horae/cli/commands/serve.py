@@ -56,8 +56,32 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="Directory for this node's Raft log, state and run logs.",
 )
 @setting("--node-id", required=True, help="Unique ID of this node. Must appear in --peers unless --worker is set.")
-@setting("--http", default="127.0.0.1:8101", help="API listen address.")
-@setting("--raft", default="127.0.0.1:7101", help="Listen address for Raft traffic.")
+@setting("--http", default="127.0.0.1:8101", help="API listen address. Use 0.0.0.0 or [::] for all interfaces.")
+@setting("--raft", default="127.0.0.1:7101", help="Raft listen address. Use 0.0.0.0 or [::] for all interfaces.")
+@setting(
+    "--advertise-http",
+    metavar="HOST:PORT",
+    help="Address at which the other nodes reach this node's API. "
+    "[default: --http; for all interfaces, with the host of --advertise-raft]",
+)
+@setting(
+    "--advertise-raft",
+    metavar="HOST:PORT",
+    help="Address at which the other nodes reach this node's Raft port. Must match its address in --peers. "
+    "[default: --raft; for all interfaces, this node's address in --peers]",
+)
+@setting(
+    "--public-url",
+    metavar="URL",
+    help="URL at which clients reach the API and the dashboard through a reverse proxy, such as "
+    "https://example.com/horae.",
+)
+@setting(
+    "--trusted-proxies",
+    metavar="CIDR,…",
+    help="Proxies whose X-Forwarded-For header is used as the client address. "
+    "[default: loopback if --public-url is set, otherwise none]",
+)
 @setting(
     "--peers",
     required=True,
@@ -99,7 +123,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need permission for "
     "command and container targets (`horae team set --target-types`). 'none' allows requests without a token, unless "
     "any node has ever enabled tokens. "
-    "[default: none if --http is on loopback, otherwise tokens]",
+    "[default: none if --http, --advertise-http and --public-url are on loopback, otherwise tokens]",
 )
 @setting(
     "--open",
@@ -121,7 +145,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @target_options
 @setting(
     "--callback-url",
-    help="API URL that asynchronous targets use to report results. [default: this node's --http address]",
+    help="API URL that asynchronous targets use to report results. [default: --public-url, or --advertise-http]",
 )
 @setting("--slots", type=click.IntRange(1), default=SLOTS_DEFAULT, help="Maximum concurrent attempts on this node.")
 @setting(
@@ -184,7 +208,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--requests-per-s",
     type=click.IntRange(min=0),
     default=REQUESTS_PER_S_DEFAULT,
-    help="Rate limit per client, in requests per second. 0 disables it. Local clients are exempt.",
+    help="Rate limit per client, in requests per second. 0 disables it. Local clients are exempt unless --public-url "
+    "is set.",
 )
 @setting("--access-log", is_flag=True, help="Log every API request at info level.")
 def serve(print_config: bool, **options: Any) -> None:
