@@ -17,6 +17,20 @@ groups:
         annotations:
           summary: The cluster has no leader
           description: No new ticks are fired and no writes are accepted. Check /readyz and the node logs.
+      - alert: HoraeNoQuorum
+        expr: horae_raft_quorum{job="horae"} == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot reach a majority"
+          description: Its cluster-wide metrics are stale. Run `horae doctor`.
+      - alert: HoraePeerUnreachable
+        expr: horae_peer_reachable{job="horae"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot connect to member {{ $labels.peer }}"
+          description: Run `horae doctor` to see the connection error.
       - alert: HoraeElections
         expr: max(changes(horae_raft_term{job="horae"}[15m])) > 3
         labels: {severity: warning}

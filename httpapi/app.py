@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from aiohttp import web
 
@@ -18,6 +18,7 @@ from httpapi.routes import (
     backfills,
     calendars,
     cluster,
+    diagnostics,
     docs,
     events,
     jobs,
@@ -52,6 +53,7 @@ ROUTE_MODULES = (
     logs,
     cluster,
     pause,
+    diagnostics,
     events,
     schedules,
     probes,
@@ -76,6 +78,7 @@ def build_app(
     requests_per_s: float = REQUESTS_PER_S_DEFAULT,
     peer_tls: ssl.SSLContext | None = None,
     more_metrics: Callable[[], bytes] = bytes,
+    certificates: Callable[[], Mapping[str, float]] = dict,
 ) -> web.Application:
     """Build the HTTP API for `scheduler`. Serve it with httpapi.server.
 
@@ -83,6 +86,7 @@ def build_app(
     the `advertised` address or the public URL's host.
     `requests_per_s` is the rate limit per client (0 for none). `peer_tls` verifies other nodes when requests
     are forwarded (None for plain HTTP). `more_metrics` returns Prometheus text to append to /metrics.
+    `certificates` returns the expiry time of each certificate setting in Unix seconds.
     """
     slices = TimeSlices()
     middlewares = [logged()] if access_log else []
@@ -101,6 +105,7 @@ def build_app(
     app[logs.LOCAL_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[logs.REMOTE_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[probes.MORE_METRICS] = more_metrics
+    app[diagnostics.CERTIFICATES] = certificates
     app[docs.DOCS] = docs.Docs(app, version)
     for module in ROUTE_MODULES:
         app.add_routes(module.route)

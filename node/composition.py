@@ -88,6 +88,7 @@ def compose(
         waiting=lambda: runtime.worker.attempts.waiting,
         executors_up=lambda: runtime.reaper.up_by_kind(),
         skew_s=lambda live: skews.skews_s(live).get(config.node),
+        stale_s=lambda: runtime.probe.stale_s,
         loop_lag_s=lambda: runtime.loop_lag.worst_s,
         run_log_stats=lambda: deps.logs.stats,
     )

@@ -24,7 +24,7 @@ from node.session.clock_skew import ClockSkews
 from node.session.divergence import check_replica
 from node.session.lease import SetDraining
 from node.session.lease_client import SessionClient
-from node.session.quorum_probe import QuorumProbe
+from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
 from node.telemetry.loop_lag import LoopLag
 from node.telemetry.metrics import Metrics
 from node.worker.orphans import Reaper
@@ -60,8 +60,6 @@ STALLED_S = 2.0
 """Time without a tick loop step after which the node is not ready: 20 times the normal interval."""
 LEADERSHIP_TRANSFER_S = 1.0
 """Time allowed for leadership transfer at shutdown. It normally takes one round trip and two commits."""
-QUORUM_LOST_S = 4.0
-"""Time without a successful quorum probe after which the node is considered to have lost quorum."""
 
 logger = logging.getLogger(__name__)
 

@@ -138,6 +138,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
             access=Access(requires_tokens=settings.requires_tokens, open_probes=open_probes(settings.open)),
             requests_per_s=settings.requests_per_s,
             peer_tls=tls.peers,
+            certificates=tls.expiry.expiry_times_s,
             more_metrics=tls.expiry.metrics_text,
         )
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))

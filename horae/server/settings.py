@@ -168,7 +168,7 @@ class ServeSettings:
         self._check_tls()
         self._check_listeners()
         self._check_membership()
-        for node, address in self.peers.items():
+        for node in self.peers:
             if NODE_ID.match(node) is None:
                 raise ConfigError(
                     f"peers: {node!r} is not a valid node ID; use 1 to 63 lowercase letters, digits, '_', '.' or '-', "

@@ -473,6 +473,14 @@ class Client:
         """Return the cluster's leader, term and nodes."""
         return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))
 
+    async def diagnostics(self) -> Json:
+        """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
+        return await self._json("GET", "/v1/cluster/diagnostics")
+
+    async def unrunnable_jobs(self, *, cursor: str | None = None) -> Json:
+        """Check the next page of jobs for those that no live node can run."""
+        return await self._json("GET", "/v1/cluster/unrunnable-jobs", query=query_of(cursor=cursor))
+
     async def transfer_leadership(self, *, to: str | None = None) -> Json:
         """Transfer leadership to a node (default: the most up-to-date one) and return the new `leader`."""
         return await self._json("POST", "/v1/cluster:transfer", body=_without_none(to=to))

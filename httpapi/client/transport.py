@@ -260,13 +260,16 @@ def _connect_error(address: str, error: aiohttp.ClientConnectorError, *, definit
     return Unreachable([f"{address}: {reason}"], definite=definite)
 
 
-def _response_error(response: aiohttp.ClientResponse, content: bytes, method: str) -> Refused:
+def _response_error(response: aiohttp.ClientResponse, content: bytes, method: str) -> Refused | Unreachable:
     problem: Any = None
     if response.content_type == CONTENT_TYPE:
         try:
             problem = msgspec.json.decode(content)
         except msgspec.DecodeError:
             problem = None
+    if not isinstance(problem, dict) and response.status in (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT):
+        reason = f"the proxy cannot reach a node (status {response.status})"
+        return Unreachable([f"{response.url.origin()}: {reason}"], definite=_is_safe(method))
     if not isinstance(problem, dict):
         problem = _foreign_problem(response.status, content, method)
     return (NoQuorum if response.status == 503 else Refused)(problem | {"status": response.status})

@@ -63,7 +63,8 @@ async def show(
 ) -> web.StreamResponse:
     """Get or follow a run's log.
 
-    Any node can serve any log. The log is empty if the attempt produced no output.
+    Any node can serve any log. The log is empty only if the attempt produced no output. A lost log is a 404, and
+    a log on an unreachable node a 502. If a stream misses output, its `end` event has `incomplete_attempts`.
     """
     if follow:
         return await _follow(api, request, run_id, attempt, _start_position(last_id, attempt))

@@ -13,6 +13,7 @@ const LABELS = {
   lost: "Reconnecting…",
   paused: "Paused while the tab is hidden",
   ended: "Complete",
+  missing: "Output is missing",
 };
 
 /** Stream the logs of all attempts until the run ends, then call `onEnd` with the final event. */
@@ -59,8 +60,8 @@ export function logView(runId, { signal, onEnd }) {
     signal,
     onState: (name, error) => {
       if (name === "lost" && error?.status === 404) {
-        state("ended");
-        mark("No log is available.");
+        state("missing");
+        mark(`No log is available. ${error.message}`);
       } else {
         state(name);
         if (error?.status === 502 && box.lastChild?.textContent !== error.message) mark(error.message);
@@ -68,8 +69,8 @@ export function logView(runId, { signal, onEnd }) {
     },
     onEvent: (event) => {
       if (event.name === "end") {
-        state("ended");
-        if (outputLength === 0) mark("No output.");
+        state(event.data.incomplete_attempts ? "missing" : "ended");
+        if (outputLength === 0 && !event.data.incomplete_attempts) mark("No output.");
         onEnd(event.data);
         return "end";
       }

@@ -30,16 +30,18 @@ function render(cluster) {
   const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
   const nodes = table("Nodes", COLUMNS);
   nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, maxIndex)));
+  const age = cluster.stale_s === null ? "is missing" : `is up to ${Math.ceil(cluster.stale_s)} s old`;
   const facts = [
     ["Leader", cluster.leader ?? "none"],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],
     ["Served by", cluster.node],
+    ["Tokens", cluster.requires_tokens ? "required" : "not required"],
     ["Time zone data", cluster.tzdata],
     ["Cluster ID", element("code", {}, cluster.cluster_id)],
   ];
   return [
-    cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, "This node cannot reach a quorum. Writes will fail, and the data may be stale. Start the missing nodes."),
+    cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, `This node cannot reach a quorum. Writes will fail, and the data ${age}. Start the missing nodes.`),
     cluster.pause ? element("p", { class: "notice failure", role: "alert" }, `The cluster is paused, so no job runs${cluster.pause.reason ? `: ${cluster.pause.reason}` : ""}. To resume it, run `, element("code", {}, "horae cluster resume"), ".") : null,
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
@@ -54,7 +56,7 @@ function nodeRow(node, cluster, maxIndex) {
   return row(COLUMNS, [
     [element("strong", {}, node.node), node.node === cluster.node ? element("span", { class: "soft" }, "this node") : null],
     [node.node === cluster.leader ? element("strong", {}, "leader") : node.role],
-    [badge(node.live ? "live" : "gone", node.live ? "live" : "not live"), node.disk_low ? element("span", { class: "text-bad" }, "low disk space") : null],
+    [sessionBadge(node), node.reachable === false && node.live !== false ? element("span", { class: "text-bad", title: node.connection_error }, "unreachable") : null, node.disk_low ? element("span", { class: "text-bad" }, "low disk space") : null],
     [meter(node.buckets, share), String(node.buckets)],
     `${node.running} / ${node.slots}`,
     behind === null ? "–" : behind.toLocaleString("en-GB"),
@@ -62,6 +64,11 @@ function nodeRow(node, cluster, maxIndex) {
     element("code", {}, node.http),
     node.version,
   ]);
+}
+
+function sessionBadge(node) {
+  if (node.live === null) return badge("unknown");
+  return node.live ? badge("live") : badge("gone", "not live");
 }
 
 function meter(value, total) {

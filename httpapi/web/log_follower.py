@@ -42,6 +42,7 @@ class LogFollower:
         self._start = start
         self._announced: int | None = None
         self._noticed: str | None = None
+        self._incomplete: list[int] = []
 
     async def events(self) -> AsyncIterator[Event]:
         run = await self._read_run()
@@ -56,13 +57,13 @@ class LogFollower:
                 number, offset = following, 0
                 continue
             if self._is_done(run, number):
-                yield _end(run, number)
+                yield _end(run, number, self._incomplete)
                 return
             offset = encoder.offset
             await asyncio.sleep(POLL_S)
             polled = await self._poll_run(run)
             if polled is None:
-                yield _end(run, number)
+                yield _end(run, number, self._incomplete)
                 return
             run = polled
 
@@ -114,6 +115,8 @@ class LogFollower:
         except (PeerUnreachable, NotFound) as error:
             if self._announced is None and run.attempts and self._is_done(run, number):
                 raise
+            if finished and run.attempts:
+                self._incomplete.append(number)
             for event in self._notice(error, expected=isinstance(error, NotFound) and not (finished and run.attempts)):
                 yield event
         if finished:
@@ -205,7 +208,8 @@ def _holder(run: Run, number: int) -> str | None:
     return ended or (run.node if number == run.attempt else None)
 
 
-def _end(run: Run, number: int) -> Event:
+def _end(run: Run, number: int, incomplete: list[int]) -> Event:
+    """Return the last event. `incomplete` lists the attempts whose log could not be read to its end."""
     outcome = next((attempt.outcome.value for attempt in run.attempts if attempt.attempt == number), None)
     data = {"state": run.state.value, "attempt": number, "outcome": outcome, "reason": run.reason}
-    return Event(name="end", data=data)
+    return Event(name="end", data=data | ({"incomplete_attempts": incomplete} if incomplete else {}))

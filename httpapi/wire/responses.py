@@ -389,7 +389,14 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     http: Annotated[str, doc("API address.")]
     raft: Annotated[str, doc("Raft address.")]
     role: Annotated[str, doc("`leader`, `follower`, `worker`, or `learner` (not yet or no longer a voter).")]
-    live: Annotated[bool, doc("True if the node is up: its session with the cluster has not ended.")]
+    live: Annotated[
+        bool | None,
+        doc("True if the node's session has not ended. Without a quorum, null (unknown) unless the node is reachable."),
+    ]
+    reachable: Annotated[
+        bool | None, doc("True if the responding node has a Raft connection to the node. Null between two workers.")
+    ]
+    connection_error: Annotated[str | None, doc("Why the responding node cannot connect to this member.")]
     buckets: Annotated[int, doc("Number of buckets (groups of jobs) that the node schedules.")]
     running: Annotated[int, doc("Attempts in progress.")]
     slots: Annotated[int, doc("Maximum number of attempts in progress.")]
@@ -449,9 +456,50 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     term: Annotated[int, doc("Current Raft term.")]
     applied_index: Annotated[int, doc("Index of the last Raft log entry that the node applied.")]
     quorum: Annotated[bool, doc("True if the node can reach a majority.")]
+    stale_s: Annotated[float | None, doc("Maximum age of this data in seconds, or null if the node has no data.")]
+    requires_tokens: Annotated[bool, doc("True if the cluster requires API tokens.")]
+    disk_free_bytes: Annotated[int | None, doc("Free space for the responding node's data.")]
     tzdata: Annotated[str, doc("Version of the time zone database.")]
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
+
+
+class NodeReportResponse(ResponseBody, frozen=True, kw_only=True):
+    """A node's report about itself."""
+
+    status: Annotated[ClusterResponse, doc("The node's local view of the cluster.")]
+    not_ready: Annotated[str | None, doc("Why /readyz fails, or null.")]
+    certificates: Annotated[dict[str, float], doc("Expiry time of each certificate setting, in Unix seconds.")]
+    clock_s: Annotated[float, doc("The node's uncorrected clock in Unix seconds, at the start of the collection.")]
+    clock_error_s: Annotated[float, doc("Maximum error of `clock_s` that is due to network delay.")]
+
+
+class DiagnosticsResponse(ResponseBody, frozen=True, kw_only=True):
+    """The reports of all nodes."""
+
+    node: Annotated[str, doc("ID of the node that collected the reports.")]
+    reports: Annotated[dict[str, NodeReportResponse], doc("Reports by node ID.")]
+    errors: Annotated[dict[str, str], doc("Why a node sent no report, by node ID.")]
+
+
+class UnrunnableJobResponse(ResponseBody, frozen=True, kw_only=True):
+    """A job that no live node can run."""
+
+    job_id: Annotated[str, doc("Job ID.")]
+    team: Annotated[str, doc("The job's team.")]
+    name: Annotated[str, doc("The job's name.")]
+    reason: Annotated[str, doc("The requirement that is not met.")]
+
+
+class UnrunnableJobsResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of checking one page of jobs."""
+
+    checked: Annotated[int, doc("Jobs checked by this request.")]
+    total: Annotated[int, doc("Jobs in the cluster.")]
+    unrunnable: Annotated[int, doc("Checked jobs that have a next tick and that no live node can run.")]
+    examples: Annotated[list[UnrunnableJobResponse], doc("The first few of those jobs.")]
+    queued_runs: Annotated[int, doc("Queued runs of any job that no live node can run, up to 10,000.")]
+    next_cursor: Annotated[str | None, doc("Cursor of the next page, or null after the last job.")]
 
 
 class MembersResponse(ResponseBody, frozen=True, kw_only=True):

@@ -20,7 +20,7 @@ from node.interface.access import (
 )
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
-from node.interface.cluster import ClusterView, NodeView, ResumePreview, ResumePreviewJob
+from node.interface.cluster import ClusterView, NodeView, ResumePreview, ResumePreviewJob, UnrunnableJob, UnrunnableJobs
 from node.interface.errors import (
     Conflict,
     DiskFull,
@@ -29,6 +29,7 @@ from node.interface.errors import (
     HoraeError,
     Invalid,
     LogElsewhere,
+    LogLost,
     Malformed,
     NotFound,
     OutcomeUnknown,

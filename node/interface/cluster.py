@@ -14,7 +14,11 @@ class NodeView:
     http: str
     raft: str
     role: str
-    live: bool
+    live: bool | None
+    """True if the node has a session. None if unknown: the state is stale, and no connection proves that it is up."""
+    reachable: bool | None
+    """True if the responding node has a Raft connection to it. None between workers, which do not connect."""
+    connection_error: str | None
     buckets: int
     running: int
     slots: int
@@ -39,6 +43,10 @@ class ClusterView:
     term: int
     applied_index: int
     quorum: bool
+    stale_s: float | None
+    """Upper bound on the age of the data. None if the node has no data."""
+    requires_tokens: bool
+    disk_free_bytes: int | None
     tzdata: str
     nodes: Sequence[NodeView]
     pause: ClusterPause | None = None
@@ -68,3 +76,23 @@ class ResumePreview:
     missed_to_skip: int
     waiting_runs: int
     jobs: Sequence[ResumePreviewJob]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UnrunnableJob:
+    job_id: str
+    team: str
+    name: str
+    reason: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UnrunnableJobs:
+    """The result of checking one page of jobs. See UnrunnableJobsResponse for the fields."""
+
+    checked: int
+    total: int
+    unrunnable: int
+    examples: Sequence[UnrunnableJob]
+    queued_runs: int
+    next_cursor: str | None

@@ -75,6 +75,10 @@ class LogElsewhere(NotFound):
         self.node = node
 
 
+class LogLost(NotFound):
+    """The log no longer exists on the node that ran the attempt."""
+
+
 class Conflict(HoraeError):
     """The request conflicts with the current state of the resource."""
 

@@ -14,7 +14,7 @@ from typing import Any, Protocol, Unpack
 from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated, TokenRequest
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
-from node.interface.cluster import ClusterView, NodeView, ResumePreview
+from node.interface.cluster import ClusterView, NodeView, ResumePreview, UnrunnableJobs
 from node.interface.jobs import (
     ANY_JOB,
     JobChanged,
@@ -297,6 +297,9 @@ class ClusterService(Protocol):
 
     async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
         """Return the cluster and its nodes."""
+
+    async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
+        """Check a bounded number of jobs for those that no live node can run. Raise Malformed or Unavailable."""
 
     async def drain(self, *, undo: bool = False) -> NodeView:
         """Drain this node, or with `undo` return it to service. Wait a few seconds for its buckets to move.

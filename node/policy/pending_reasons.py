@@ -33,7 +33,7 @@ def with_pending_reason(view: ReadView, run: Run) -> Run:
         reason = "the cluster is paused"
     elif run.state is RunState.QUEUED:
         live = _live(view)
-        reason = _unmet_requirement(live, run) or _quota(view, run) or _headroom(view, live, run) or _slow(run)
+        reason = _unmet_by(live, run) or _quota(view, run) or _headroom(view, live, run) or _slow(run)
     elif run.state is RunState.CLAIMED and max(run.release_ms, run.claimed_ms or 0) + START_REPORTED_MS < (
         clock_ms or 0
     ):
@@ -46,7 +46,7 @@ def unplaceable(view: ReadView) -> int:
     live = _live(view)
     count = view.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
     for need, run in islice(view.needs_waiting(), NEEDS_READ_MAX):
-        if _unmet_requirement(live, run) is not None:
+        if _unmet_by(live, run) is not None:
             count += view.need_depth(need, UNPLACEABLE_COUNTED_MAX - count)
     return count
 
@@ -55,13 +55,16 @@ def _live(view: ReadView) -> list[Session]:
     return [session for session in view.sessions() if session.live]
 
 
-def _unmet_requirement(live: Sequence[Session], run: Run) -> str | None:
-    """Return the requirement of the run that no live node meets, if any."""
-    with_tags = [session for session in live if run.run_on.items() <= session.tags.items()]
+def _unmet_by(live: Sequence[Session], run: Run) -> str | None:
+    return unmet_requirement(live, run.run_on, kind_of_lane(run.lane))
+
+
+def unmet_requirement(live: Sequence[Session], run_on: Mapping[str, str], kind: str) -> str | None:
+    """Return why no live node can run a target of type `kind` that needs these tags, or None if one can."""
+    with_tags = [session for session in live if run_on.items() <= session.tags.items()]
     if not with_tags:
-        return f"no live node has the tags {_format_tags(run.run_on)}" if run.run_on else "no node is live"
-    kind = kind_of_lane(run.lane)
-    where = f" with the tags {_format_tags(run.run_on)}" if run.run_on else ""
+        return f"no live node has the tags {_format_tags(run_on)}" if run_on else "no node is live"
+    where = f" with the tags {_format_tags(run_on)}" if run_on else ""
     if all(session.kind_slots.get(kind) == 0 for session in with_tags):
         return f"no live node{where} runs targets of type {kind}"
     if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):

@@ -64,7 +64,7 @@ class RunLogs:
     def close(self, live: LiveLog) -> int | None:
         """Finish a live log and store it in the background.
 
-        Returns the retained size in bytes, or None if the log is empty or was dropped. Disk errors are logged and not
+        Returns the retained size in bytes, or None if the log is empty. Disk errors are logged and not
         raised, so that a full disk cannot lose the run's result.
         """
         live.end()
@@ -76,7 +76,6 @@ class RunLogs:
         elif not self._batcher.add(live):
             self._discard_live(live)
             self._on_lost([live.run_id], "the write queue is full")
-            return None
         elif self._batcher.claim_writer():
             self._do_in_background(self._batcher.write_all())
         return live.retained_bytes

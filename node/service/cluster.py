@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import (
@@ -21,10 +22,13 @@ from node.interface import (
     NotFound,
     OutcomeUnknown,
     Unavailable,
+    UnrunnableJobs,
 )
 from node.service.backup import Backups
 from node.service.core.base import BaseService, Dependencies
+from node.service.core.unrunnable import find_unrunnable
 from node.session.clock_skew import ClockSkews
+from node.session.quorum_probe import QUORUM_LOST_S
 from raftlog.base.errors import LogError, MembershipChangeRejected
 from raftlog.base.interface import LogStatus
 from statemachine.model.records import (
@@ -63,15 +67,20 @@ class Cluster(BaseService):
     async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
         with await self._reads.open(consistency) as (view, read):
             status = self._log.status
-            nodes = self._node_views(status, view)
+            quorum = status.quorum or consistency == "linearizable"
+            nodes = self._node_views(status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S)
+            stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
             pause = view.scheduling().pause
         return ClusterView(
             cluster_id=self._deps.identity.cluster_id,
             node=self._node,
-            leader=status.leader,
+            leader=status.leader if quorum else None,
             term=status.term,
             applied_index=read.applied_index,
-            quorum=status.quorum,
+            quorum=quorum,
+            stale_s=stale_s,
+            requires_tokens=requires_tokens,
+            disk_free_bytes=status.disk_free_bytes,
             pause=pause,
             tzdata=self._deps.identity.tzdata,
             nodes=[
@@ -79,6 +88,16 @@ class Cluster(BaseService):
                 for member in nodes
             ],
         )
+
+    def _stale_s(self, probed_s: float, view: ReadView) -> float | None:
+        """Return the age of the data. Until the node first reaches a quorum, use the time of the last command."""
+        if math.isfinite(probed_s):
+            return round(probed_s, 3)
+        clock_ms = view.clock_ms()
+        return None if clock_ms is None else max(self._clock.wall_ms() - clock_ms, 0) / 1000
+
+    async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
+        return await find_unrunnable(self._reads, cursor)
 
     def node_addresses(self) -> Mapping[str, str]:
         with self._reads.open_at(0) as (view, _):
@@ -174,8 +193,11 @@ class Cluster(BaseService):
             await asyncio.sleep(POLL_S)
         return False
 
-    def _node_views(self, status: LogStatus, view: ReadView) -> list[NodeView]:
-        """Describe every member, every worker that ever had a session, and the live learners."""
+    def _node_views(self, status: LogStatus, view: ReadView, *, is_current: bool) -> list[NodeView]:
+        """Describe every member, every worker that ever had a session, and the live learners.
+
+        Without a quorum, sessions cannot expire. So unless the state `is_current`, a session alone proves nothing.
+        """
         sessions = {
             session.node: session
             for session in view.sessions()
@@ -184,14 +206,17 @@ class Cluster(BaseService):
         for node in set(status.members) - set(sessions):
             sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))
         buckets = Counter(owner.node for owner in view.buckets())
-        skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live])
+        skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live and is_current])
+        reachable = {node: _is_reachable(node, status) for node in sessions}
         return [
             NodeView(
                 node=node,
                 http=session.http,
                 raft=session.raft,
                 role=_role_of(session, status),
-                live=session.live,
+                live=session.live if is_current else (session.live and reachable[node]) or None,
+                reachable=reachable[node],
+                connection_error=status.peer_errors.get(node),
                 buckets=buckets[node],
                 running=session.running,
                 slots=session.slots,
@@ -221,6 +246,12 @@ def _check_learner(node: str, raft: str, session: Session | None) -> None:
         raise Conflict(f"Node {node} has the Raft address {session.raft}, not {raft}. Retry with its address.")
 
 
+def _is_reachable(node: str, status: LogStatus) -> bool | None:
+    if node == status.node or status.peer_errors.get(node, "") is None:
+        return True
+    return False if node in status.members or status.node in status.members else None
+
+
 def _is_draining(session: Session | None) -> bool:
     return session is not None and session.live and session.draining
 
@@ -228,7 +259,7 @@ def _is_draining(session: Session | None) -> bool:
 def _role_of(session: Session, status: LogStatus) -> str:
     if session.node not in status.members:
         return "learner" if session.raft else "worker"
-    return "leader" if session.node == status.leader else "follower"
+    return "leader" if session.node == status.leader and status.quorum else "follower"
 
 
 def _placeholder_session(node: str, raft: str) -> Session:

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 
 from node.interface import (
     LogElsewhere,
+    LogLost,
     LogPiece,
     NotFound,
     RunLog,
@@ -16,6 +17,7 @@ from node.runlogs.truncated import TruncatedLog
 from node.service.core.base import BaseService, Dependencies
 from node.service.runs import read_run
 from statemachine.model.records import (
+    AttemptOutcome,
     Run,
     RunState,
 )
@@ -58,18 +60,34 @@ class Logs(BaseService):
             return (await read_run(self._reads, run_id, "local"))[0]
 
     async def _stored_log(self, run: Run, attempt: int, *, archived: bool) -> TruncatedLog | None:
-        """Return the log from the local disk or else the log store, or None if there was no output."""
+        """Return the log from the local disk or else the log store, or None if there was no output.
+
+        Raise LogElsewhere if another node has it, and NotFound or LogLost if it is missing.
+        """
         if not archived:
             log = await self._logs.read(run.run_id, attempt)
             if log is not None:
                 return log
             self._check_is_local(run, attempt)
         log = await self._logs.read_archived(run.run_id, attempt)
-        if log is None and archived:
+        ended = next((item for item in run.attempts if item.attempt == attempt), None)
+        if log is not None or (ended is not None and ended.log_bytes == 0):
+            return log
+        if archived:
             raise NotFound(f"The log store has no log of attempt {attempt} of run {run.run_id}.")
-        if log is None:
-            self._logs.check_not_expired(run.run_id, run.finished_ms)
-        return log
+        self._logs.check_not_expired(run.run_id, run.finished_ms)
+        if ended is None:
+            return None
+        subject, node = f"attempt {attempt} of run {run.run_id}", self._deps.identity.node
+        if ended.outcome is AttemptOutcome.LOST:
+            raise LogLost(f"Node {node} has no log of {subject}. The attempt was lost, and so was any output it wrote.")
+        is_latest = attempt == run.attempt
+        if size := ended.log_bytes or (run.log_bytes if is_latest else None):
+            raise LogLost(
+                f"The log of {subject} ({size} bytes) is no longer on node {node}: its data directory was replaced, "
+                "the log was evicted (--log-mib), or it could not be written. Use --log-store to keep logs."
+            )
+        return None
 
     def _check_is_local(self, run: Run, attempt: int) -> None:
         """Raise unless this node ran the attempt or received its output in a completion."""

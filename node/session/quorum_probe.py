@@ -15,6 +15,8 @@ from raftlog.base.interface import Log
 
 PROBE_TIMEOUT_S = 2.0
 """Longer than an election, so that an election is not reported as a loss of quorum."""
+QUORUM_LOST_S = 4.0
+"""Time without a successful quorum probe after which the node is considered to have lost quorum."""
 
 logger = logging.getLogger(__name__)
 

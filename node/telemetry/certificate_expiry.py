@@ -78,6 +78,10 @@ class CertificateExpiry:
                 self._warned_s[setting] = now_s
                 logger.warning("%s %s: %s", setting, file.path, warning)
 
+    def expiry_times_s(self) -> dict[str, float]:
+        """Return the known expiry times by setting, in Unix seconds."""
+        return {setting: file.expires_s for setting, file in self._used.items() if file.expires_s is not None}
+
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""
         return generate_latest(self._registry)
@@ -86,7 +90,6 @@ class CertificateExpiry:
         """Yield the metrics. The registry calls this at each scrape."""
         text = "Unix time at which the first certificate in this setting's file expires."
         metric = GaugeMetricFamily("horae_certificate_expiry_timestamp_seconds", text, labels=["setting"])
-        for setting, file in self._used.items():
-            if file.expires_s is not None:
-                metric.add_metric([setting], file.expires_s)
+        for setting, expires_s in self.expiry_times_s().items():
+            metric.add_metric([setting], expires_s)
         yield metric

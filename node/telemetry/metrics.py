@@ -60,6 +60,7 @@ class Metrics:
         executors_up: Callable[[], Mapping[str, bool]],
         skew_s: Callable[[Collection[str]], float | None],
         loop_lag_s: Callable[[], float],
+        stale_s: Callable[[], float],
         run_log_stats: Callable[[], RunLogStats],
     ) -> None:
         self._state_gauges = state_gauges
@@ -68,6 +69,7 @@ class Metrics:
         self._waiting = waiting
         self._executors_up = executors_up
         self._skew_s = skew_s
+        self._stale_s = stale_s
         self._loop_lag_s = loop_lag_s
         self._run_log_stats = run_log_stats
         self._registry = CollectorRegistry()
@@ -105,6 +107,8 @@ class Metrics:
         yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the target type.", "kind", up)
         text = "Maximum event loop lag on this node over the last 15 to 30 seconds."
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
+        text = "Maximum age of the replicated state from which this node reports. +Inf until it first reaches a quorum."
+        yield GaugeMetricFamily("horae_state_stale_seconds", text, value=self._stale_s())
         yield from _raft(self._log_status())
         yield from _logs(self._run_log_stats())
         gauges = self._state_gauges()
@@ -112,7 +116,7 @@ class Metrics:
             yield from _counters(gauges.counters)
             yield from _state(gauges)
             skew_s = self._skew_s(gauges.live_nodes)
-            if skew_s is not None:
+            if skew_s is not None and self._log_status().quorum:
                 text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
                 yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)
 
@@ -184,7 +188,11 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
 
 
 def _raft(status: LogStatus) -> Iterable[Metric]:
+    peers = {peer: float(status.peer_errors.get(peer, "") is None) for peer in status.members if peer != status.node}
+    text = "1 if this node has a Raft connection to the member."
+    yield _labelled(GaugeMetricFamily, "horae_peer_reachable", text, "peer", peers)
     for name, text, value in (
+        ("horae_raft_quorum", "1 if this node can reach a majority of the members.", int(status.quorum)),
         ("horae_raft_term", "Current Raft term.", status.term),
         ("horae_raft_leader", "1 if this node is the Raft leader.", int(status.role is Role.LEADER)),
         ("horae_raft_commit_index", "Index of the last Raft entry known to be committed.", status.commit_index),

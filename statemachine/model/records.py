@@ -130,6 +130,8 @@ class Attempt(Record, frozen=True, kw_only=True):
     """The fencing token of an asynchronous completion, used to recognize a repeated request."""
     log_node: str | None = None
     """The node that stores the log, if the target sent its output to a node other than `node`."""
+    log_bytes: int | None = None
+    """Size of the log, or None if it was not reported. It tells a log that was lost from one that was empty."""
 
 
 class Lease(Record, frozen=True, kw_only=True):

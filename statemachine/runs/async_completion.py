@@ -67,6 +67,7 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
         return run
     detail = None if command.detail is None else command.detail[:DETAIL_LENGTH_MAX]
     attempt = _attempt_of(ctx, run, command.outcome, detail, token=command.token, log_node=command.log_node)
+    attempt = msgspec.structs.replace(attempt, log_bytes=command.log_bytes)
     log_bytes = run.log_bytes if command.log_bytes is None else command.log_bytes
     end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), log_bytes=log_bytes)
     return OK

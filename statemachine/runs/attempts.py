@@ -203,4 +203,5 @@ def _attempt_of(run: Run, command: Finish, started_ms: int, finished_ms: int) ->
         detail=None if command.detail is None else command.detail[:DETAIL_LENGTH_MAX],
         started_ms=started_ms,
         finished_ms=finished_ms,
+        log_bytes=command.log_bytes or 0,
     )

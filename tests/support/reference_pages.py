@@ -101,7 +101,7 @@ def sample_exposition() -> str:
         applied_index=1,
         last_index=1,
         quorum=True,
-        members=("n1",),
+        members=("n1", "n2"),
         disk_free_bytes=1,
     )
     metrics = Metrics(
@@ -111,6 +111,7 @@ def sample_exposition() -> str:
         waiting=lambda: 0,
         executors_up=lambda: {"http": True},
         skew_s=lambda nodes: 0.0,
+        stale_s=lambda: 0.0,
         loop_lag_s=lambda: 0.0,
         run_log_stats=lambda: RunLogStats(disk_bytes=0, archive=ArchiveStats()),
     )

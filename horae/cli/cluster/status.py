@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import math
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 
+from horae.cli.cluster.pause import describe_pause
+from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, fields, output_option, table
+from horae.cli.support.output import Json, fields, output_option, sanitize, table
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
@@ -18,7 +22,7 @@ if TYPE_CHECKING:
 @click.option(
     "--local",
     is_flag=True,
-    help="Show the status as the contacted node knows it, which may be out of date. Works without a quorum.",
+    help="Do not confirm the status with a majority. It may be out of date, but there is no wait for a quorum.",
 )
 @watch_option
 @server_option
@@ -26,31 +30,71 @@ if TYPE_CHECKING:
 def status(server: str, output: str | None, local: bool, watch: bool) -> None:
     """Show the cluster's nodes, leader, Raft term and last applied log index.
 
+    Without a quorum, the command shows what the contacted node knows and exits with 3.
+
     \b
     Examples:
       horae cluster status
       horae cluster status --local -o json
       horae cluster status --watch
     """
+    from httpapi.client.client import NoQuorum
 
     async def work(client: Client) -> Json:
-        return await client.cluster(consistency="local" if local else "linearizable")
+        if not local:
+            with suppress(NoQuorum):
+                return await client.cluster(consistency="linearizable")
+        return await client.cluster(consistency="local")
 
-    show_or_watch(server, work, output, _cluster, watch=watch)
+    view = show_or_watch(server, work, output, _cluster, watch=watch)
+    if view is not None and not view["quorum"]:
+        raise ClusterUnavailable(f"{describe_lost_quorum(view)}.\nRun `horae doctor` to find the cause.")
+
+
+def describe_lost_quorum(view: Json) -> str:
+    """Describe in one line which members a node without a quorum reaches, and how old its data is."""
+    members = [item for item in view["nodes"] if item["role"] in ("leader", "follower")]
+    reached = [item["node"] for item in members if item["reachable"]]
+    age = "it has no data" if view["stale_s"] is None else f"its data is up to {math.ceil(view['stale_s'])} s old"
+    counts = f"{len(reached)} of {len(members)} members ({', '.join(reached) or 'none'})"
+    return sanitize(f"No quorum: node {view['node']} reaches {counts}, and {age}")
+
+
+_YES_NO = {True: "yes", False: "no", None: "unknown"}
 
 
 def _cluster(view: Json) -> str:
+    view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
     head = fields([(name, value) for name, value in view.items() if name != "nodes"])
     columns = (
-        *("NODE", "ROLE", "LIVE", "HTTP", "RAFT", "BUCKETS", "RUNNING", "SLOTS", "APPLIED", "SKEW S", "DISK"),
+        *(
+            "NODE",
+            "ROLE",
+            "LIVE",
+            "REACHABLE",
+            "HTTP",
+            "RAFT",
+            "BUCKETS",
+            "RUNNING",
+            "SLOTS",
+            "APPLIED",
+            "SKEW S",
+            "DISK",
+        ),
         "VERSION",
     )
     rows = [
         (
-            *(item["node"], item["role"], "yes" if item["live"] else "no", item["http"], item["raft"], item["buckets"]),
+            *(item["node"], item["role"], _YES_NO[item["live"]], _YES_NO[item["reachable"]]),
+            *(item["http"], item["raft"], item["buckets"]),
             *(item["running"], item["slots"], item["applied_index"], item["skew_s"]),
             *("low" if item["disk_low"] else "ok", item["version"]),
         )
         for item in view["nodes"]
     ]
-    return f"{head}\n\n{table(columns, rows)}"
+    errors = [
+        sanitize(f"cannot connect to {item['node']}: {item['connection_error']}")
+        for item in view["nodes"]
+        if item["connection_error"]
+    ]
+    return "\n\n".join(filter(None, (head, table(columns, rows), "\n".join(errors))))

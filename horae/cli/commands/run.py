@@ -145,6 +145,7 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
     """Print the output of a run.
 
     With --follow, the command waits for the run to start and reports new attempts and the final state on stderr.
+    Exits with 1 if any of the log is lost or on an unreachable node. An empty log is not an error.
 
     \b
     Examples:
@@ -158,6 +159,8 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
     async def work(client: Client) -> None:
         async for event in client.follow_log(run_id, attempt=attempt):
             _print_event(event)
+            if event.name == "end" and (attempts := event.data.get("incomplete_attempts")):
+                raise CommandFailed(f"The log is incomplete: output of attempt {cell(attempts)} is not available.")
 
     call(server, work)
 

@@ -54,7 +54,7 @@ def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
     except (BadAddress, BadHeader) as error:
         raise click.UsageError(str(error)) from None
     except NoQuorum as error:
-        message = f"{sanitize(str(error))}\nRun `horae cluster status --local` to see one node's view of the cluster."
+        message = f"{sanitize(str(error))}\nRun `horae doctor` to find the cause."
         raise ClusterUnavailable(_with_outcome(message, error)) from None
     except Refused as error:
         message = _format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)

@@ -44,17 +44,19 @@ def show_or_watch(
     as_text: Callable[[Any], str],
     *,
     watch: bool,
-) -> None:
-    """Print the result of `work` once or, with `watch`, repeatedly until interrupted."""
+) -> Json | None:
+    """Print the result of `work` once and return it or, with `watch`, print it repeatedly until interrupted."""
     if not watch:
-        show(call(server, work), output, as_text)
-        return
+        result = call(server, work)
+        show(result, output, as_text)
+        return result
     is_terminal = sys.stdout is not None and sys.stdout.isatty()
     if not is_terminal and (output == "yaml" or wants_table(output)):
         raise click.UsageError(f"--watch with -o {output} requires a terminal. Omit -o to stream JSON lines.")
     # Ctrl-C is the normal way to stop watching.
     with suppress(KeyboardInterrupt), Terminal(as_text) if wants_table(output) else nullcontext(_Lines()) as screen:
         call(server, lambda client: poll_forever(client, work, screen))
+    return None
 
 
 async def poll_forever(

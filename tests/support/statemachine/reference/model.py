@@ -786,7 +786,9 @@ class Model:
             late = took_ms >= max(SECOND, 0.9 * job.timeout_s * SECOND)
             points = {AttemptOutcome.TIMED_OUT: 10, AttemptOutcome.SUCCEEDED: 5 if late else -5}
             self.score(job, points.get(command.outcome, 5 if late else 0))
-        run = self.end_attempt(run, command.outcome, started_ms, finished_ms, command.status)
+        run = self.end_attempt(
+            run, command.outcome, started_ms, finished_ms, command.status, log_bytes=command.log_bytes or 0
+        )
         run = self.set(run, log_bytes=command.log_bytes)
         self.after_attempt(run, command.outcome, self.retry_at(command))
         return c.PlainReply()
@@ -1053,6 +1055,7 @@ class Model:
             detail=command.detail,
             token=command.token,
             log_node=command.log_node,
+            log_bytes=command.log_bytes,
         )
         if command.log_bytes is not None:
             run = self.set(run, log_bytes=command.log_bytes)
