@@ -154,6 +154,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Notifications were dropped without being delivered
+      - alert: HoraeUpgradeIncomplete
+        expr: max(horae_cluster_version_max{job="horae"}) > max(horae_cluster_version{job="horae"})
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: Only some nodes have been upgraded, so the new release's features are still off
       - alert: HoraeJobsQuarantined
         expr: max(horae_jobs_quarantined{job="horae"}) > 0
         labels: {severity: critical}

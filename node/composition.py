@@ -114,7 +114,7 @@ def compose(
         keys=config.keys,
         log=deps.log,
         reads=Reads(reader=deps.reader, probe=runtime.probe),
-        proposer=Proposer(log=deps.log, clock=clock),
+        proposer=Proposer(log=deps.log, reader=deps.reader, clock=clock),
         clock=clock,
         new_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=deps.random.randbytes),
         random=deps.random.random,

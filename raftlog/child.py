@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogStartError
+from raftlog.base.errors import LogClosed, LogHalted, LogStartError
 from raftlog.ipc.client import LogClient
-from raftlog.process import READY, START_FAILED
+from raftlog.process import EXIT_UNSUPPORTED_VERSION, READY, START_FAILED
 
 logger = logging.getLogger(__name__)
 
@@ -31,7 +31,8 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
     process's standard error. Call this from a thread that lives as long as the node, because the kernel kills the child
     when that thread exits.
 
-    Raises LogStartError with the child's reason if it does not start, and LogClosed if it exits right afterwards.
+    Raises LogStartError with the child's reason if it does not start, LogClosed if it exits right afterwards, and
+    LogHalted if it does either because of the cluster version.
     """
     process = await asyncio.create_subprocess_exec(
         *argv, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE
@@ -39,15 +40,28 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
     try:
         await _wait_ready(process)
         client = await LogClient.connect(data_dir, config)
-    except LogStartError:
+    except (LogStartError, LogClosed):
         await _stop(process, timeout_s=STOP_TIMEOUT_S)  # it reported the reason and is exiting
+        check_halted(process.returncode)
         raise
     except BaseException:
         await _stop(process)
         raise
-    client.after_close(lambda: _stop(process, timeout_s=STOP_TIMEOUT_S))
+
+    async def stop() -> str:
+        end = await _stop(process, timeout_s=STOP_TIMEOUT_S)
+        client.exit_code = process.returncode
+        return end
+
+    client.after_close(stop)
     client.process_id = process.pid
     return client
+
+
+def check_halted(exit_code: int | None) -> None:
+    """Raise LogHalted if the exit code of a Raft process says that it does not support the cluster version."""
+    if exit_code == EXIT_UNSUPPORTED_VERSION:
+        raise LogHalted("this release does not support the cluster version; its data is intact (see the message above)")
 
 
 async def _wait_ready(process: asyncio.subprocess.Process) -> None:

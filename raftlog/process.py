@@ -50,6 +50,8 @@ EXIT_FATAL: Final = 70
 """The loop failed and the tick was not committed. A restart resumes from the last commit."""
 EXIT_STORAGE: Final = 74
 """The disk is full, failing or corrupt, and the tick was not committed. Restart after fixing the disk."""
+EXIT_UNSUPPORTED_VERSION: Final = 78
+"""This release does not support the cluster version, and the tick was not committed. Restart with one that does."""
 
 ApplierFactory = Callable[[Any], Applier]
 """A factory that creates the state machine from the lmdb.Environment. Called once, before any transaction."""
@@ -96,12 +98,17 @@ def database_path(data_dir: Path) -> Path:
 
 
 def run_raft_process(
-    settings: RaftProcessSettings, applier_factory: ApplierFactory, *, monotonic: Callable[[], float]
+    settings: RaftProcessSettings,
+    applier_factory: ApplierFactory,
+    *,
+    monotonic: Callable[[], float],
+    version_errors: tuple[type[Exception], ...] = (),
 ) -> int:
     """Run the Raft process until its node process disconnects, and return the exit code.
 
     Call this in a dedicated child (see `start_raft_process`) after setting up logging. It takes over signal handling
-    and standard output, and dies with its parent. `monotonic` is a clock in seconds.
+    and standard output, and dies with its parent. `monotonic` is a clock in seconds. `version_errors` are the
+    exceptions by which the applier reports a cluster version that it does not support.
     """
     _ignore_termination_signals()
     die_with_parent(os.getppid() if settings.parent is None else settings.parent)
@@ -114,6 +121,9 @@ def run_raft_process(
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
             return EXIT_DONE
+    except version_errors as error:
+        logger.critical("Raft process of %s is halting: %s", settings.node, error)
+        return EXIT_UNSUPPORTED_VERSION
     except Exception as error:
         return _broken(settings, error)
 
@@ -126,18 +136,19 @@ def _started(
     stack.enter_context(data_dir_locked(settings.data_dir))
     disk = LmdbDisk(database_path(settings.data_dir))
     stack.callback(disk.close)
+    applier = applier_factory(disk.environment)
     node = RaftNode(
         identity=settings.identity,
         config=settings.raft,
         disk=disk,
-        applier=applier_factory(disk.environment),
+        applier=applier,
         clock=monotonic,
         random=random.Random(),
     )
     stack.callback(node.close)
     gauge = DiskGauge(disk.environment, clock=monotonic, limits=settings.disk_limits)
     disk_monitor = DiskMonitor(node, measure=gauge, clock=monotonic, limits=settings.disk_limits)
-    peers = _peers(settings, disk_monitor, selector, monotonic)
+    peers = _peers(settings, disk_monitor, applier, selector, monotonic)
     server = LogServer(socket_path(settings.data_dir), node=disk_monitor, selector=selector, clock=monotonic)
     stack.callback(peers.close)
     stack.callback(server.close)
@@ -145,7 +156,11 @@ def _started(
 
 
 def _peers(
-    settings: RaftProcessSettings, node: PeerInput, selector: selectors.BaseSelector, monotonic: Callable[[], float]
+    settings: RaftProcessSettings,
+    node: PeerInput,
+    applier: Applier,
+    selector: selectors.BaseSelector,
+    monotonic: Callable[[], float],
 ) -> Peers:
     listen = None if settings.listen is None else parse_address(settings.listen)
     tls = None if settings.tls is None else RaftTls(settings.tls, monotonic)
@@ -161,6 +176,7 @@ def _peers(
             nonce=secrets.token_bytes,
             timeout_s=settings.raft.connection_timeout_s,
             tls=tls,
+            versions=applier.versions,
         )
     except OSError as error:
         raise LogStartError(f"cannot listen for peers on {listen}: {error.strerror}") from error

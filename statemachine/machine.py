@@ -20,6 +20,7 @@ from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
 from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
+from statemachine.cluster.upgrades import raise_version
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.history.outbox import report_notification
 from statemachine.history.retention import prune_runs
@@ -28,9 +29,10 @@ from statemachine.jobs.calendars import delete_calendar, put_calendar
 from statemachine.jobs.crud import delete_job, put_job
 from statemachine.jobs.fire import fire
 from statemachine.jobs.pause import pause_job, resume_job
+from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import Undecodable, decode_command, encode_reply
+from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_version, decode_command, encode_reply
 from statemachine.recovery.quarantine import release_quarantine
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
@@ -55,9 +57,11 @@ from statemachine.store.dedupe import (
 from statemachine.store.keys import U64
 from statemachine.store.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
+from statemachine.store.version_history import last_unsupported_index, read_history, read_version
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
 _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"]))
+_UPGRADE_REQUIRED = encode_reply(c.PlainReply(code="upgrade_required"))
 _REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
 
@@ -105,6 +109,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.AssignBuckets: assign_buckets,
     c.PauseCluster: pause_cluster,
     c.ResumeCluster: resume_cluster,
+    c.RaiseVersion: raise_version,
     c.PutTeam: put_team,
     c.DeleteTeam: delete_team,
     c.ReportNotification: report_notification,
@@ -132,12 +137,13 @@ class Machine:
     def __init__(self, environment: Any, on_failure: Callable[[ApplyFailure], None] = lambda _: None) -> None:
         """Open or create the tables; must not be called inside a write transaction of the environment.
 
-        `on_failure` receives each exception that was rolled back. Raises ValueError for an unknown state format, and
-        CorruptState if one of the smaller tables, which are verified now, is damaged."""
+        `on_failure` receives each exception that was rolled back. Raises ValueError for an unknown state format,
+        UnsupportedVersion, and CorruptState if one of the smaller tables, which are verified now, is damaged."""
         self._on_failure = on_failure
         self._environment = environment
         self._state = create_state(environment)
         with self.begin() as transaction:
+            cluster_version.check_supported(read_version(transaction, transaction.tables), "the data directory")
             verify_tables(transaction, START_PAGES_MAX)
 
     @contextmanager
@@ -153,18 +159,26 @@ class Machine:
         """Wrap an LMDB transaction for access to the active tables. After writing, call its `save`."""
         return self._state.active(transaction)
 
+    def versions(self) -> tuple[int, int, int]:
+        """Return this build's oldest and newest cluster version, and the committed one (0 if there is none yet)."""
+        with self.begin() as transaction:
+            history = read_history(transaction, transaction.tables)
+        return cluster_version.VERSION_MIN, cluster_version.VERSION_MAX, history[-1][0] if history else 0
+
     def applied_index(self, transaction: Any) -> int:
         """Return the index of the last applied entry, or 0 for an empty store."""
         state = self.wrap(transaction)
         return read_applied_index(state, state.tables)
 
     def unreplayable_index(self, transaction: Any, after: int) -> int | None:
-        """Return the index of the last entry after `after` that hit a bug on all replicas, or None.
+        """Return the index of the last entry after `after` that other nodes must not replay, or None.
 
-        Other nodes must not replay that entry: a release that fixes the bug would apply it differently.
+        Either the entry hit a bug on all replicas, and a release that fixes the bug would apply it differently, or it
+        has a cluster version that this release no longer supports.
         """
         state = self.wrap(transaction)
-        return last_confirmed_failure(state, state.tables, after)
+        unsupported = last_unsupported_index(state, state.tables)
+        return unsupported if unsupported > after else last_confirmed_failure(state, state.tables, after)
 
     def incarnation_of(self, transaction: Any, node: str) -> int:
         """Return the node's latest incarnation that has proposed anything, or 0."""
@@ -182,7 +196,11 @@ class Machine:
         tables = transaction.tables
         assert index == read_applied_index(transaction, tables) + 1, "entries are applied in order, each once"
         scrub_if_due(transaction)
-        applied = Applied(()) if proposal is None else self._apply_once(transaction, tables, index, proposal)
+        outer = APPLYING_VERSION.set(read_version(transaction, tables))
+        try:
+            applied = Applied(()) if proposal is None else self._apply_once(transaction, tables, index, proposal)
+        finally:
+            APPLYING_VERSION.reset(outer)
         transaction.put(APPLIED_KEY, U64.pack(index), db=tables.meta)
         transaction.save()
         return applied
@@ -214,8 +232,14 @@ class Machine:
         return StateCopy(self._environment, self._state)
 
     def receive(self, transaction: Any, chunk: bytes) -> bool:
-        """Write the next chunk of a snapshot to the standby tables. Return False if it is invalid or out of order."""
-        return write_chunk(self._state.standby(transaction), chunk)
+        """Write the next chunk of a snapshot to the standby tables. Return False if it is invalid or out of order.
+
+        Raise UnsupportedVersion if this build does not support the snapshot's cluster version.
+        """
+        standby = self._state.standby(transaction)
+        is_valid = write_chunk(standby, chunk)
+        cluster_version.check_supported(read_version(standby, standby.tables), "the snapshot")
+        return is_valid
 
     def install(self, transaction: Any, *, index: int) -> bool:
         """Activate the received snapshot. Return False, changing nothing, if it is incomplete or not at `index`."""
@@ -233,15 +257,15 @@ class Machine:
         return clear_tables(self._state.standby(transaction))
 
 
-def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | None]) -> list[bytes]:
-    replies = [_MALFORMED if command is None else _execute(ctx, command) for command in commands]
+def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> list[bytes]:
+    replies = [command if isinstance(command, bytes) else _execute(ctx, command) for command in commands]
     _dispatch(ctx)
     return replies
 
 
-def _recover(recovery: Recovery, commands: Sequence[c.Command | None]) -> list[bytes]:
+def _recover(recovery: Recovery, commands: Sequence[c.Command | bytes]) -> list[bytes]:
     """Apply the commands, maintenance and dispatch in separate transactions, so that one failure affects no other."""
-    replies = [_MALFORMED if command is None else _recover_command(recovery, command) for command in commands]
+    replies = [command if isinstance(command, bytes) else _recover_command(recovery, command) for command in commands]
     for step in recovery.deferred:
         recovery.run("maintenance", partial(_maintain, step=step))
     recovery.run("dispatch", _dispatch)
@@ -251,7 +275,8 @@ def _recover(recovery: Recovery, commands: Sequence[c.Command | None]) -> list[b
 def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
     recovery.proposer_ms = command.now_ms
     inner = _decode(command.command) if isinstance(command, c.Audited) else None
-    reply = recovery.run(str((inner or command).__struct_config__.tag), partial(_execute, command=command))
+    named = inner if isinstance(inner, c.Command) else command
+    reply = recovery.run(str(named.__struct_config__.tag), partial(_execute, command=command))
     if reply is not None:
         return reply
     failed = c.PlainReply(code="internal_error")
@@ -260,11 +285,14 @@ def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
     return encode_reply(failed)
 
 
-def _decode(data: bytes) -> c.Command | None:
+def _decode(data: bytes) -> c.Command | bytes:
+    """Return the command, or the reply that rejects it. The version comes first, so that all builds reply alike."""
+    if command_version(data) > APPLYING_VERSION.get():
+        return _UPGRADE_REQUIRED
     try:
         return decode_command(data)
     except Undecodable:
-        return None
+        return _MALFORMED
 
 
 def _execute(ctx: ApplyContext, command: c.Command) -> bytes:

@@ -112,6 +112,9 @@ class RecordingMachine:
         self._log = log
         self._charge = charge
 
+    def versions(self) -> tuple[int, int, int]:
+        return self._machine.versions()
+
     def applied_index(self, transaction: Any) -> int:
         return self._machine.applied_index(transaction)
 

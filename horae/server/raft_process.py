@@ -24,6 +24,7 @@ from raftlog.base.interface import Applier
 from raftlog.process import RaftProcessSettings, reject_start, run_raft_process
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.machine import Machine
+from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 
 GC_THRESHOLDS = (50_000, 20, 100)
@@ -100,7 +101,9 @@ def main(text: str) -> int:
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
         parent=settings.parent,
     )
-    return run_raft_process(log_settings, _applier, monotonic=SystemClock().monotonic)
+    return run_raft_process(
+        log_settings, _applier, monotonic=SystemClock().monotonic, version_errors=(UnsupportedVersion,)
+    )
 
 
 def _applier(environment: Any) -> Applier:

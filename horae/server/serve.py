@@ -50,10 +50,10 @@ from node.session.divergence import ReplicaDiverged
 from node.telemetry.log_format import set_up_logging
 from node.worker.tracing import AttemptTracer, open_tracer
 from raftlog.base.config import MIB, RaftConfig
-from raftlog.base.errors import LogError
-from raftlog.child import start_raft_process
+from raftlog.base.errors import LogError, LogHalted
+from raftlog.child import check_halted, start_raft_process
 from raftlog.ipc.client import LogClient
-from raftlog.process import database_path
+from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
 from statemachine.reader import StateReader
 
 LOGS_NAME = "logs"
@@ -84,6 +84,7 @@ class InvariantViolated(Exception):
 def run_node(settings: ServeSettings) -> int:
     """Run a node until SIGTERM or SIGINT. Return 0 after a clean shutdown, or 1 after a failure.
 
+    Return EXIT_UNSUPPORTED_VERSION if this release does not support the cluster version.
     Blocks and installs signal handlers. Raises ConfigError for invalid settings.
     """
     settings.validate()
@@ -98,6 +99,9 @@ def run_node(settings: ServeSettings) -> int:
             runner.run(_serve(settings, keys, tracer, tls))
     except StoppedEarly:
         return 0
+    except LogHalted as error:
+        logger.critical("node %s is exiting: %s", settings.node_id, error)
+        return EXIT_UNSUPPORTED_VERSION
     except StartError as error:
         logger.critical("%s", error)
         return 1
@@ -276,12 +280,14 @@ def _bind_api_port(address: str) -> socket.socket:
 
 @asynccontextmanager
 async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) -> AsyncIterator[LogClient]:
-    """Start the Raft process and yield its client. Raises StartError or StoppedEarly.
+    """Start the Raft process and yield its client. Raises StartError, StoppedEarly or LogHalted.
 
     A failure after a stop request counts as StoppedEarly: the same signal may have killed the starting Raft process.
     """
     try:
         log = await start_raft_process(command_line(settings), settings.data_dir, RaftConfig())
+    except LogHalted:
+        raise
     except (LogError, OSError) as error:
         if stop_requested.is_set():
             raise StoppedEarly from None
@@ -292,6 +298,7 @@ async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) 
         yield log
     finally:
         await log.close()
+        check_halted(log.exit_code)
 
 
 async def _close_all(executors: list[Executor]) -> None:

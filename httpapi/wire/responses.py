@@ -406,7 +406,9 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     skew_s: Annotated[float | None, doc("Seconds by which the node's clock is ahead of the other nodes'.")]
     draining: Annotated[bool, doc("True if the node accepts no new claims or buckets.")]
     disk_low: Annotated[bool, doc("True if the node's disk is nearly full.")]
-    version: Annotated[str, doc("Horae version.")]
+    version: Annotated[str, doc("Horae release that the node runs, or last ran.")]
+    cluster_version_min: Annotated[int | None, doc("Oldest cluster version that this release supports.")]
+    cluster_version_max: Annotated[int | None, doc("Newest cluster version that this release supports.")]
 
 
 class ClusterPauseResponse(ResponseBody, frozen=True, kw_only=True):
@@ -459,6 +461,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     stale_s: Annotated[float | None, doc("Maximum age of this data in seconds, or null if the node has no data.")]
     requires_tokens: Annotated[bool, doc("True if the cluster requires API tokens.")]
     disk_free_bytes: Annotated[int | None, doc("Free space for the responding node's data.")]
+    cluster_version: Annotated[int, doc("Cluster version. It rises once all nodes support a newer one.")]
     tzdata: Annotated[str, doc("Version of the time zone database.")]
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]

@@ -224,6 +224,10 @@ class StateView(
         """Return the cluster-wide pause state."""
         ...
 
+    def cluster_version(self) -> int:
+        """Return the cluster version. A node must check it before it proposes anything that is marked `since`."""
+        ...
+
     def requires_tokens(self) -> bool:
         """Return whether the cluster requires token authentication."""
         ...

@@ -26,6 +26,9 @@ class NodeView:
     skew_s: float | None
     version: str
     tzdata: str
+    cluster_version_min: int | None = None
+    cluster_version_max: int | None = None
+    """The cluster versions that the node's release supports. None if it never had a session."""
     draining: bool = False
     """True if the node takes no new claims or buckets, because it is drained or shutting down."""
     disk_low: bool = False
@@ -47,6 +50,7 @@ class ClusterView:
     """Upper bound on the age of the data. None if the node has no data."""
     requires_tokens: bool
     disk_free_bytes: int | None
+    cluster_version: int
     tzdata: str
     nodes: Sequence[NodeView]
     pause: ClusterPause | None = None

@@ -93,6 +93,10 @@ class Quarantined(Conflict):
     """The job is quarantined after an internal error. Delete it, or ask an admin to run `horae job release`."""
 
 
+class UpgradeRequired(Conflict):
+    """The request uses a feature that is available only after all nodes are upgraded."""
+
+
 class PreconditionFailed(HoraeError):
     """The resource has changed since the version in If-Match. Read it again and retry."""
 

@@ -1,4 +1,4 @@
-"""The loop that runs the coordinator and the repair scan on the leader."""
+"""The loop that runs the coordinator, the repair scan and the cluster version check on the leader."""
 
 from __future__ import annotations
 
@@ -9,13 +9,14 @@ from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import StateSource
+from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
 from node.leader.coordinator import Action, ActionDone, Coordinator
 from node.leader.repair import Repairer, RepairFinished
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
+from statemachine.cluster.upgrades import newest_versions
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import (
     HEALTHY,
@@ -23,12 +24,15 @@ from statemachine.protocol.commands import (
     AssignBuckets,
     Command,
     ExpireSession,
+    RaiseVersion,
     Repair,
     RepairReply,
     SessionReply,
     SuspectSession,
 )
 from statemachine.runs.indexes import RUN_ID_AT
+
+VERSION_CHECK_EVERY_S = 1.0
 
 logger = logging.getLogger(__name__)
 
@@ -45,6 +49,7 @@ class LeaderLoop:
         self._repairer = Repairer()
         self._finished_repairs: list[RepairFinished] = []
         self._term: int | None = None
+        self._version_check_s = float("-inf")
         self._done: list[ActionDone] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._wakeup = Wakeup()
@@ -83,10 +88,28 @@ class LeaderLoop:
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
             repair = self._repairer.step(now_s, now_ms, view, finished)
+            if now_s >= self._version_check_s:
+                self._version_check_s = now_s + VERSION_CHECK_EVERY_S
+                self._check_version(now_ms, view, status.members)
         for action in actions:
             self._spawn(self._propose(action))
         if repair is not None:
             self._spawn(self._repair(repair))
+
+    def _check_version(self, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
+        """Raise the cluster version if all members and live workers support a newer one."""
+        version = min(newest_versions(view.sessions(), members).values(), default=0)
+        if version > view.cluster_version():
+            self._spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
+
+    async def _raise_version(self, command: RaiseVersion) -> None:
+        try:
+            reply = await self._propose_once(command, Lane.WORK)
+        except LogError as error:
+            logger.warning("failed to raise the cluster version to %d: %s", command.version, error)
+        else:
+            if reply.code == "ok":
+                logger.info("raised the cluster version to %d", command.version)
 
     def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(call)

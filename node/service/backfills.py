@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from hashlib import blake2b
 from typing import Any, Unpack
 
 from node.cron.schedule import instant_text
@@ -23,6 +22,7 @@ from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan, parse_args
 from node.service.core.base import BaseService
+from node.service.core.idempotency import request_digest
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
@@ -68,7 +68,6 @@ class Backfills(BaseService):
         own_args = None if args is None else parse_args(args)
         now_ms = self._clock.wall_ms()
         _check_range(from_ms, to_ms, now_ms)
-        body = f"backfill\0{job_id}\0{from_ms}\0{to_ms}\0{overlap_policy}\0".encode() + (own_args or b"")
         command = StartBackfill(
             now_ms=now_ms,
             backfill_id=self._deps.new_id(),
@@ -78,7 +77,9 @@ class Backfills(BaseService):
             args=own_args,
             overlap_policy=overlap_policy,
             idempotency_key=idempotency_key,
-            body_digest=blake2b(body, digest_size=16).digest(),
+            body_digest=request_digest(
+                "backfill", job_id=job_id, from_ms=from_ms, to_ms=to_ms, overlap_policy=overlap_policy, args=own_args
+            ),
         )
         reply = await self._proposer.propose(command)
         if reply.code == "unknown_job":

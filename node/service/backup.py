@@ -26,6 +26,7 @@ from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
+from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.reader import StateReader
 from statemachine.store.snapshot import StateCopy
@@ -203,6 +204,8 @@ def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
         disk.commit()
         init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)
         disk.commit()
+    except UnsupportedVersion as error:
+        raise BadBackup(str(error)) from None
     finally:
         disk.close()
     return header

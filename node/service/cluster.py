@@ -70,6 +70,7 @@ class Cluster(BaseService):
             quorum = status.quorum or consistency == "linearizable"
             nodes = self._node_views(status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S)
             stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
+            cluster_version = view.cluster_version()
             pause = view.scheduling().pause
         return ClusterView(
             cluster_id=self._deps.identity.cluster_id,
@@ -82,6 +83,7 @@ class Cluster(BaseService):
             requires_tokens=requires_tokens,
             disk_free_bytes=status.disk_free_bytes,
             pause=pause,
+            cluster_version=cluster_version,
             tzdata=self._deps.identity.tzdata,
             nodes=[
                 replace(member, applied_index=read.applied_index) if member.node == self._node else member
@@ -227,6 +229,8 @@ class Cluster(BaseService):
                 disk_low=node in status.low_disks,
                 skew_s=skews_s.get(node),
                 version=session.version,
+                cluster_version_min=session.version_min if session.incarnation else None,
+                cluster_version_max=session.version_max if session.incarnation else None,
                 tzdata=session.tzdata,
             )
             for node, session in sorted(sessions.items())

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from hashlib import blake2b
 from typing import Any, Unpack
 
 import msgspec
@@ -48,6 +47,7 @@ from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_p
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
 from node.service.core.base import BaseService
 from node.service.core.cursors import encode_cursor
+from node.service.core.idempotency import request_digest
 from node.service.core.job_listing import find_jobs, listing_of
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
@@ -205,7 +205,7 @@ class Jobs(BaseService):
             args=own_args,
             overlap_policy=overlap_policy,
             idempotency_key=idempotency_key,
-            body_digest=_digest(f"run{job_id}", own_args or b"", overlap_policy or ""),
+            body_digest=request_digest("run", job_id=job_id, args=own_args, overlap_policy=overlap_policy),
         )
         reply = await self._proposer.propose(command)
         _check_reply(job_id, reply)
@@ -244,7 +244,7 @@ class Jobs(BaseService):
                 reason=reason,
                 expected_version=expected_version,
                 idempotency_key=idempotency_key,
-                body_digest=_digest("pause", job_id, reason or ""),
+                body_digest=request_digest("pause", job_id=job_id, reason=reason or None),
             )
 
         return await self._change(job_id, expected_version, command, "The job was paused")
@@ -267,7 +267,7 @@ class Jobs(BaseService):
                 first_due_ms=point.first_due_ms,
                 skip=point.skip,
                 idempotency_key=idempotency_key,
-                body_digest=_digest("resume", job_id, since),
+                body_digest=request_digest("resume", job_id=job_id, since=None if since == "now" else since),
             )
 
         return await self._change(job_id, expected_version, command, "The job was resumed")
@@ -362,14 +362,8 @@ class Jobs(BaseService):
 
 
 def digest_of(request: JobRequest) -> bytes:
-    """Return a fingerprint of a request that does not depend on JSON formatting or key order."""
-    body = msgspec.structs.replace(request, idempotency_key=None)
-    return _digest(msgspec.json.encode(body, order="deterministic"))
-
-
-def _digest(*parts: str | bytes) -> bytes:
-    data = b"\0".join(part.encode() if isinstance(part, str) else part for part in parts)
-    return blake2b(data, digest_size=16).digest()
+    """Return a fingerprint of a request that does not depend on JSON formatting, key order or defaulted fields."""
+    return request_digest("create", job=msgspec.structs.replace(request, idempotency_key=None))
 
 
 def _job_view(view: ReadView, job: Job) -> JobView:

@@ -14,6 +14,7 @@ from node.session.clock_skew import ClockSkews
 from node.session.lease import Open, Opened, OpenFailed, Renew, Renewed, RenewFailed, SessionEvent
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Command, ExpireSession, OpenSession, RenewSession, SessionReply
@@ -102,6 +103,8 @@ class SessionClient:
             slots=self._config.slots,
             ahead=self._config.ahead,
             version=self._version,
+            version_min=VERSION_MIN,
+            version_max=VERSION_MAX,
             tzdata=self._tzdata,
             kind_slots=self._kind_slots,
             tags=dict(self._config.tags),

@@ -16,6 +16,7 @@ from node.base.isolation import error_counts
 from node.runlogs.store import RunLogStats
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
+from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import Counters
 
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
@@ -28,6 +29,7 @@ class StateGauges:
     """Values read from the replicated state for one scrape."""
 
     counters: Counters
+    cluster_version: int = 0
     queue_depth: Mapping[int, int] = field(default_factory=dict)
     """Unclaimed queued runs, by priority."""
     unplaceable: int = 0
@@ -176,6 +178,8 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
     )
     for name, text, value in (
         ("horae_runs_unplaceable", "Queued runs that no live node can run.", gauges.unplaceable),
+        ("horae_cluster_version", "The cluster version, which decides what features are on.", gauges.cluster_version),
+        ("horae_cluster_version_max", "Newest cluster version that this node supports.", VERSION_MAX),
         ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
         ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),

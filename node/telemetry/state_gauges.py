@@ -25,6 +25,7 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGa
         now = now_ms()
         return StateGauges(
             counters=view.counters(),
+            cluster_version=view.cluster_version(),
             queue_depth=dict(enumerate(view.queue_depth())),
             due_not_queued=_due_before(view, now),
             jobs_overdue=_due_before(view, now - OVERDUE_AFTER_MS),

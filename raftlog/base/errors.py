@@ -47,6 +47,10 @@ class LogStartError(LogError):
     """The log cannot start, for example because the data belongs to another cluster or has an unknown format."""
 
 
+class LogHalted(LogError):
+    """The Raft process exited because its release does not support the cluster version. Its data is intact."""
+
+
 class MessageRejected(LogError):
     """A peer sent an invalid message. The message had no effect, and the connection must be closed."""
 

@@ -91,11 +91,15 @@ class StateSnapshot(Protocol):
 class Applier(Protocol):
     """The replicated state machine, as used by the log.
 
-    All methods except `open_snapshot` run in the tick's write transaction and must not raise on any input. An exception
-    is treated as a violated invariant and stops the process before the tick is committed.
+    All methods except `versions` and `open_snapshot` run in the tick's write transaction and must not raise on any
+    input. An exception is treated as a violated invariant and stops the process before the tick is committed.
 
     A snapshot from another node is received into a staging area, which is not part of the state until `install`.
     """
+
+    def versions(self) -> tuple[int, int, int]:
+        """Return the oldest and newest cluster version supported, and that of the committed state (0 if none)."""
+        ...
 
     def applied_index(self, transaction: Transaction) -> int:
         """Return the index of the last applied entry, or 0 for an empty store."""

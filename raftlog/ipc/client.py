@@ -48,6 +48,8 @@ class LogClient(asyncio.Protocol):
         """Create an unconnected client. Use `connect` or `start_raft_process` instead."""
         self.process_id: int | None = None
         """The ID of the Raft process, if it is a child of this process."""
+        self.exit_code: int | None = None
+        """The exit code of the Raft process, if it is a child of this process. Set by `close`."""
         self.end = "exit status unknown"
         """A description of the Raft process's exit status, set by `close`."""
         self._loop = asyncio.get_running_loop()

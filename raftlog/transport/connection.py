@@ -17,6 +17,7 @@ from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake
 from raftlog.transport.framed_socket import FramedSocket
 from raftlog.transport.tls import TlsLayer
 from raftlog.transport.tls_socket import TlsFramedSocket
+from raftlog.transport.versions import Versions, check_versions
 
 OUTGOING_BYTES_MAX = 16 * 1024 * 1024
 """Maximum bytes buffered for a slow peer. Beyond this the connection is closed, and Raft resends later."""
@@ -36,7 +37,10 @@ class ConnectionOwner(Protocol):
 
 
 class Connection:
-    """A peer connection, established once `session` is set. It runs over TLS if `layer` is given."""
+    """A peer connection, established once `session` is set. It runs over TLS if `layer` is given.
+
+    With `versions`, the first authenticated frame in each direction lists the sender's cluster versions.
+    """
 
     def __init__(
         self,
@@ -48,10 +52,12 @@ class Connection:
         *,
         remote: str,
         layer: TlsLayer | None = None,
+        versions: Callable[[], Versions] | None = None,
     ) -> None:
         self.session: Session | None = None
         self.opened_s = self.sent_s = self._heard_s = clock()
         self._handshake = handshake
+        self._versions = versions
         self._owner = owner
         self._clock = clock
         self._remote = remote
@@ -121,6 +127,11 @@ class Connection:
         self._socket.write(self._handshake.start())
 
     def _advance_handshake(self, content: bytes) -> None:
+        if self._handshake.session is not None and self._versions is not None:
+            session = self._handshake.session
+            check_versions(self._versions(), session.peer, unpack(session.verifier.verify(content)))
+            self._establish()
+            return
         try:
             response = self._handshake.receive(unpack(content))
         except SecretRejected as error:
@@ -130,10 +141,18 @@ class Connection:
         if response is not None:
             self._socket.write(response)
             self._socket.flush()
-        if self._handshake.session is not None and not self.is_closed:
-            self.session = self._handshake.session
-            self._socket.raise_frame_limit(FRAME_BYTES_MAX)
-            self._owner.established(self)
+        if self._handshake.session is None or self.is_closed:
+            return
+        if self._versions is None:
+            self._establish()
+        else:
+            self._socket.write(self._handshake.session.signer.sign(pack(list(self._versions()))))
+            self._socket.flush()
+
+    def _establish(self) -> None:
+        self.session = self._handshake.session
+        self._socket.raise_frame_limit(FRAME_BYTES_MAX)
+        self._owner.established(self)
 
     def _send_body(self, body: bytes) -> None:
         assert self.session is not None, "the peer must be authenticated"

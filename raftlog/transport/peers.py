@@ -24,6 +24,7 @@ from raftlog.transport.link import PING_PERIOD_S, Link
 from raftlog.transport.listener import Listener
 from raftlog.transport.log_throttle import ThrottledLog
 from raftlog.transport.tls import RaftTls
+from raftlog.transport.versions import Versions
 
 logger = logging.getLogger(__name__)
 
@@ -64,6 +65,7 @@ class Peers:
         nonce: Callable[[int], bytes],
         timeout_s: float,
         tls: RaftTls | None = None,
+        versions: Callable[[], Versions] | None = None,
     ) -> None:
         self._credentials = credentials
         self._node = node
@@ -73,6 +75,7 @@ class Peers:
         self._nonce = nonce
         self._timeout_s = timeout_s
         self._tls = tls
+        self._versions = versions
         self._stopping = False
         self._isolated = False
         self._warnings = ThrottledLog(logger, clock)
@@ -277,7 +280,14 @@ class Peers:
         handshake = DialerHandshake(self._credentials, link.peer, self._nonce(NONCE_BYTES))
         layer = None if self._tls is None else self._tls.dialing(link.address.host)
         link.connection = Connection(
-            sock, self._selector, handshake, self, self._clock, remote=str(link.address), layer=layer
+            sock,
+            self._selector,
+            handshake,
+            self,
+            self._clock,
+            remote=str(link.address),
+            layer=layer,
+            versions=self._versions,
         )
 
     def _not_dialled(self, link: Link, reason: str) -> None:
@@ -304,7 +314,9 @@ class Peers:
             return
         handshake = AcceptorHandshake(self._credentials, self._may_dial, self._nonce(NONCE_BYTES))
         layer = None if self._tls is None else self._tls.accepting()
-        connection = Connection(sock, self._selector, handshake, self, self._clock, remote=host, layer=layer)
+        connection = Connection(
+            sock, self._selector, handshake, self, self._clock, remote=host, layer=layer, versions=self._versions
+        )
         self._unauthenticated[connection] = None
         if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
             next(iter(self._unauthenticated)).close("too many unauthenticated connections", rejected=True)

@@ -26,6 +26,7 @@ from statemachine.model.shared_limits import within_share
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     Undecodable,
+    command_version,
     decode_audit_entry,
     decode_backfill,
     decode_calendar,
@@ -51,6 +52,8 @@ class _Subject(NamedTuple):
 
 def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     """Apply the wrapped command, record its outcome and return its reply."""
+    if command_version(command.command) > ctx.version:  # Not recorded, because older builds cannot decode it.
+        return c.PlainReply(code="upgrade_required")
     try:
         inner = decode_command(command.command)
     except Undecodable:

@@ -9,7 +9,6 @@ import msgspec
 from statemachine.model.fields import limit_errors
 from statemachine.model.limits import INT_MAX, TEAM_LENGTH_MAX, TEAMS_MAX, WEIGHT_MAX
 from statemachine.model.records import Team
-from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import DeleteTeam, PutTeam, TeamReply
 from statemachine.store.apply_context import ApplyContext
@@ -60,6 +59,6 @@ _CHECKS: tuple[tuple[str, Callable[[Team], bool]], ...] = (
     ("team", lambda team: 1 <= len(team.team) <= TEAM_LENGTH_MAX and "\0" not in team.team),
     ("max_concurrent", lambda team: _is_count(team.max_concurrent)),
     ("weight", lambda team: 1 <= team.weight <= WEIGHT_MAX),
-    ("target_types", lambda team: len(team.target_types or ()) <= len(TARGET_TYPES)),
+    ("target_types", lambda team: len(set(team.target_types or ())) == len(team.target_types or ())),
     ("max_jobs", lambda team: _is_count(team.max_jobs)),
 )

@@ -12,6 +12,7 @@ from itertools import islice
 import msgspec
 
 from statemachine.access.grants import require_tokens
+from statemachine.cluster.upgrades import set_first_version
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
@@ -45,6 +46,7 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
             _end(ctx, node_state)
     if command.requires_tokens:
         require_tokens(ctx.transaction, ctx.tables)
+    set_first_version(ctx, command.version_min)
     ctx.add_session(_session_of(ctx, command))
     _announce(ctx, command, 0)
     return SessionReply()
@@ -173,6 +175,8 @@ def _session_of(ctx: ApplyContext, command: OpenSession) -> Session:
         opened_ms=command.now_ms,
         off_at_ms=ctx.off_at_ms(command.now_ms),
         version=command.version,
+        version_min=command.version_min,
+        version_max=command.version_max,
         tzdata=command.tzdata,
         kind_slots=command.kind_slots,
         tags=command.tags,

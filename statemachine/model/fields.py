@@ -44,7 +44,8 @@ def doc(description: str, title: str | None = None, **limits: float) -> msgspec.
 
 def field_doc(struct: type[msgspec.Struct], name: str) -> Any:
     """Return the `doc` annotation of a field, to reuse it where the field has another type or default."""
-    return next(field.type.__metadata__[0] for field in msgspec.structs.fields(struct) if field.name == name)
+    annotations = next(field.type.__metadata__ for field in msgspec.structs.fields(struct) if field.name == name)
+    return next(item for item in annotations if isinstance(item, msgspec.Meta))
 
 
 def limit_errors(struct: msgspec.Struct, prefix: str = "") -> list[ErrorAt]:
@@ -63,7 +64,8 @@ def _checks(kind: type[msgspec.Struct]) -> list[tuple[str, Any, _Check]]:
     checks = []
     for field in msgspec.structs.fields(kind):
         if get_origin(field.type) is Annotated:
-            inner, meta = get_args(field.type)
+            inner, *annotations = get_args(field.type)
+            meta = next((item for item in annotations if isinstance(item, msgspec.Meta)), msgspec.Meta())
             if meta.extra:
                 check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra)
                 checks.append((field.name, field.default, check))

@@ -291,6 +291,9 @@ class Session(Record, frozen=True, kw_only=True):
     """Target types that the node currently cannot run. It gets no claims for them."""
     off_at_ms: int | None = None
     """The cluster time at which the node last reported a skewed clock. None if its latest report was not skewed."""
+    version_min: int = 1
+    version_max: int = 1
+    """The cluster versions that the node's build supports. `version` is its release."""
 
 
 class BucketOwner(Record, frozen=True, kw_only=True):

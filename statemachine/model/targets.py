@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, get_args
 
 import msgspec
 
+from statemachine.model.cluster_version import VERSION_FIRST, since, version_of
 from statemachine.model.fields import doc
 from statemachine.model.limits import DAY_S
 
@@ -167,7 +168,9 @@ TARGET_TYPES: tuple[str, ...] = tuple(
 if TYPE_CHECKING:
     TargetType = str
 else:
-    TargetType = Literal[TARGET_TYPES]
+    _NEWER = [kind for kind in get_args(Target) if version_of(kind) > VERSION_FIRST]
+    _MARKS = [since(version_of(kind), kind.__struct_config__.tag) for kind in _NEWER]
+    TargetType = Annotated[Literal[TARGET_TYPES], *_MARKS] if _MARKS else Literal[TARGET_TYPES]
 
 
 def host_of(url: str) -> str:

@@ -1,12 +1,24 @@
-"""Encoding of commands, replies, events and records: one format version byte, then MessagePack."""
+"""Encoding of commands, replies, events and records: one format version byte, then MessagePack.
+
+A command that needs a cluster version above the first is prefixed with that version, which every build can read.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from struct import Struct
 from typing import Any, TypeVar
 
 import msgspec
 
+from statemachine.model.cluster_version import (
+    VERSION_FIRST,
+    VERSION_MAX,
+    as_of_version,
+    newest_feature,
+    versioned_fields,
+)
 from statemachine.model.records import (
     FORMAT_VERSION,
     AuditEntry,
@@ -35,11 +47,20 @@ from statemachine.protocol.commands import AnyCommand, AnyEvent, AnyReply, Comma
 T = TypeVar("T")
 
 _VERSION = bytes((FORMAT_VERSION,))
-_encode = msgspec.msgpack.Encoder().encode
+_pack = msgspec.msgpack.Encoder().encode
+_NEWER = b"v"
+_NEWER_PREFIX = Struct(">cH")
+
+APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
+"""The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
 class Undecodable(ValueError):
     """The bytes have an unknown format version or are malformed."""
+
+
+def _encode(value: Any) -> bytes:
+    return _pack(as_of_version(value, APPLYING_VERSION.get()) if versioned_fields(value.__class__) else value)
 
 
 def encode(value: Any) -> bytes:
@@ -65,7 +86,18 @@ def decoder_of(kind: Any) -> Callable[[bytes], Any]:
 
 
 def encode_command(command: Command) -> bytes:
-    return _VERSION + _encode(command)
+    data, version = _VERSION + _encode(command), newest_feature(command).version
+    return data if version == VERSION_FIRST else _NEWER_PREFIX.pack(_NEWER, version) + data
+
+
+def command_version(data: bytes) -> int:
+    """Return the cluster version that an encoded command needs, even if this build cannot decode the command."""
+    return int.from_bytes(data[1 : _NEWER_PREFIX.size]) if data[:1] == _NEWER else VERSION_FIRST
+
+
+def decode_command(data: bytes) -> AnyCommand:
+    """Decode a command. Raise Undecodable on failure."""
+    return _decode_command(data[_NEWER_PREFIX.size :] if data[:1] == _NEWER else data)
 
 
 def encode_reply(reply: Reply) -> bytes:
@@ -76,7 +108,7 @@ def encode_event(event: AnyEvent) -> bytes:
     return _VERSION + _encode(event)
 
 
-decode_command: Callable[[bytes], AnyCommand] = decoder_of(AnyCommand)
+_decode_command: Callable[[bytes], AnyCommand] = decoder_of(AnyCommand)
 decode_reply: Callable[[bytes], AnyReply] = decoder_of(AnyReply)
 decode_event: Callable[[bytes], AnyEvent] = decoder_of(AnyEvent)
 

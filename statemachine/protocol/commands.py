@@ -467,6 +467,9 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     down: Down = ()
     requires_tokens: bool = False
     """Turn authentication on for the whole cluster."""
+    version_min: Count = 1
+    version_max: Count = 1
+    """The cluster versions that the node's build supports. `version` is its release."""
 
 
 class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
@@ -508,6 +511,16 @@ class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
     """`remaining` is True if an ended session has more claims to revoke."""
 
     remaining: bool = False
+
+
+class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise_version"):
+    """Raise the cluster version. It never falls, so a version that is not higher is ignored.
+
+    Rejected with `upgrade_required` unless the Raft `members` and all live nodes support the version.
+    """
+
+    version: Count
+    members: Annotated[tuple[NodeId, ...], Meta(min_length=1)]
 
 
 class BucketMove(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -751,6 +764,7 @@ AnyCommand = (
     | SuspectSession
     | ExpireSession
     | AssignBuckets
+    | RaiseVersion
     | PutTeam
     | DeleteTeam
     | ReportNotification
@@ -798,6 +812,7 @@ AnyEvent = (
 
 ERROR_CODES = {
     "malformed": "the command cannot be decoded or exceeds a limit",
+    "upgrade_required": "the command needs a cluster version that not all nodes support",
     "unknown_job": "no such job, or it is deleted",
     "internal_error": "the command raised an unexpected exception and was rolled back",
     "quarantined": "the job is quarantined",

@@ -108,6 +108,7 @@ from statemachine.store.schedule_cursor import (
 from statemachine.store.snapshot import digest_of
 from statemachine.store.tables import Tables, read_applied_index
 from statemachine.store.usage import TeamUse, read_use
+from statemachine.store.version_history import read_version
 
 DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
@@ -417,6 +418,9 @@ class ReadView:
         if len(rows) == BUCKETS:
             return [decoded[value] for value in rows.values()]
         return [decoded.get(rows.get(U16.pack(bucket)), NO_OWNER) for bucket in range(BUCKETS)]
+
+    def cluster_version(self) -> int:
+        return read_version(self._transaction, self._tables)
 
     def clock_ms(self) -> int | None:
         """Return the cluster clock as of the last command, or None before the first session."""

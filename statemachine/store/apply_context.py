@@ -15,6 +15,7 @@ import msgspec
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
 from statemachine.model.records import BucketOwner, Counters, Job, RollupEntry, Run, Scheduling, Session, Team
 from statemachine.protocol.codec import (
+    APPLYING_VERSION,
     decode_bucket,
     decode_counters,
     decode_job,
@@ -112,6 +113,8 @@ class ApplyContext:
         self.transaction = transaction
         self.tables = tables
         self.proposer = proposer
+        self.version = APPLYING_VERSION.get()
+        """The cluster version. New behaviour must depend on it, as in `if ctx.version >= 2`."""
         self.subject: str | None = None
         """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
         self.items = 0

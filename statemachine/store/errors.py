@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import lmdb
 
+from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.protocol.codec import Undecodable
 
 
@@ -18,7 +19,9 @@ def is_local_error(error: BaseException) -> bool:
     """Return whether the error comes from this machine (I/O, memory, corruption), so other replicas may not see it."""
     if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
         return False
-    return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | Undecodable | CorruptState)
+    return isinstance(
+        error, lmdb.Error | OSError | MemoryError | SystemError | UnsupportedVersion | Undecodable | CorruptState
+    )
 
 
 @contextmanager

@@ -1,6 +1,6 @@
 """Read and write snapshots of the whole state in chunks, and compute its digest.
 
-A chunk is msgpack `[[table, [key, value, key, value, ...]], ...]`, ordered by table name and key. Values include
+A chunk is msgpack `[[table, [key, value, key, value, ...]], ...]`, in the order of TABLE_NAMES and keys. Values include
 their checksums, and the last chunk ends with `["#digest", [digest]]`; the sender and the receiver verify both. A
 snapshot is a read transaction, so it does not block the writer.
 """
@@ -138,7 +138,8 @@ def digest_of(transaction: Any, tables: Tables) -> str:
     """Return a hex digest of every row of every table. Replicas at the same applied index have the same digest."""
     digest = blake2b(digest_size=16)
     for name in TABLE_NAMES:
-        digest.update(name.encode() + b"\n")
+        if transaction.stat(getattr(tables, name))["entries"]:  # A newer build may have more tables, which are empty.
+            digest.update(name.encode() + b"\n")
         for key, value in transaction.cursor(db=getattr(tables, name)):
             digest.update(_LENGTHS.pack(len(key), len(value)) + key + value)
     return digest.hexdigest()

@@ -38,6 +38,7 @@ LATE_KEY = b"late"
 LATE_UNMATCHED_KEY = b"late_unmatched"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
+VERSIONS_KEY = b"cluster_versions"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -94,7 +95,8 @@ class Tables:
     rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py)
 
 
-TABLE_NAMES = tuple(sorted(field.name for field in fields(Tables)))
+TABLE_NAMES = ("meta", *sorted(field.name for field in fields(Tables) if field.name != "meta"))
+"""In snapshot order. `meta` is first, so that a recipient sees the cluster version before any table it may not know."""
 
 
 def open_environment(path: Any, *, readonly: bool = False) -> Any:

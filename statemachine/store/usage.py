@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 
 from statemachine.model.records import Run
-from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64
 from statemachine.store.tables import TURN_KEY, Tables
 
-_NO_CLAIMS = (0,) * len(TARGET_TYPES)
+_NO_CLAIMS = (0,) * (KIND_MASK + 1)
+"""One count for every possible target code, so that a new target type does not change the stored bytes."""
 
 
 class TeamUse(msgspec.Struct, array_like=True):
@@ -35,12 +35,6 @@ class TeamUse(msgspec.Struct, array_like=True):
     """Sequence number of the team's last turn at dispatch; the lowest wins a tie. A turn lasts `weight` claims."""
     turn_claims: int = 0
     """Claims made in the current turn."""
-
-    def __post_init__(self) -> None:
-        # The record may have been written before a target type was added.
-        for due, ahead in self.claims.values():
-            due += _NO_CLAIMS[len(due) :]
-            ahead += _NO_CLAIMS[len(ahead) :]
 
     def claims_on(self, node: str, ahead: bool) -> Sequence[int]:
         """Return the team's claims in one pool of a node, indexed like TARGET_TYPES."""

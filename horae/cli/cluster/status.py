@@ -13,6 +13,7 @@ from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, fields, output_option, sanitize, table
 from horae.cli.support.watch import show_or_watch, watch_option
+from statemachine.model.cluster_version import format_range
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -63,6 +64,11 @@ def describe_lost_quorum(view: Json) -> str:
 _YES_NO = {True: "yes", False: "no", None: "unknown"}
 
 
+def _supported_versions(node: Json) -> str | None:
+    lowest, highest = node["cluster_version_min"], node["cluster_version_max"]
+    return None if highest is None else format_range(lowest, highest)
+
+
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
     head = fields([(name, value) for name, value in view.items() if name != "nodes"])
@@ -81,14 +87,14 @@ def _cluster(view: Json) -> str:
             "SKEW S",
             "DISK",
         ),
-        "VERSION",
+        *("VERSION", "SUPPORTS"),
     )
     rows = [
         (
             *(item["node"], item["role"], _YES_NO[item["live"]], _YES_NO[item["reachable"]]),
             *(item["http"], item["raft"], item["buckets"]),
             *(item["running"], item["slots"], item["applied_index"], item["skew_s"]),
-            *("low" if item["disk_low"] else "ok", item["version"]),
+            *("low" if item["disk_low"] else "ok", item["version"], _supported_versions(item)),
         )
         for item in view["nodes"]
     ]

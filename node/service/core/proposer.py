@@ -14,6 +14,7 @@ from node.interface import (
     AuditAction,
     Conflict,
     DiskFull,
+    FieldError,
     HoraeError,
     Invalid,
     OutcomeUnknown,
@@ -25,13 +26,16 @@ from node.interface import (
     Unauthorized,
     Unavailable,
 )
-from node.interface.errors import TargetNotGranted
+from node.interface.errors import TargetNotGranted, UpgradeRequired
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
+from statemachine.cluster.upgrades import newest_versions
+from statemachine.model.cluster_version import newest_feature
 from statemachine.model.limits import NAME_LENGTH_MAX, WORD_LENGTH_MAX
 from statemachine.protocol import commands
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Audited, Command, NoteAction
+from statemachine.reader import StateReader
 
 T = TypeVar("T")
 
@@ -45,7 +49,8 @@ NOT_AUDITED = (commands.Complete, commands.Heartbeat)
 class Proposer:
     """A proposer of commands on behalf of the current caller."""
 
-    def __init__(self, *, log: Log, clock: Clock) -> None:
+    def __init__(self, *, log: Log, reader: StateReader, clock: Clock) -> None:
+        self._reader = reader
         self._log = log
         self._clock = clock
         self._client_lane = SharedLimit("pending changes", CLIENT_BYTES_MAX)
@@ -64,7 +69,22 @@ class Proposer:
             raise HoraeError("The request caused an internal error and was rolled back. See the node's log.")
         if reply.code == "token_required":
             raise Unauthorized
+        if reply.code == "upgrade_required":
+            raise self._upgrade_required(command)
         return reply
+
+    def _upgrade_required(self, command: Command) -> UpgradeRequired:
+        """Return the error that names the command's newest feature and the nodes that do not support it."""
+        version, path = newest_feature(command)
+        with self._reader.read_view() as view:
+            versions = newest_versions(view.sessions(), self._log.status.members)
+        outdated = ", ".join(sorted(node for node, newest in versions.items() if newest < version))
+        remedy = f"Upgrade these nodes first: {outdated}." if outdated else "The upgrade is finishing; retry shortly."
+        message = f"requires cluster version {version}"
+        if not path:
+            return UpgradeRequired(f"This operation {message}. {remedy}")
+        path = path.partition(".")[2] or path  # The request has no wrapper such as PutJob's `job`.
+        return UpgradeRequired(f"The value of `{path}` {message}. {remedy}", [FieldError(path=path, message=message)])
 
     async def audit(self, verb: AuditAction, about: str = "") -> None:
         """Write an audit entry for an action that is not a command. Call this before performing the action."""

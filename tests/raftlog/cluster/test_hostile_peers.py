@@ -52,6 +52,7 @@ class Attacker:
         self.send(frame(handshake.receive(await self.receive()) or b"", 4096))
         handshake.receive(await self.receive())
         assert handshake.session is not None
+        self.send(frame(handshake.session.signer.sign(pack([1, 1, 1])), 4096))
         return handshake.session
 
     async def is_closed(self) -> bool:

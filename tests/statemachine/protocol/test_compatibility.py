@@ -10,10 +10,9 @@ import pytest
 from statemachine.model import records
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Attempt, AttemptOutcome, Job, Record, Run, RunKind, RunState, Team
-from statemachine.model.targets import TARGET_TYPES, HttpTarget, NoopTarget
+from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol import commands, events
 from statemachine.protocol.codec import Undecodable, decode_command, decode_job, decoder_of, encode
-from statemachine.store.usage import TeamUse
 from tests.support.statemachine.driver import VERSION, a_job, tick
 
 ATTEMPT = Attempt(attempt=1, node="n1", outcome=AttemptOutcome.FAILED)
@@ -115,9 +114,3 @@ def test_job_defaults_never_change() -> None:
 
 def test_stored_job_outside_the_current_limits_is_readable() -> None:
     assert decode_job(encode(a_job(max_retries=1_000_000))).max_retries == 1_000_000
-
-
-def test_claim_counts_from_before_a_new_target_type_are_padded() -> None:
-    use = decoder_of(TeamUse)(VERSION + msgspec.msgpack.encode([1, 1, 0, 0, {"n1": [[1], [0]]}]))
-    assert use.claims_on("n1", False) == [1] + [0] * (len(TARGET_TYPES) - 1)
-    assert use.claims_on("n1", True) == [0] * len(TARGET_TYPES)

@@ -30,6 +30,9 @@ class ChainApplier:
     def database(self, transaction: Any, *, staging: bool = False) -> Any:
         return self._databases[(transaction.get(b"which", b"0", db=self._which) == b"1") != staging]
 
+    def versions(self) -> tuple[int, int, int]:
+        return 1, 1, 1
+
     def applied_index(self, transaction: Any) -> int:
         return self._get(transaction, b"index", 0)
 

@@ -56,6 +56,7 @@ COMMANDS: list[c.Command] = [
     c.Repair(now_ms=1, items=(c.RepairItem(table="timers", key=b"k"),)),
     c.ReportNotification(now_ms=1, at_ms=2, number=3, error="no"),
     c.AssignBuckets(now_ms=1, moves=(c.BucketMove(bucket=1, expected_epoch=0, node=None),)),
+    c.RaiseVersion(now_ms=1, version=1, members=("n1",)),
     c.PutTeam(now_ms=1, team=Team(team="t", max_concurrent=2, max_jobs=3), expected_version=0),
     c.DeleteTeam(now_ms=1, team="t"),
     c.CreateToken(now_ms=1, token=Token(token_id="T", name="ci", role="viewer", digest=b"d" * 32)),

@@ -1,0 +1,170 @@
+"""The cluster versions that this build supports, and `since`, which declares when a feature was introduced.
+
+The cluster version selects what the state machine accepts, does and stores. See "Stored formats" in DESIGN.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import Any, NamedTuple, TypeVar, get_args
+
+import msgspec
+from msgspec import NODEFAULT, UNSET, Struct
+
+VERSION_FIRST = 1
+"""The version of everything that has no `since`."""
+VERSION_MIN = 1
+"""The oldest cluster version whose behaviour this build reproduces. A new cluster starts at this version."""
+VERSION_MAX = 1
+"""The newest cluster version that this build supports."""
+
+Class = TypeVar("Class", bound=type)
+
+
+class UnsupportedVersion(Exception):
+    """A log entry or a state has a cluster version that this build does not support. The data is not corrupt."""
+
+
+def check_supported(version: int, source: str) -> None:
+    """Raise UnsupportedVersion unless this build supports `version`. `source` names the data, as in "the snapshot"."""
+    if not VERSION_MIN <= version <= VERSION_MAX:
+        remedy = "install a newer release" if version > VERSION_MAX else "upgrade one release at a time"
+        raise UnsupportedVersion(
+            f"{source} requires cluster version {version}, but this release supports "
+            f"{format_range(VERSION_MIN, VERSION_MAX)}; {remedy} (docs/runbooks/upgrade.md)"
+        )
+
+
+def format_range(lowest: int, highest: int) -> str:
+    return str(lowest) if lowest == highest else f"{lowest}-{highest}"
+
+
+class since:  # noqa: N801  (reads like `doc` in annotations)
+    """A declaration that something exists only from a cluster version on.
+
+        owner: Annotated[str | None, since(2)] = None            # a field
+        mode: Annotated[Literal["a", "b"], since(2, "b")] = "a"  # a value of a Literal
+
+        @since(2)                                                # a command, reply, record or target type
+        class Rename(Command): ...
+
+        @since(2, "parked")                                      # a value of an enum
+        class RunState(StrEnum): ...
+
+    Until then, commands that use it are rejected, and the field is not stored.
+    """
+
+    def __init__(self, version: int, *values: str) -> None:
+        self.version = version
+        self.values = values
+
+    def __call__(self, kind: Class) -> Class:
+        _CLASS_MARKS.setdefault(kind, []).append(self)
+        return kind
+
+
+_CLASS_MARKS: dict[Any, list[since]] = {}
+
+
+class Feature(NamedTuple):
+    """The newest thing that a value uses. `path` is its field, such as `job.target.url`, or "" for the value itself."""
+
+    version: int
+    path: str = ""
+
+
+class VersionedField(NamedTuple):
+    """A struct field that is newer than VERSION_FIRST, or that can hold something newer."""
+
+    name: str
+    default: Any
+    version: int
+    values: Mapping[str, int]
+    """The versions of its enum or Literal values."""
+
+
+_NOTHING_NEW = Feature(VERSION_FIRST)
+
+
+def version_of(kind: Any) -> int:
+    """Return the cluster version that introduced a class."""
+    return max((mark.version for mark in _CLASS_MARKS.get(kind, ()) if not mark.values), default=VERSION_FIRST)
+
+
+@cache
+def versioned_fields(kind: Any) -> tuple[VersionedField, ...]:
+    """Return the fields of a struct class that depend on the cluster version. Any other class has none."""
+    if not issubclass(kind, Struct):
+        return ()
+    found = []
+    for field in msgspec.structs.fields(kind):
+        parts = list(_parts(field.type))
+        classes = [part for part in parts if isinstance(part, type)]
+        marks = [part for part in parts if isinstance(part, since)]
+        marks += [mark for part in classes for mark in _CLASS_MARKS.get(part, ()) if mark.values]
+        if marks or any(version_of(part) > VERSION_FIRST or versioned_fields(part) for part in classes):
+            default = field.default if field.default_factory is NODEFAULT else field.default_factory()
+            version = max((mark.version for mark in marks if not mark.values), default=VERSION_FIRST)
+            values = {value: mark.version for mark in marks for value in mark.values}
+            found.append(VersionedField(field.name, default, version, values))
+    return tuple(found)
+
+
+def _parts(annotation: Any) -> Iterator[Any]:
+    yield annotation
+    for argument in get_args(annotation):
+        yield from _parts(argument)
+
+
+def newest_feature(value: Struct) -> Feature:
+    """Return the newest feature that a struct uses. A field that has its default value is not used."""
+    kind = type(value)
+    newest = Feature(version_of(kind)) if kind in _CLASS_MARKS else _NOTHING_NEW
+    for field in versioned_fields(kind):
+        content = getattr(value, field.name)
+        if content != field.default:
+            for feature in (Feature(field.version), *_features_in(content, field.values)):
+                if feature.version > newest.version:
+                    newest = Feature(feature.version, f"{field.name}.{feature.path}".rstrip("."))
+    return newest
+
+
+def _features_in(content: Any, values: Mapping[str, int]) -> Iterator[Feature]:
+    if isinstance(content, Struct):
+        yield newest_feature(content)
+    elif isinstance(content, str):
+        yield Feature(values.get(content, VERSION_FIRST))
+    elif isinstance(content, tuple | list | dict):
+        for item in content.values() if isinstance(content, dict) else content:
+            yield from _features_in(item, values)
+
+
+def as_of_version(value: Any, version: int) -> Any:
+    """Return a stand-in for `value` that encodes to the same bytes on every build that supports `version`.
+
+    It omits the fields that are newer than `version`, and the `since` fields that have their default value.
+    """
+    if isinstance(value, tuple | list):
+        return [as_of_version(item, version) for item in value]
+    if isinstance(value, dict):
+        return {key: as_of_version(item, version) for key, item in value.items()}
+    fields = versioned_fields(value.__class__)
+    if not fields:
+        return value
+    config, changes = value.__struct_config__, {}
+    for field in fields:
+        content = getattr(value, field.name)
+        if field.version > version or (field.version > VERSION_FIRST and content == field.default):
+            changes[field.name] = field.default if config.array_like else UNSET
+        elif content and content is not field.default:  # `omit_defaults` would write a converted default.
+            changes[field.name] = as_of_version(content, version)
+    value = msgspec.structs.replace(value, **changes)
+    if not config.array_like:
+        return value
+    items = list(msgspec.structs.astuple(value))
+    for field in reversed(fields):
+        if field.version == VERSION_FIRST or items[-1] != field.default:
+            break
+        items.pop()
+    return items if config.tag is None else [config.tag, *items]
