@@ -160,6 +160,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Only some nodes have been upgraded, so the new release's features are still off
+      - alert: HoraeStateDigestMismatch
+        expr: horae_state_digest_mismatches{job="horae"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.instance }} differs from that of other nodes"
+      - alert: HoraeStateScrubOverdue
+        expr: changes(horae_state_scrub_timestamp_seconds{job="horae"}[1d]) == 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not finished verifying its stored records for a day or more"
       - alert: HoraeJobsQuarantined
         expr: max(horae_jobs_quarantined{job="horae"}) > 0
         labels: {severity: critical}

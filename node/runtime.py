@@ -21,7 +21,7 @@ from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews
-from node.session.divergence import check_replica
+from node.session.divergence import watch_replica
 from node.session.lease import SetDraining
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
@@ -50,7 +50,6 @@ from statemachine.protocol.events import (
     StopRequested,
 )
 
-REPLICA_CHECK_EVERY_S = 0.5
 PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5
 """Time allowed for pending run log uploads at shutdown. The remaining logs are uploaded after the next start."""
@@ -158,7 +157,7 @@ class Runtime:
             loops = [
                 group.create_task(loop)
                 for loop in (
-                    self._watch_replica(),
+                    watch_replica(self._source, self._config.node, lambda: self._log.status.members),
                     self.worker.run(),
                     self.worker.reconciliation.run(),
                     self._ticks.run(),
@@ -285,12 +284,6 @@ class Runtime:
                 "tzdata mismatch: node %s uses %s and this node uses %s; install the same version on all nodes",
                 *(session.node, session.tzdata, self._tzdata),
             )
-
-    async def _watch_replica(self) -> None:
-        while True:
-            with self._source.view() as view:
-                check_replica(view, self._config.node)
-            await asyncio.sleep(REPLICA_CHECK_EVERY_S)
 
     async def _prune_forever(self) -> None:
         await self._logs.start()

@@ -250,7 +250,9 @@ class Machine:
 
     def pause_restored(self, transaction: Any, reason: str) -> None:
         """Pause the state of a new cluster before its first start. Every member must do the same."""
-        pause_restored(transaction, self.tables(transaction), reason)
+        state = self.wrap(transaction)
+        pause_restored(state, state.tables, reason)
+        state.save()
 
     def discard(self, transaction: Any) -> bool:
         """Clear part of the standby tables. Return whether they are now empty."""

@@ -406,6 +406,11 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     skew_s: Annotated[float | None, doc("Seconds by which the node's clock is ahead of the other nodes'.")]
     draining: Annotated[bool, doc("True if the node accepts no new claims or buckets.")]
     disk_low: Annotated[bool, doc("True if the node's disk is nearly full.")]
+    digest_matches: Annotated[
+        bool | None, doc("True if the node's state digest equals the responding node's. Null if not compared yet.")
+    ]
+    digest_index: Annotated[int | None, doc("Raft log index at which the digests were last compared.")]
+    scrubbed_at: Annotated[Instant | None, doc("When the node last finished verifying all of its stored records.")]
     version: Annotated[str, doc("Horae release that the node runs, or last ran.")]
     cluster_version_min: Annotated[int | None, doc("Oldest cluster version that this release supports.")]
     cluster_version_max: Annotated[int | None, doc("Newest cluster version that this release supports.")]

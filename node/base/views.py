@@ -11,8 +11,11 @@ from statemachine.model.records import (
     Backfill,
     BucketOwner,
     Calendar,
+    Counters,
+    DigestReport,
     Job,
     Notification,
+    ReplicaCheck,
     Run,
     Scheduling,
     Secret,
@@ -240,9 +243,11 @@ class StateView(
         """Return the node's latest session, live or not."""
         ...
 
-    def commands_failed_at(self, index: int) -> int | None:
-        """Return the number of commands rolled back up to a log index, or None if it is no longer known."""
-        ...
+    def counters(self) -> Counters: ...
+
+    def digest_report(self) -> DigestReport: ...
+
+    def replica_checks(self) -> Mapping[str, ReplicaCheck]: ...
 
     def owned_buckets(self, node: str) -> Mapping[int, int]:
         """Return the epoch of each bucket that the node owns."""

@@ -33,6 +33,11 @@ class NodeView:
     """True if the node takes no new claims or buckets, because it is drained or shutting down."""
     disk_low: bool = False
     """True if the node's disk is nearly full, as far as the responding node knows."""
+    digest_matches: bool | None = None
+    """Whether the node's state digest at `digest_index` equals the responding node's. None if not compared yet."""
+    digest_index: int | None = None
+    scrubbed_ms: int | None = None
+    """When the node last finished verifying all of its rows."""
     kind_slots: Mapping[str, int] = field(default_factory=dict)
     """Slot limits by target type. 0 means that the node cannot run that type."""
     tags: Mapping[str, str] = field(default_factory=dict)

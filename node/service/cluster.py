@@ -208,6 +208,7 @@ class Cluster(BaseService):
         for node in set(status.members) - set(sessions):
             sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))
         buckets = Counter(owner.node for owner in view.buckets())
+        checks = view.replica_checks()
         skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live and is_current])
         reachable = {node: _is_reachable(node, status) for node in sessions}
         return [
@@ -228,6 +229,9 @@ class Cluster(BaseService):
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,
                 skew_s=skews_s.get(node),
+                digest_matches=checks[node].matches if node in checks else None,
+                digest_index=checks[node].report.index if node in checks else None,
+                scrubbed_ms=checks[node].report.scrubbed_ms if node in checks else None,
                 version=session.version,
                 cluster_version_min=session.version_min if session.incarnation else None,
                 cluster_version_max=session.version_max if session.incarnation else None,

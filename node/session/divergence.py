@@ -1,31 +1,62 @@
-"""Detect that this node's replica has diverged from the others, and stop the node.
+"""Watch this node's replica, and stop the node if it is damaged or has diverged from a majority of the members.
 
-A bug makes a command fail on every replica, but damaged data makes it fail on only one. Each session renewal therefore
-reports the sender's count of failed commands, and each node compares that count with its own.
+statemachine/cluster/digests.py compares the digests. Without a majority, no node can tell which replica is wrong, so a
+mismatch is only reported.
 """
 
 from __future__ import annotations
 
-from node.base.views import StateView
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+
+from node.base.views import StateSource
+from statemachine.model.records import ReplicaCheck
+from statemachine.store.errors import CorruptState
+
+CHECK_EVERY_S = 0.5
+
+logger = logging.getLogger(__name__)
 
 
-class ReplicaDiverged(Exception):
-    """This node's state differs from the other members' state."""
+class ReplicaDiverged(CorruptState):
+    """This node's state differs from the state of a majority of the members."""
 
 
-def check_replica(view: StateView, node: str) -> None:
-    """Raise ReplicaDiverged if every other live member disagrees with this replica.
+async def watch_replica(source: StateSource, node: str, members: Callable[[], Collection[str]]) -> None:
+    """Run until this replica has diverged, or any read has found damage; then raise CorruptState."""
+    # Older comparisons may describe another cluster: the one that this state was backed up or recovered from.
+    with source.view() as view:
+        start_index = view.applied_index()
+    logged: Collection[str] = ()
+    while True:
+        with source.view() as view:
+            checks = view.replica_checks()
+        mismatches = {
+            peer: check
+            for peer, check in checks.items()
+            if peer != node and not check.matches and check.report.index >= start_index
+        }
+        check_majority(mismatches, members())
+        for peer, check in mismatches.items():
+            if peer not in logged:
+                logger.error(
+                    "state digest mismatch: node %s differs from this node at log index %d; see docs/quarantine.md",
+                    *(peer, check.report.index),
+                )
+        logged = mismatches.keys()
+        await asyncio.sleep(CHECK_EVERY_S)
 
-    With only one other live member there is no majority, and the replica with more failures stops."""
-    surplus = []
-    for peer in view.sessions():
-        if peer.node != node and peer.live and peer.takes_buckets:
-            own = view.commands_failed_at(peer.applied_index)
-            if own is None or own == peer.commands_failed:
-                return
-            surplus.append(own - peer.commands_failed)
-    if len(surplus) > 1 or sum(surplus) > 0:
-        raise ReplicaDiverged(
-            "this replica and the other members failed on different log entries, so its data is damaged or it runs a "
-            "different version; replace this node (docs/quarantine.md)"
-        )
+
+def check_majority(mismatches: Mapping[str, ReplicaCheck], members: Collection[str]) -> None:
+    """Raise ReplicaDiverged if most members reported one digest for one index, and it is not this replica's."""
+    agreeing = defaultdict(list)
+    for peer, check in mismatches.items():
+        if peer in members:
+            agreeing[check.report.index, check.report.digest].append(peer)
+    for (index, _), peers in agreeing.items():
+        if len(peers) > len(members) // 2:
+            raise ReplicaDiverged(
+                f"the state digest at log index {index} differs from that of most members ({', '.join(peers)})"
+            )

@@ -119,7 +119,7 @@ class SessionClient:
     async def _renew(self, action: Renew, notify: Notify) -> None:
         with self._source.view() as view:
             applied_index = view.applied_index()
-            commands_failed = view.commands_failed_at(applied_index) or 0
+            commands_failed, digest = view.counters().commands_failed, view.digest_report()
             if not self._tokens_logged and view.requires_tokens():
                 self._tokens_logged = True
                 logger.info("the cluster requires tokens; this is permanent and applies to every node")
@@ -132,6 +132,7 @@ class SessionClient:
             applied_index=applied_index,
             running=self._running(),
             commands_failed=commands_failed,
+            digest=digest,
             down=self._down_now(),
         )
         try:

@@ -47,6 +47,8 @@ class StateGauges:
     lmdb_used_bytes: int = 0
     lmdb_map_bytes: int = 0
     live_nodes: Collection[str] = ()
+    digest_mismatches: int = 0
+    scrubbed_ms: int = 0
 
 
 class Metrics:
@@ -186,6 +188,12 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_cluster_paused", "1 if the whole cluster is paused.", int(gauges.paused)),
         ("horae_notifications_pending", "Notifications waiting for delivery.", gauges.notifications_pending),
         ("horae_lmdb_used_bytes", "Space used in the LMDB database.", gauges.lmdb_used_bytes),
+        ("horae_state_digest_mismatches", "Live nodes whose state differs from this node's.", gauges.digest_mismatches),
+        (
+            "horae_state_scrub_timestamp_seconds",
+            "Unix time at which this node last finished verifying all of its stored records, or 0.",
+            gauges.scrubbed_ms // 1000,
+        ),
         ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", gauges.lmdb_map_bytes),
     ):
         yield GaugeMetricFamily(name, text, value=value)

@@ -22,7 +22,8 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGa
     """Read all values from one read view."""
     space = reader.space()
     with reader.read_view() as view:
-        now = now_ms()
+        now, checks = now_ms(), view.replica_checks()
+        live_nodes = [session.node for session in view.sessions() if session.live]
         return StateGauges(
             counters=view.counters(),
             cluster_version=view.cluster_version(),
@@ -36,7 +37,9 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGa
             unplaceable=unplaceable(view),
             slow_targets=len(view.slow_targets()),
             team_claims=_team_claims(view),
-            live_nodes=[session.node for session in view.sessions() if session.live],
+            live_nodes=live_nodes,
+            digest_mismatches=sum(not checks[node].matches for node in live_nodes if node in checks),
+            scrubbed_ms=view.digest_report().scrubbed_ms or 0,
         )
 
 

@@ -12,6 +12,7 @@ from itertools import islice
 import msgspec
 
 from statemachine.access.grants import require_tokens
+from statemachine.cluster.digests import record_report
 from statemachine.cluster.upgrades import set_first_version
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
@@ -54,6 +55,8 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
 
 def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
     """Renew a live session. A repeat of the last renewal succeeds; an older renewal is rejected."""
+    if command.digest is not None:  # First, because a diverged replica may have the wrong sessions.
+        record_report(ctx, command.node, command.digest)
     node_state = ctx.nodes.get(command.node)
     if node_state is not None and command.incarnation < node_state.session.incarnation:
         return PlainReply(code="stale_incarnation")

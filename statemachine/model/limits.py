@@ -160,8 +160,6 @@ RECOVERY_STEP_ITEMS = 20
 """Amount charged to RECOVERY_ITEMS_MAX for each rollback, in addition to the jobs and runs that it processed."""
 RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
-FAILED_ENTRIES_KEPT_MAX = 10_000
-"""Failed log entries remembered for comparing replicas."""
 ROLLUP_MAX = 2048
 """Results rolled up per renewal: about 30 ms. A three-node cluster renews twice a second."""
 PRUNED_RUNS_MAX = 512

@@ -243,6 +243,24 @@ class KeyReport(Record, frozen=True, kw_only=True):
     """True if the file on disk is unusable, so that the node still uses an earlier one."""
 
 
+class DigestReport(Record, frozen=True, kw_only=True):
+    """A node's state digest at a checkpoint (cluster/digests.py). `index` is 0 before the first checkpoint."""
+
+    index: Annotated[int, msgspec.Meta(ge=0)]
+    digest: Annotated[bytes, msgspec.Meta(max_length=32)]
+    scrubbed_ms: int | None = None
+    """The cluster time at which the node last finished verifying all of its rows."""
+
+
+class ReplicaCheck(Record, frozen=True, kw_only=True):
+    """A node's latest report, and whether it matches this replica's digest at the same index."""
+
+    report: DigestReport
+    matches: bool
+    repeats: int = 1
+    """The number of times that the node has reported this checkpoint."""
+
+
 class Session(Record, frozen=True, kw_only=True):
     """A node's lease, with the capacity that the node offers."""
 

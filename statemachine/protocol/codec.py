@@ -32,6 +32,7 @@ from statemachine.model.records import (
     JobStats,
     Notification,
     Proposer,
+    ReplicaCheck,
     RollupEntry,
     Run,
     Scheduling,
@@ -115,6 +116,8 @@ decode_event: Callable[[bytes], AnyEvent] = decoder_of(AnyEvent)
 decode_job: Callable[[bytes], Job] = decoder_of(Job)
 decode_run: Callable[[bytes], Run] = decoder_of(Run)
 decode_session: Callable[[bytes], Session] = decoder_of(Session)
+decode_replica_check: Callable[[bytes], ReplicaCheck] = decoder_of(ReplicaCheck)
+decode_checkpoints: Callable[[bytes], list[tuple[int, bytes]]] = decoder_of(list[tuple[int, bytes]])
 decode_target_score: Callable[[bytes], TargetScore] = decoder_of(TargetScore)
 decode_team: Callable[[bytes], Team] = decoder_of(Team)
 decode_backfill: Callable[[bytes], Backfill] = decoder_of(Backfill)

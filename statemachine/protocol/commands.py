@@ -41,7 +41,7 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
 )
-from statemachine.model.records import AttemptOutcome, Calendar, Job, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Job, Secret, Team, Token
 from statemachine.protocol.events import (
     BucketsMoved,
     ClusterPaused,
@@ -484,8 +484,9 @@ class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
     running: Count = 0
     """The number of attempts in progress on the node. Informational."""
     commands_failed: Count = 0
-    """The node's `Counters.commands_failed` at `applied_index`. Other nodes compare it with their own."""
+    """The node's `Counters.commands_failed` at `applied_index`. Shows that a failure hit every replica."""
     down: Down = ()
+    digest: DigestReport | None = None
 
 
 class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant, requires_tokens
+from statemachine.cluster.digests import own_report
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
 from statemachine.history.rollup import read_stats
@@ -34,11 +35,13 @@ from statemachine.model.records import (
     BucketOwner,
     Calendar,
     Counters,
+    DigestReport,
     DueEntry,
     IdempotencyEntry,
     Job,
     JobStats,
     Notification,
+    ReplicaCheck,
     Run,
     RunState,
     Scheduling,
@@ -57,6 +60,7 @@ from statemachine.protocol.codec import (
     decode_idempotency,
     decode_job,
     decode_notification,
+    decode_replica_check,
     decode_run,
     decode_secret,
     decode_session,
@@ -69,7 +73,6 @@ from statemachine.protocol.codec import (
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.repair import RepairScan, find_stuck
 from statemachine.queries.upcoming import upcoming_ms
-from statemachine.recovery.rollback import commands_failed_at
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.keys import (
@@ -433,9 +436,14 @@ class ReadView:
         dead = {key.decode(): U64.unpack(value)[0] for key, value in self._scan_prefix(self._tables.dead_counts, b"")}
         return replace(read_counters(self._transaction, self._tables), dead_by_team=dead)
 
-    def commands_failed_at(self, index: int) -> int | None:
-        """Return `Counters.commands_failed` as of a past log index, or None if it is no longer known."""
-        return commands_failed_at(self._transaction, self._tables, index)
+    def digest_report(self) -> DigestReport:
+        """Return this replica's digest at the latest checkpoint, and the time of its last complete scrub."""
+        return own_report(self._transaction, self._tables)
+
+    def replica_checks(self) -> dict[str, ReplicaCheck]:
+        """Return each node's latest digest report, compared with this replica."""
+        rows = self._scan_prefix(self._tables.replica_checks, b"")
+        return {key.decode(): decode_replica_check(value) for key, value in rows}
 
     # Teams and access
 

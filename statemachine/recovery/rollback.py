@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from statemachine.model.limits import FAILED_ENTRIES_KEPT_MAX, RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
+from statemachine.model.limits import RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.protocol.codec import decode_session
 from statemachine.recovery.quarantine import quarantine_job, unschedule
 from statemachine.runs.abort import abort_run
@@ -20,7 +20,7 @@ from statemachine.runs.overlap import abort_parked
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step, read_counters
 from statemachine.store.errors import is_local_error
 from statemachine.store.keys import U64, job_id_of
-from statemachine.store.tables import Tables
+from statemachine.store.tables import LAST_FAILURE_KEY, Tables
 
 T = TypeVar("T")
 
@@ -142,23 +142,8 @@ class Recovery:
 
 
 def _record_failures(ctx: ApplyContext, *, index: int, count: int) -> None:
-    table = ctx.tables.failed_entries
-    before = read_counters(ctx.transaction, ctx.tables).commands_failed
-    ctx.transaction.put(U64.pack(index), U64.pack(before), db=table)
+    ctx.transaction.put(LAST_FAILURE_KEY, U64.pack(index), db=ctx.tables.meta)
     ctx.count("commands_failed", count)
-    if ctx.transaction.stat(table)["entries"] > FAILED_ENTRIES_KEPT_MAX:
-        cursor = ctx.transaction.cursor(db=table)
-        cursor.first()
-        cursor.delete()
-
-
-def commands_failed_at(transaction: Any, tables: Tables, index: int) -> int | None:
-    """Return the value that `Counters.commands_failed` had at a past log index, or None if it is no longer known."""
-    cursor = transaction.cursor(db=tables.failed_entries)
-    if not cursor.set_range(U64.pack(index + 1)):
-        return read_counters(transaction, tables).commands_failed
-    before = int(U64.unpack(cursor.value())[0])
-    return before if before == 0 or cursor.prev() else None
 
 
 def last_confirmed_failure(transaction: Any, tables: Tables, after: int) -> int | None:
@@ -167,8 +152,8 @@ def last_confirmed_failure(transaction: Any, tables: Tables, after: int) -> int 
     A failure is confirmed once all live members report the same failure count. Until then, it may be caused by
     corruption of this replica, whose state must not be sent to others in a snapshot.
     """
-    cursor = transaction.cursor(db=tables.failed_entries)
-    if not cursor.last() or (index := int(U64.unpack(cursor.key())[0])) <= after:
+    index = int(U64.unpack(transaction.get(LAST_FAILURE_KEY, U64.pack(0), db=tables.meta))[0])
+    if index <= after:
         return None
     sessions = (decode_session(value) for _, value in transaction.cursor(db=tables.sessions))
     reported = {session.commands_failed for session in sessions if session.live and session.takes_buckets}

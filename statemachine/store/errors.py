@@ -11,7 +11,7 @@ from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.protocol.codec import Undecodable
 
 
-class CorruptState(Exception):
+class CorruptState(lmdb.CorruptedError):
     """This node's copy of the state is damaged, or has diverged from the other replicas. Never quotes a value."""
 
 
@@ -20,7 +20,7 @@ def is_local_error(error: BaseException) -> bool:
     if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
         return False
     return isinstance(
-        error, lmdb.Error | OSError | MemoryError | SystemError | UnsupportedVersion | Undecodable | CorruptState
+        error, lmdb.Error | OSError | MemoryError | SystemError | UnsupportedVersion | Undecodable
     )
 
 

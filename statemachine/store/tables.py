@@ -32,6 +32,8 @@ APPLIED_KEY = b"applied_index"
 COUNTERS_KEY = b"counters"
 DEPTH_KEY = b"queue_depth"
 CLOCK_KEY = b"clock"
+CHECKPOINTS_KEY = b"checkpoints"
+LAST_FAILURE_KEY = b"last_failure"
 TURN_KEY = b"turn"
 OUTBOX_KEY = b"outbox"
 LATE_KEY = b"late"
@@ -51,7 +53,6 @@ class Tables:
     job_names: Any  # digests of name, team → job_id
     team_jobs: Any  # team \0 job_id → nothing
     quarantine: Any  # job_id → nothing
-    failed_entries: Any  # log index → Counters.commands_failed before that entry
     teams: Any  # team → Team
     targets: Any  # digests of team, target name → TargetScore, if it is not 0
     team_use: Any  # team → TeamUse
@@ -80,6 +81,7 @@ class Tables:
     outbox_counts: Any  # team \0 → number of its pending notifications
     sessions: Any  # node → Session
     ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke
+    replica_checks: Any  # node → ReplicaCheck
     buckets: Any  # bucket → BucketOwner
     idempotency: Any  # digests of team, key → IdempotencyEntry
     idempotency_times: Any  # created_ms, key → nothing
@@ -161,6 +163,8 @@ class State:
         """Turn LMDB's own reports of a damaged file into a recorded CorruptState."""
         try:
             yield
+        except CorruptState:
+            raise
         except (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.ProblemError) as error:
             self.damage.append(CorruptState(f"state database: {error}"))
             raise self.damage[-1] from error

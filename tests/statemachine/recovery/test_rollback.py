@@ -16,7 +16,6 @@ from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_audit_entry, encode_command
-from statemachine.recovery import rollback
 from statemachine.store.keys import run_id_of
 from tests.support.planted_bugs import plant_bug
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
@@ -240,20 +239,11 @@ def test_a_local_error_propagates_for_a_quarantined_job(machine: Driver, plant: 
         machine.renew(renewal=1)
 
 
-def test_past_failure_counts_are_kept_up_to_a_limit(
-    owned: Driver, plant: Plant, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def counts() -> list[int | None]:
-        with owned.read_view() as view:
-            return [view.commands_failed_at(index) for index in range(first, owned.index + 1)]
-
-    monkeypatch.setattr(rollback, "FAILED_ENTRIES_KEPT_MAX", 2)
-    plant("machine._apply_commands", "")  # fails only when the entry is applied as a whole
-    first = owned.index
+def test_an_entry_that_fails_only_as_a_whole_is_counted(owned: Driver, plant: Plant) -> None:
+    plant("machine._apply_commands", "")
     assert [owned.put(job_id).code for job_id in "AB"] == ["ok", "ok"]
-    assert counts() == [0, 1, 2]
-    owned.put("C")
-    assert counts() == [None, None, 2, 3]
+    with owned.read_view() as view:
+        assert view.counters().commands_failed == 2
 
 
 def test_a_run_aborted_in_dispatch_does_not_count_for_max_runs(owned: Driver, plant: Plant) -> None:

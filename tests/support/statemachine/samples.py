@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from statemachine.model.records import AttemptOutcome, Calendar, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, Token
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
@@ -49,7 +49,9 @@ COMMANDS: list[c.Command] = [
     c.Redrive(now_ms=1, run_id="r"),
     c.CancelRun(now_ms=1, run_id="r", reason="typo"),
     open_session("n1", 1, slots=1, ahead=2),
-    c.RenewSession(now_ms=1, node="n1", incarnation=1, renewal=2, draining=True),
+    c.RenewSession(
+        now_ms=1, node="n1", incarnation=1, renewal=2, draining=True, digest=DigestReport(index=0, digest=b"")
+    ),
     c.SuspectSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.ExpireSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.PruneRuns(now_ms=1, items=(c.PruneItem(job_id="A", version=1, run_ids=("r",), job=True),)),

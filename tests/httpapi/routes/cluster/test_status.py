@@ -26,6 +26,7 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
         *("node", "http", "raft", "role", "live", "buckets", "running", "slots"),
         *("kind_slots", "tags", "applied_index"),
         *("skew_s", "draining", "disk_low", "version"),
+        *("digest_matches", "digest_index", "scrubbed_at"),
     }
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
     assert response.headers["Horae-Applied-Index"] == str(body["applied_index"])

@@ -1,0 +1,53 @@
+"""Compare the replicas' state digests.
+
+At a *checkpoint*, which is a log index, every replica stores the digest of its own state. Each session renewal reports
+the sender's digest at its latest checkpoint, and every replica records whether that matches its own. Equal replicas
+therefore stay equal, and no history of digests is needed. node/session/divergence.py acts on the result.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from statemachine.model.records import DigestReport, ReplicaCheck
+from statemachine.protocol.codec import decode_checkpoints, decode_replica_check, encode
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.tables import CHECKPOINTS_KEY, Tables, read_applied_index
+
+CHECKPOINTS_KEPT = 8
+REPORTS_PER_CHECKPOINT = 3
+"""A node's third report of a checkpoint starts the next one. By then, the other nodes have reported it too."""
+
+
+def record_report(ctx: ApplyContext, node: str, report: DigestReport) -> None:
+    """Compare a node's digest with this replica's, and start a new checkpoint if it is time."""
+    transaction, tables = ctx.transaction, ctx.tables
+    checkpoints = read_checkpoints(transaction, tables)
+    if checkpoints:
+        if report.index < min(checkpoints):
+            return
+        value = transaction.get(node.encode(), db=tables.replica_checks)
+        last = None if value is None else decode_replica_check(value)
+        check = ReplicaCheck(
+            report=report,
+            matches=checkpoints.get(report.index) == report.digest,
+            repeats=last.repeats + 1 if last is not None and last.report.index == report.index else 1,
+        )
+        transaction.put(node.encode(), encode(check), db=tables.replica_checks)
+        if check.repeats < REPORTS_PER_CHECKPOINT or report.index < max(checkpoints):
+            return
+    # The ledger excludes this entry's writes, whose order may differ between versions.
+    checkpoints[read_applied_index(transaction, tables)] = transaction.ledger.digest()
+    transaction.put(CHECKPOINTS_KEY, encode(sorted(checkpoints.items())[-CHECKPOINTS_KEPT:]), db=tables.meta)
+
+
+def read_checkpoints(transaction: Any, tables: Tables) -> dict[int, bytes]:
+    """Return this replica's digests at the latest checkpoints, by log index."""
+    value = transaction.get(CHECKPOINTS_KEY, db=tables.meta)
+    return {} if value is None else dict(decode_checkpoints(value))
+
+
+def own_report(transaction: Any, tables: Tables) -> DigestReport:
+    """Return what this node reports in its next renewal."""
+    index, digest = max(read_checkpoints(transaction, tables).items(), default=(0, b""))
+    return DigestReport(index=index, digest=digest, scrubbed_ms=transaction.ledger.scrubbed_ms)
