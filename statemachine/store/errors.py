@@ -19,9 +19,7 @@ def is_local_error(error: BaseException) -> bool:
     """Return whether the error comes from this machine (I/O, memory, corruption), so other replicas may not see it."""
     if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
         return False
-    return isinstance(
-        error, lmdb.Error | OSError | MemoryError | SystemError | UnsupportedVersion | Undecodable
-    )
+    return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | UnsupportedVersion | Undecodable)
 
 
 @contextmanager
