@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from executor.base.interface import Executor
@@ -12,13 +13,10 @@ from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.validation import check_http
 from executor.noop import NoopExecutor
-from executor.process.command import CommandExecutor
-from executor.process.container import ContainerExecutor
-from executor.process.docker import DockerClient
 from executor.process.validation import check_command, check_container
+from executor.supervisor.client import SupervisedExecutor
+from executor.supervisor.settings import Settings
 
-NO_OWNER = Owner(cluster="", node="", incarnation="")
-"""A placeholder owner, for executors that start no processes or containers."""
 _PLACEHOLDER_KEY = "x" * 32
 
 
@@ -44,22 +42,25 @@ def build_executors(
     allow_commands: bool = False,
     docker_socket: str | None = None,
     allow_host_network: bool = False,
-    owner: Owner = NO_OWNER,
+    owner: Owner | None = None,
 ) -> dict[str, Executor]:
     """Return an executor for each target type that this node runs.
 
-    Executors open nothing until their first run, and must be closed at shutdown. `owner` identifies this node process.
+    Executors open nothing until their first use, and must be closed at shutdown. Commands and containers need `owner`.
     """
     executors: dict[str, Executor] = {
         "http": HttpExecutor(allow_link_local=allow_link_local, rules=rules),
         "noop": NoopExecutor(),
     }
     if allow_commands:
-        executors["command"] = CommandExecutor(owner)
+        assert owner is not None
+        executors["command"] = SupervisedExecutor(Settings(owner=owner))
     if docker_socket is not None:
-        executors["container"] = ContainerExecutor(
-            DockerClient(docker_socket), owner, allow_host_network=allow_host_network
+        assert owner is not None
+        settings = Settings(
+            owner=owner, docker_socket=str(Path(docker_socket).absolute()), allow_host_network=allow_host_network
         )
+        executors["container"] = SupervisedExecutor(settings)
     return executors
 
 

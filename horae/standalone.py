@@ -19,8 +19,8 @@ from pathlib import Path
 
 from raftlog.parent_death import die_with_parent
 
-GUARD = "executor.process.process_marks"
-"""Module of the process that kills a dead node's leftover commands. It must not die with its parent."""
+SUPERVISOR = "executor.supervisor.main"
+"""Module of the process that runs commands and containers. It must not die with its parent."""
 MARKER = "horae.unpacked"
 """File created in an unpacked directory once it is locked. `remove_leftovers` deletes only directories with it."""
 REPLACED = " (deleted)"
@@ -31,7 +31,7 @@ def main(arguments: Sequence[str]) -> None:
     """Run the `horae` command, or act as a Python interpreter for `-m` and `-c`."""
     if arguments[:1] == ["-m"]:
         sys.argv = list(arguments[1:])
-        if sys.argv[0] != GUARD:
+        if sys.argv[0] != SUPERVISOR:
             _bind_to_parent()
         runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
     elif arguments[:1] == ["-c"]:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import os
 import signal
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
@@ -47,11 +48,12 @@ class ProcessPlan:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Spawned:
-    """A running process, its pidfd (`handle`) and the read end of its output pipe."""
+    """A running process, its pidfd (`handle`), the read end of its output pipe, and its `_kill_on_close` pipe."""
 
     process: subprocess.Popen[bytes]
     handle: int
     output: int
+    lifeline: tuple[int, int]
 
 
 def spawn(plan: ProcessPlan) -> Spawned:
@@ -69,8 +71,23 @@ def spawn(plan: ProcessPlan) -> Spawned:
             os.close(write_end)
         undo.callback(_end, process)
         handle = pidfd_open(process.pid)
+        undo.callback(os.close, handle)
+        lifeline = _kill_on_close(process.pid)
         undo.pop_all()
-    return Spawned(process=process, handle=handle, output=read_end)
+    return Spawned(process=process, handle=handle, output=read_end, lifeline=lifeline)
+
+
+def _kill_on_close(group: int) -> tuple[int, int]:
+    """Return both ends of a pipe that makes the kernel kill a process group when this process exits, however it does.
+
+    Closing either end raises an I/O event on the other, and the signal for those events is set to SIGKILL.
+    """
+    ends = os.pipe()
+    for end in ends:
+        fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+        fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+    return ends
 
 
 def _start(plan: ProcessPlan, output: int) -> subprocess.Popen[bytes]:
@@ -93,14 +110,12 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 class Child:
     """A running process. Copies its output to a sink and kills its process group when it exits."""
 
-    def __init__(
-        self, spawned: Spawned, output: OutputSink, on_end: Callable[[Child], object] = lambda _: None
-    ) -> None:
+    def __init__(self, spawned: Spawned, output: OutputSink) -> None:
         self._loop = asyncio.get_running_loop()
         self._process = spawned.process
         self._output_end = spawned.output
         self._stream = PacedStream(output.write, self._on_written)
-        self._notify_exit = on_end
+        self._lifeline = spawned.lifeline
         self._rest: asyncio.TimerHandle | None = None
         self._handle = spawned.handle
         self.ended = asyncio.Event()
@@ -136,10 +151,11 @@ class Child:
         self._loop.remove_reader(self._handle)
         os.close(self._handle)
         self.signal_group(signal.SIGKILL)
+        for end in self._lifeline:
+            os.close(end)
         self._process.wait()
         self._drain()
         self.ended.set()
-        self._notify_exit(self)
 
     def _on_output(self) -> None:
         data = os.read(self._output_end, READ_BYTES)

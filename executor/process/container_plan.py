@@ -38,7 +38,8 @@ def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
     given = target.get("env") or {}
     environment = attempt_environment(assignment, given)
     return ContainerPlan(
-        name=f"horae-{assignment.run_id}-{assignment.fence_token}",
+        # A cluster that was restored from another's backup has the same run ids and tokens.
+        name=f"horae-{assignment.run_id}-{assignment.fence_token}-{owner.instance}",
         image=target["image"],
         pull=target.get("pull") or "missing",
         memory_mb=target.get("memory_mb"),
@@ -59,7 +60,7 @@ def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
 
 def _labels(assignment: Assignment, owner: Owner) -> dict[str, str]:
     return owner.labels | {
-        "horae.incarnation": owner.incarnation,
+        "horae.supervisor": owner.supervisor,
         "horae.run_id": assignment.run_id,
         "horae.job_id": assignment.job_id,
         "horae.attempt": str(assignment.attempt),

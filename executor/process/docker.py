@@ -65,7 +65,7 @@ class DockerClient:
 
     async def stop(self, name: str, *, grace_s: int) -> None:
         """Send the stop signal, then SIGKILL after `grace_s`. Returns when the container has exited."""
-        await self._call("POST", f"/containers/{name}/stop", {"t": str(grace_s)})
+        await self._call("POST", f"/containers/{name}/stop", {"t": str(grace_s)}, timeout_s=None)
 
     async def remove(self, name: str) -> None:
         """Kill and remove the container and its anonymous volumes. A missing container is not an error."""
@@ -75,13 +75,13 @@ class DockerClient:
             if error.status not in (404, 409):
                 raise
 
-    async def names(self, labels: Mapping[str, str]) -> list[str]:
-        """Return the names of all containers with these labels, in any state."""
+    async def labelled(self, labels: Mapping[str, str]) -> dict[str, Mapping[str, str]]:
+        """Return all labels of each container that has these labels, in any state, by container name."""
         filters = json.dumps({"label": [f"{name}={value}" for name, value in labels.items()]})
         found: Sequence[Mapping[str, Any]] = await self._call(
             "GET", "/containers/json", {"all": "1", "filters": filters}
         )
-        return [str(container["Names"][0]).removeprefix("/") for container in found if container["Names"]]
+        return {str(item["Names"][0]).removeprefix("/"): item.get("Labels") or {} for item in found if item["Names"]}
 
     async def has_image(self, image: str) -> bool:
         try:

@@ -1,8 +1,6 @@
 """Find and kill the processes that commands leave behind.
 
-Every command starts with a mark in its environment, which its descendants inherit even in other process groups. Run as
-a script, this file is the guard: it waits for the node to exit, then kills every process with that node's mark. It
-imports only the standard library.
+Every command starts with a mark in its environment, which its descendants inherit even in other process groups.
 """
 
 from __future__ import annotations
@@ -12,12 +10,11 @@ import ctypes
 import os
 import select
 import signal
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 MARK = "HORAE_MARK"
-"""The environment variable that marks a node's commands. Its value is `cluster/node/incarnation`."""
+"""The environment variable that marks a node's commands. Its value is `instance/node/supervisor`."""
 SCAN_INTERVAL_S = 0.1
 SCANS_MAX = 50
 CLEAN_SCANS = 4
@@ -101,17 +98,3 @@ def kill_marked_and_wait(matches: Callable[[Environment], bool]) -> None:
         if clean == CLEAN_SCANS:
             return
         select.select((), (), (), SCAN_INTERVAL_S)
-
-
-def guard(mark: str) -> None:
-    """Wait for end-of-file on stdin, then kill all processes with `mark`."""
-    while os.read(sys.stdin.fileno(), 4096):
-        pass
-    kill_marked_and_wait(lambda environment: environment[MARK] == mark)
-
-
-if __name__ == "__main__":
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)  # exit only after the node has
-    with contextlib.suppress(KeyboardInterrupt):
-        guard(sys.argv[1])

@@ -14,7 +14,6 @@ import gc
 import logging
 import os
 import random
-import secrets
 import signal
 import socket
 from collections.abc import AsyncIterator
@@ -57,8 +56,6 @@ from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
 from statemachine.reader import StateReader
 
 LOGS_NAME = "logs"
-INCARNATION_BYTES = 8
-"""Length of the random ID that distinguishes this start of the node from earlier ones."""
 API_CLOSE_S = 2.0
 """Grace period for requests in progress at shutdown."""
 
@@ -124,7 +121,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         log = await stack.enter_async_context(_raft_process(settings, stop_requested))
         reader = StateReader(str(database_path(settings.data_dir)))
         stack.callback(reader.close)
-        executors = _executors(settings, keys.cluster_id)
+        executors = _executors(settings)
         stack.push_async_callback(_close_all, list(executors.values()))
         sender = WebhookSender(rules=settings.egress_rules())
         stack.push_async_callback(sender.close)
@@ -198,8 +195,12 @@ def _on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object]
     work.cancel()
 
 
-def _executors(settings: ServeSettings, cluster_id: str) -> dict[str, Executor]:
-    owner = Owner(cluster=cluster_id, node=settings.node_id, incarnation=secrets.token_hex(INCARNATION_BYTES))
+def _executors(settings: ServeSettings) -> dict[str, Executor]:
+    try:
+        needs_owner = settings.allow_commands or settings.docker_socket is not None
+        owner = Owner.of(settings.data_dir, settings.node_id) if needs_owner else None
+    except OSError as error:
+        raise StartError(f"cannot use {error.filename or settings.data_dir}: {error.strerror}") from None
     return build_executors(
         rules=settings.egress_rules(),
         allow_commands=settings.allow_commands,

@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
+from pathlib import Path
 
 import pytest
 import uvloop
 
 from executor.http.executor import HttpExecutor
-from executor.process.command import CommandExecutor
-from tests.support.executor.commands import started
+from executor.supervisor.settings import Settings
+from tests.support.executor.commands import owner
+from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 
 
@@ -24,8 +26,8 @@ async def http() -> AsyncIterator[HttpExecutor]:
 
 
 @pytest.fixture
-async def command() -> AsyncIterator[CommandExecutor]:
-    created = started()
+async def command(tmp_path: Path) -> AsyncIterator[InProcessExecutor]:
+    created = InProcessExecutor(Settings(owner=owner(tmp_path)))
     yield created
     await created.close()
 

@@ -10,15 +10,15 @@ import pytest
 from executor.base.interface import Assignment, Outcome, OutcomeKind
 from executor.base.pacing import SLICE_BYTES
 from executor.process.child_process import READ_BYTES
-from executor.process.command import CommandExecutor
 from tests.support.executor.commands import attempt, is_gone, marked, shell, until
+from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 
 # Environment
 
 
 async def test_command_gets_a_clean_environment_with_attempt_variables(
-    command: CommandExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
+    command: InProcessExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NODE_SECRET", "x")
     code = "import json, os; print(json.dumps(dict(os.environ)))"
@@ -36,7 +36,7 @@ async def test_command_gets_a_clean_environment_with_attempt_variables(
         "HORAE_DUE_AT": "2026-11-30T01:00:00.000Z",
         "HORAE_FENCE_TOKEN": "7",
         "HORAE_ARGS": '{"kind":"daily"}',
-        "HORAE_MARK": command._owner.mark,
+        "HORAE_MARK": command.mark,
         "GREETING": "a=b c",
         "LC_ALL": "C",
         "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -44,7 +44,7 @@ async def test_command_gets_a_clean_environment_with_attempt_variables(
 
 
 async def test_job_can_set_path_and_working_directory(
-    command: CommandExecutor, output: RecordedOutput, tmp_path: Path
+    command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
     program = tmp_path / "report"
     program.write_text('#!/bin/sh\nread line || echo "$PWD, nothing to read"\n')
@@ -53,17 +53,17 @@ async def test_job_can_set_path_and_working_directory(
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, f"{tmp_path}, nothing to read\n".encode())
 
 
-async def test_default_working_directory_is_root(command: CommandExecutor, output: RecordedOutput) -> None:
+async def test_default_working_directory_is_root(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("pwd"), output)
     assert output.data == b"/\n"
 
 
-async def test_command_runs_without_a_shell(command: CommandExecutor, output: RecordedOutput) -> None:
+async def test_command_runs_without_a_shell(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("echo", "$HOME; *", "`id`"), output)
     assert output.data == b"$HOME; * `id`\n"
 
 
-async def test_command_inherits_no_file_descriptors(command: CommandExecutor, output: RecordedOutput) -> None:
+async def test_command_inherits_no_file_descriptors(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("ls", "-l", "/proc/self/fd"), output)
     ends = [line.split(b" -> ")[1] for line in output.data.splitlines() if b" -> " in line]
     assert len(ends) == 4  # stdin, stdout, stderr and the directory that ls reads
@@ -85,7 +85,7 @@ async def test_command_inherits_no_file_descriptors(command: CommandExecutor, ou
     ],
 )
 async def test_the_exit_code_is_the_outcome(
-    command: CommandExecutor, output: RecordedOutput, line: str, kind: OutcomeKind, status: int, detail: str | None
+    command: InProcessExecutor, output: RecordedOutput, line: str, kind: OutcomeKind, status: int, detail: str | None
 ) -> None:
     assert await command.run(shell(line), output) == Outcome(kind=kind, status=status, detail=detail)
 
@@ -104,7 +104,7 @@ async def test_the_exit_code_is_the_outcome(
     ],
 )
 async def test_start_failure_is_explained(
-    command: CommandExecutor, output: RecordedOutput, assigned: Assignment, detail: str
+    command: InProcessExecutor, output: RecordedOutput, assigned: Assignment, detail: str
 ) -> None:
     outcome = await command.run(assigned, output)
     assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
@@ -112,7 +112,7 @@ async def test_start_failure_is_explained(
 
 
 async def test_file_with_an_invalid_executable_format_fails(
-    command: CommandExecutor, output: RecordedOutput, tmp_path: Path
+    command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
     (tmp_path / "data").write_bytes(b"\x01\x02")
     (tmp_path / "data").chmod(0o755)
@@ -126,7 +126,7 @@ def open_files() -> int:
 
 @pytest.mark.parametrize("call", ["os.pipe2", "executor.process.child_process.pidfd_open"])
 async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
-    command: CommandExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch, call: str
+    command: InProcessExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     def fail(number: int) -> None:
         raise OSError(24, "Too many open files")
@@ -138,10 +138,10 @@ async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
         outcome = await command.run(attempt("sleep", "600"), output)
     assert outcome.detail == "the program cannot be started: Too many open files"
     assert open_files() == files
-    assert marked(lambda found: found["HORAE_MARK"] == command._owner.mark) == []
+    assert marked(lambda found: found["HORAE_MARK"] == command.mark) == []
 
 
-async def test_detail_contains_no_environment_value(command: CommandExecutor, output: RecordedOutput) -> None:
+async def test_detail_contains_no_environment_value(command: InProcessExecutor, output: RecordedOutput) -> None:
     for assigned in (attempt("nothing", env={"KEY": "s3cret"}), shell("exit 1", env={"KEY": "s3cret"})):
         assert "s3cret" not in repr(await command.run(assigned, output))
 
@@ -149,21 +149,23 @@ async def test_detail_contains_no_environment_value(command: CommandExecutor, ou
 # Output
 
 
-async def test_stdout_and_stderr_are_streamed_in_order(command: CommandExecutor, output: RecordedOutput) -> None:
+async def test_stdout_and_stderr_are_streamed_in_order(command: InProcessExecutor, output: RecordedOutput) -> None:
     running = asyncio.create_task(command.run(shell("echo one; echo two >&2; echo three; exec sleep 600"), output))
     await output.wait_for(b"one\ntwo\nthree\n")
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_long_output_is_copied_completely(command: CommandExecutor, output: RecordedOutput) -> None:
-    outcome = await command.run(attempt("seq", "1", "200000"), output)
+async def test_output_that_fits_a_run_log_is_copied_completely(
+    command: InProcessExecutor, output: RecordedOutput
+) -> None:
+    outcome = await command.run(attempt("seq", "1", "150000"), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
-    assert output.data == b"".join(b"%d\n" % number for number in range(1, 200_001))
+    assert output.data == b"".join(b"%d\n" % number for number in range(1, 150_001))
     assert max(map(len, output.pieces)) <= READ_BYTES
 
 
-async def test_endless_output_does_not_monopolize_the_event_loop(command: CommandExecutor) -> None:
+async def test_endless_output_does_not_monopolize_the_event_loop(command: InProcessExecutor) -> None:
     """The pipe is read at most once every 5 ms."""
 
     class Counted:
@@ -172,13 +174,16 @@ async def test_endless_output_does_not_monopolize_the_event_loop(command: Comman
         def write(self, data: bytes) -> None:
             self.reads += 1
 
+        def skip(self, size: int) -> None:
+            pass
+
     counted = Counted()
     await command.run(attempt("yes", timeout_s=0.3), counted)
     assert 0 < counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it ignored SIGTERM
 
 
 async def test_descendant_holding_the_pipe_does_not_delay_the_outcome(
-    command: CommandExecutor, output: RecordedOutput, tmp_path: Path
+    command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
     """The descendant is also found by its mark and killed."""
     line = "setsid sh -c 'echo $$ | tee up; exec sleep 600' & until [ -s up ]; do :; done"

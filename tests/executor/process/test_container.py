@@ -4,25 +4,23 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind
-from executor.base.owner import Owner
-from executor.process.container import ContainerExecutor
 from tests.support.docker_engine import IMAGE, engine_request
-from tests.support.executor.containers import CLUSTER, attempt, containers, executor_on, shell
+from tests.support.executor.containers import INSTANCE, NAME, attempt, containers, executor_on, shell
+from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
 
-NAME = "horae-0193f2aa0000-01JD-7"
-
 
 @pytest.fixture
-async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
-    created = executor_on(docker_socket)
+async def container(docker_socket: str, tmp_path: Path) -> AsyncIterator[InProcessExecutor]:
+    created = executor_on(docker_socket, tmp_path)
     yield created
     await created.close()
     assert containers(docker_socket) == {}, "something stayed"
@@ -31,7 +29,7 @@ async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
 # Configuration
 
 
-async def test_container_gets_attempt_variables(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_container_gets_attempt_variables(container: InProcessExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt("env", args=b'{"kind":"daily"}', env={"GREETING": "a=b c"}), output)
     assert outcome == Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
     reported = dict(line.split("=", 1) for line in output.data.decode().splitlines())
@@ -49,12 +47,12 @@ async def test_container_gets_attempt_variables(container: ContainerExecutor, ou
     )
 
 
-async def test_entrypoint_overrides_the_image(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_entrypoint_overrides_the_image(container: InProcessExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt("echo hello $0", "you", entrypoint=["sh", "-c"]), output)
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, b"hello you\n")
 
 
-async def running(container: ContainerExecutor, assigned: Assignment, output: RecordedOutput) -> asyncio.Task[Outcome]:
+async def running(container: InProcessExecutor, assigned: Assignment, output: RecordedOutput) -> asyncio.Task[Outcome]:
     """Start an attempt and wait until it has printed `up`."""
     task = asyncio.create_task(container.run(assigned, output))
     await output.wait_for(b"up")
@@ -68,14 +66,14 @@ async def cancelled(task: asyncio.Task[Outcome]) -> None:
 
 
 async def test_container_has_its_name_labels_and_limits(
-    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
+    container: InProcessExecutor, output: RecordedOutput, docker_socket: str
 ) -> None:
-    task = await running(container, shell("echo up; exec sleep 600", cpu=0.5, memory_mb=64), output)
+    task = await running(container, shell("echo up; exec sleep 600", kill_grace_s=0, cpu=0.5, memory_mb=64), output)
     found = engine_request(docker_socket, "GET", f"/containers/{NAME}/json")
     assert found["Config"]["Labels"] == {
-        "horae.cluster": CLUSTER,
+        "horae.instance": INSTANCE,
         "horae.node": "n1",
-        "horae.incarnation": "a",
+        "horae.supervisor": container.mark.rpartition("/")[2],
         "horae.run_id": "0193f2aa0000-01JD",
         "horae.job_id": "01JD",
         "horae.attempt": "2",
@@ -87,7 +85,7 @@ async def test_container_has_its_name_labels_and_limits(
     await cancelled(task)
 
 
-async def test_image_command_is_the_default(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_image_command_is_the_default(container: InProcessExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt(), output)
     assert outcome.kind == OutcomeKind.FAILED
     assert outcome.detail == "No command specified"
@@ -104,12 +102,12 @@ async def test_image_command_is_the_default(container: ContainerExecutor, output
     ],
 )
 async def test_the_exit_code_is_the_outcome(
-    container: ContainerExecutor, output: RecordedOutput, line: str, outcome: Outcome
+    container: InProcessExecutor, output: RecordedOutput, line: str, outcome: Outcome
 ) -> None:
     assert await container.run(shell(line), output) == outcome
 
 
-async def test_oom_kill_is_reported(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_oom_kill_is_reported(container: InProcessExecutor, output: RecordedOutput) -> None:
     # containerd can miss an OOM kill just after the start, or report it after the exit (containerd#8180, #12714).
     script = "sleep 2; dd if=/dev/zero of=/dev/null bs=64M count=1; code=$?; sleep 2; exit $code"
     outcome = await container.run(shell(script, memory_mb=8), output)
@@ -127,25 +125,25 @@ async def test_oom_kill_is_reported(container: ContainerExecutor, output: Record
     ],
 )
 async def test_start_failure_is_explained(
-    container: ContainerExecutor, output: RecordedOutput, fields: dict[str, Any], detail: str
+    container: InProcessExecutor, output: RecordedOutput, fields: dict[str, Any], detail: str
 ) -> None:
     outcome = await container.run(attempt("true", **fields), output)
     assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
     assert detail in (outcome.detail or "")
 
 
-async def test_detail_contains_no_environment_value(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_detail_contains_no_environment_value(container: InProcessExecutor, output: RecordedOutput) -> None:
     """The engine's error message repeats the environment."""
     outcome = await container.run(attempt("s3cret-program", env={"KEY": "s3cret"}), output)
     assert outcome.detail == 'exec: "***-program": executable file not found in $PATH'
 
 
 async def test_host_network_must_be_allowed(
-    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
+    container: InProcessExecutor, output: RecordedOutput, docker_socket: str, tmp_path: Path
 ) -> None:
     refused = await container.run(attempt("true", network="host"), output)
     assert "start it with --allow-host-network" in (refused.detail or "")
-    allowed = executor_on(docker_socket, allow_host_network=True)
+    allowed = executor_on(docker_socket, tmp_path, "n2", allow_host_network=True)
     assert (await allowed.run(attempt("true", network="host"), output)).kind == OutcomeKind.SUCCEEDED
     await allowed.close()
 
@@ -153,14 +151,14 @@ async def test_host_network_must_be_allowed(
 # Output
 
 
-async def test_stdout_and_stderr_are_streamed(container: ContainerExecutor, output: RecordedOutput) -> None:
-    task = await running(container, shell("echo one; echo two >&2; echo up; exec sleep 600"), output)
+async def test_stdout_and_stderr_are_streamed(container: InProcessExecutor, output: RecordedOutput) -> None:
+    task = await running(container, shell("echo one; echo two >&2; echo up; exec sleep 600", kill_grace_s=0), output)
     await output.wait_for(b"one\n")
     await output.wait_for(b"two\n")
     await cancelled(task)
 
 
-async def test_long_output_is_copied_completely(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_long_output_is_copied_completely(container: InProcessExecutor, output: RecordedOutput) -> None:
     outcome = await container.run(attempt("seq", "1", "100000"), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data == b"".join(b"%d\n" % number for number in range(1, 100_001))
@@ -170,56 +168,60 @@ async def test_long_output_is_copied_completely(container: ContainerExecutor, ou
 
 
 async def test_timeout_sends_the_stop_signal_before_sigkill(
-    container: ContainerExecutor, output: RecordedOutput
+    container: InProcessExecutor, output: RecordedOutput
 ) -> None:
-    """After SIGTERM the container has one second to clean up."""
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
     outcome = await container.run(shell(line, timeout_s=2.0), output)
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 2 s")
     assert output.data == b"up\ncleaned up\n"
 
 
-async def test_container_ignoring_sigterm_is_killed(container: ContainerExecutor, output: RecordedOutput) -> None:
-    outcome = await container.run(shell("trap '' TERM; while :; do sleep 600; done", timeout_s=1.0), output)
+async def test_container_ignoring_sigterm_is_killed(container: InProcessExecutor, output: RecordedOutput) -> None:
+    outcome = await container.run(
+        shell("trap '' TERM; while :; do sleep 600; done", timeout_s=1.0, kill_grace_s=0.2), output
+    )
     assert outcome.kind == OutcomeKind.TIMED_OUT
 
 
-async def test_a_cancelled_attempt_is_killed_at_once(
-    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
+async def test_cancelled_container_is_killed_after_its_grace_period(
+    container: InProcessExecutor, output: RecordedOutput, docker_socket: str
 ) -> None:
     """A node cancels an attempt when its lease expires or the run is cancelled."""
-    task = await running(container, shell("trap '' TERM; echo up; while :; do sleep 600; done"), output)
+    task = await running(
+        container, shell("trap 'echo term' TERM; echo up; while :; do sleep 600 & wait; done", kill_grace_s=1), output
+    )
     started = time.monotonic()
     await cancelled(task)
-    assert time.monotonic() - started < 10
+    assert time.monotonic() - started >= 1
+    assert output.data == b"up\nterm\n"
     assert containers(docker_socket) == {}
 
 
 async def test_container_is_removed_after_repeated_cancellation(
-    container: ContainerExecutor, output: RecordedOutput
+    container: InProcessExecutor, output: RecordedOutput
 ) -> None:
-    task = await running(container, shell("echo up; exec sleep 600"), output)
+    task = await running(container, shell("echo up; exec sleep 600", kill_grace_s=0), output)
     task.cancel()
     await asyncio.sleep(0)
     await cancelled(task)
 
 
-async def test_early_cancellation_leaves_no_container(container: ContainerExecutor, output: RecordedOutput) -> None:
+async def test_early_cancellation_leaves_no_container(container: InProcessExecutor, output: RecordedOutput) -> None:
     task = asyncio.create_task(container.run(attempt("sleep", "600"), output))
     await asyncio.sleep(0)
     await cancelled(task)
 
 
 async def test_restarted_node_removes_orphaned_containers(
-    container: ContainerExecutor, output: RecordedOutput, docker_socket: str
+    container: InProcessExecutor, output: RecordedOutput, docker_socket: str, tmp_path: Path
 ) -> None:
     """Orphans are found by label. Running attempts and other nodes' containers are kept (dkron#316)."""
     for name, node in (("left", "n1"), ("left-too", "n1"), ("others", "n2")):
-        create(docker_socket, name, {"horae.cluster": CLUSTER, "horae.node": node})
-    create(docker_socket, "another-cluster", {"horae.cluster": f"{CLUSTER}-b", "horae.node": "n1"})
-    other = executor_on(docker_socket, Owner(cluster=CLUSTER, node="n2", incarnation="b"))
+        create(docker_socket, name, {"horae.instance": INSTANCE, "horae.node": node})
+    create(docker_socket, "another-cluster", {"horae.instance": f"{INSTANCE}-b", "horae.node": "n1"})
+    other = executor_on(docker_socket, tmp_path, "n2")
     try:
-        task = asyncio.create_task(container.run(shell("echo up; exec sleep 600"), output))
+        task = asyncio.create_task(container.run(shell("echo up; exec sleep 600", kill_grace_s=0), output))
         await output.wait_for(b"up")  # nothing starts before the first reap
         assert set(containers(docker_socket)) == {NAME, "others", "another-cluster"}
         assert await container.reap() == 0
@@ -238,12 +240,12 @@ def create(socket: str, name: str, labels: dict[str, str]) -> None:
     engine_request(socket, "POST", f"/containers/{name}/start")
 
 
-async def test_two_attempts_of_a_run_use_different_containers(container: ContainerExecutor, docker_socket: str) -> None:
+async def test_two_attempts_of_a_run_use_different_containers(container: InProcessExecutor, docker_socket: str) -> None:
     """The name contains the fencing token, so an older claim's container does not block a newer one."""
     outputs = [RecordedOutput(), RecordedOutput()]
-    older = await running(container, shell("echo up; exec sleep 600", token=8), outputs[0])
-    newer = await running(container, shell("echo up; exec sleep 600", token=9), outputs[1])
-    assert set(containers(docker_socket)) == {NAME[:-1] + "8", NAME[:-1] + "9"}
+    older = await running(container, shell("echo up; exec sleep 600", kill_grace_s=0, token=8), outputs[0])
+    newer = await running(container, shell("echo up; exec sleep 600", kill_grace_s=0, token=9), outputs[1])
+    assert set(containers(docker_socket)) == {NAME.replace("-7-", "-8-", 1), NAME.replace("-7-", "-9-", 1)}
     await cancelled(older)
-    assert set(containers(docker_socket)) == {NAME[:-1] + "9"}
+    assert set(containers(docker_socket)) == {NAME.replace("-7-", "-9-", 1)}
     await cancelled(newer)

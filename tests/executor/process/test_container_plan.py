@@ -2,8 +2,11 @@
 
 import pytest
 
+from executor.base.owner import Owner
 from executor.process.container_plan import plan_container
-from tests.support.executor.containers import OWNER, attempt
+from tests.support.executor.containers import attempt
+
+OWNER = Owner(instance="a", node="n1", directory="/")
 
 
 def test_omitted_fields_default_to_the_image() -> None:

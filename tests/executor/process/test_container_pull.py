@@ -1,14 +1,15 @@
 """Image pull policies and errors, with a registry on loopback."""
 
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
 from executor.base.interface import Outcome, OutcomeKind
-from executor.process.container import ContainerExecutor
 from tests.support.docker_engine import engine_request
 from tests.support.executor.containers import attempt, executor_on
 from tests.support.executor.image_registry import ImageRegistry, image_registry
+from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
@@ -26,14 +27,14 @@ async def registry(docker_socket: str) -> AsyncIterator[ImageRegistry]:
 
 
 @pytest.fixture
-async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
-    created = executor_on(docker_socket)
+async def container(docker_socket: str, tmp_path: Path) -> AsyncIterator[InProcessExecutor]:
+    created = executor_on(docker_socket, tmp_path)
     yield created
     await created.close()
 
 
 async def test_a_missing_image_is_pulled_once(
-    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     """Without a command, the image's default command runs."""
     image = f"{registry.host}/report:1"
@@ -45,7 +46,7 @@ async def test_a_missing_image_is_pulled_once(
 
 
 async def test_pull_never_requires_a_local_image(
-    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/report:1", pull="never"), output)
     assert outcome.kind == OutcomeKind.FAILED
@@ -55,7 +56,7 @@ async def test_pull_never_requires_a_local_image(
 
 @pytest.mark.parametrize("image", ["report:2", "nothing:1"])
 async def test_unknown_image_fails_the_attempt(
-    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput, image: str
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput, image: str
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/{image}"), output)
     assert outcome.kind == OutcomeKind.FAILED
@@ -63,7 +64,7 @@ async def test_unknown_image_fails_the_attempt(
 
 
 async def test_pull_is_limited_by_the_attempt_timeout(
-    container: ContainerExecutor, registry: ImageRegistry, output: RecordedOutput
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/slow:1", timeout_s=1.0), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT

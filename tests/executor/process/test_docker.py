@@ -8,14 +8,14 @@ import pytest
 from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
-from executor.process.container import ContainerExecutor
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, chosen_version, split_image
-from tests.support.executor.containers import attempt, executor_on
+from tests.support.executor.containers import NAME, attempt, executor_on
 from tests.support.executor.fake_engine import FakeEngine, breaking_off, fake_engine, hanging, responding
+from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
-REMOVED = "DELETE /v1.41/containers/horae-0193f2aa0000-01JD-7"
+REMOVED = f"DELETE /v1.41/containers/{NAME}"
 
 
 @pytest.fixture
@@ -25,20 +25,21 @@ async def engine(tmp_path: Path) -> AsyncIterator[FakeEngine]:
 
 
 @pytest.fixture
-async def container(engine: FakeEngine) -> AsyncIterator[ContainerExecutor]:
-    created = executor_on(engine.path)
+async def container(engine: FakeEngine, tmp_path: Path) -> AsyncIterator[InProcessExecutor]:
+    created = executor_on(engine.path, tmp_path)
     yield created
     await created.close()
 
 
 async def test_attempt_calls_the_engine_in_order(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     assert await container.run(attempt("true"), output) == SUCCEEDED
     assert output.data == b"hi\n"
-    assert [call.replace("/v1.41", "").replace("horae-0193f2aa0000-01JD-7", "NAME") for call in engine.calls] == [
+    assert [call.replace("/v1.41", "").replace(NAME, "NAME") for call in engine.calls] == [
         "GET /_ping",
         "GET /containers/json",
+        "GET /_ping",
         "GET /images/horae-test:1/json",
         "POST /containers/create",
         "POST /containers/NAME/attach",
@@ -53,7 +54,7 @@ async def test_attempt_calls_the_engine_in_order(
 
 
 async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: Path, output: RecordedOutput) -> None:
-    container = executor_on(str(tmp_path / "none.sock"))
+    container = executor_on(str(tmp_path / "none.sock"), tmp_path)
     outcome = await container.run(attempt("true"), output)
     assert outcome.kind == OutcomeKind.FAILED
     detail = f"the container engine at {tmp_path}/none.sock is unavailable: No such file or directory"
@@ -64,7 +65,7 @@ async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: P
 
 
 async def test_nothing_starts_before_orphans_are_removed(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     """The engine was unavailable when the node started, so the first attempt that reaches it reaps."""
     engine.handlers["/containers/json"] = responding('{"message": "busy"}', 500)
@@ -78,7 +79,7 @@ async def test_nothing_starts_before_orphans_are_removed(
 
 
 async def test_an_engine_that_restarts_is_waited_for(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With live-restore the containers keep running, and the engine may return as a newer version."""
     monkeypatch.setattr("executor.process.container.RECONNECT_DELAY_S", 0.0)
@@ -90,11 +91,11 @@ async def test_an_engine_that_restarts_is_waited_for(
 
     engine.handlers["/wait"] = break_once
     assert await container.run(attempt("true"), output) == SUCCEEDED
-    assert "POST /v1.47/containers/horae-0193f2aa0000-01JD-7/wait" in engine.calls
+    assert f"POST /v1.47/containers/{NAME}/wait" in engine.calls
 
 
 async def test_an_engine_that_does_not_come_back_fails_the_attempt(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("executor.process.container.RECONNECT_DELAY_S", 0.0)
     engine.handlers["/wait"] = breaking_off
@@ -105,13 +106,12 @@ async def test_an_engine_that_does_not_come_back_fails_the_attempt(
 
 
 async def test_failed_removal_is_retried_by_reap(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
-    name = "horae-0193f2aa0000-01JD-7"
-    engine.handlers[name] = breaking_off
+    engine.handlers[NAME] = breaking_off
     assert await container.run(attempt("true"), output) == SUCCEEDED
-    del engine.handlers[name]
-    engine.handlers["/containers/json"] = responding(f'[{{"Names": ["/{name}"]}}]')
+    del engine.handlers[NAME]
+    engine.handlers["/containers/json"] = responding(f'[{{"Names": ["/{NAME}"]}}]')
     assert await container.reap() == 1
     assert engine.calls[-1] == REMOVED
 
@@ -120,7 +120,7 @@ async def test_failed_removal_is_retried_by_reap(
 
 
 async def test_hanging_engine_is_reported(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(DockerClient._call.__kwdefaults__, "timeout_s", 0.05)
     engine.handlers["/create"] = hanging
@@ -129,28 +129,27 @@ async def test_hanging_engine_is_reported(
 
 
 async def test_timeout_includes_the_pull(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     engine.handlers["/images/create"] = hanging
-    outcome = await container.run(attempt("true", pull="always", timeout_s=0.1), output)
+    outcome = await container.run(attempt("true", pull="always", timeout_s=0.3), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
     assert "pulling its image" in (outcome.detail or "")
 
 
 async def test_a_stop_that_fails_is_still_a_timeout(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     engine.handlers["/wait"] = hanging
     engine.handlers["/stop"] = responding('{"message": "cannot"}', 500)
-    outcome = await container.run(attempt("true", timeout_s=0.1), output)
-    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.1 s")
+    outcome = await container.run(attempt("true", timeout_s=0.3, kill_grace_s=0.05), output)
+    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.3 s")
     assert engine.calls[-1] == REMOVED
 
 
 async def test_removal_survives_a_second_cancellation(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
-    """close() waits for the removal."""
     may_respond = asyncio.Event()
     removing = asyncio.Event()
 
@@ -159,27 +158,24 @@ async def test_removal_survives_a_second_cancellation(
         await may_respond.wait()
         return web.Response(status=204)
 
-    engine.handlers["horae-0193f2aa0000-01JD-7"] = remove
+    engine.handlers[NAME] = remove
     engine.handlers["/wait"] = hanging
-    task = asyncio.create_task(container.run(attempt("true"), output))
+    task = asyncio.create_task(container.run(attempt("true", kill_grace_s=0), output))
     await output.wait_for(b"hi")
     for _ in range(2):
         task.cancel()
         await removing.wait()
+    assert not (await asyncio.wait([task], timeout=0.05))[0]
+    may_respond.set()
     await asyncio.wait([task])
     assert task.cancelled()
-    closing = asyncio.create_task(container.close())
-    await asyncio.sleep(0)
-    assert not closing.done()
-    may_respond.set()
-    await closing
 
 
 # Misbehaving engine
 
 
 async def test_invalid_frames_are_logged_and_do_not_change_the_outcome(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
 ) -> None:
     engine.wrote = b"plain text"
     assert await container.run(attempt("true"), output) == SUCCEEDED
@@ -191,7 +187,7 @@ async def test_invalid_frames_are_logged_and_do_not_change_the_outcome(
     [('{"message": "out of space"}', "out of space"), ("<html>", "HTTP 500"), ("[]", "HTTP 500")],
 )
 async def test_engine_error_message_is_reported(
-    container: ContainerExecutor, engine: FakeEngine, output: RecordedOutput, text: str, detail: str
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput, text: str, detail: str
 ) -> None:
     engine.handlers["/create"] = responding(text, 500)
     assert (await container.run(attempt("true"), output)).detail == detail

@@ -35,7 +35,7 @@ async def working_node(directory: Path, executors: dict[str, Executor]) -> Async
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
     """A running node that allows commands."""
-    owner = Owner(cluster=str(tmp_path), node="n1", incarnation="a")
+    owner = Owner.of(tmp_path, "n1")
     async with working_node(tmp_path, build_executors(allow_commands=True, owner=owner)) as created:
         yield created
 
@@ -97,17 +97,17 @@ async def test_cancel_returns_only_after_the_process_is_gone(node: LiveNode, tmp
 
 
 async def test_expired_lease_kills_the_container(tmp_path: Path, docker_socket: str) -> None:
-    owner = Owner(cluster=str(tmp_path), node="n1", incarnation="a")
+    owner = Owner.of(tmp_path, "n1")
     async with working_node(tmp_path, build_executors(docker_socket=docker_socket, owner=owner)) as node:
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
         target = ContainerTarget(image=IMAGE, command=("sh", "-c", line), network="none")
         job = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0)
         run = await node.service.jobs.run_now((await node.service.jobs.create(job)).job_id)
-        await until(docker_socket, f"horae-{run.run_id}-1", runs=True)
+        await until(docker_socket, f"horae-{run.run_id}-1-{owner.instance}", runs=True)
         await expire_session(node)
         run = await node.wait_for_run(run, RunState.SUCCEEDED)
         assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
-        await until(docker_socket, f"horae-{run.run_id}-1", runs=False)
+        await until(docker_socket, f"horae-{run.run_id}-1-{owner.instance}", runs=False)
 
 
 async def until(socket: str, name: str, *, runs: bool) -> None:

@@ -17,6 +17,7 @@ from aiohttp.test_utils import TestServer
 
 from executor import build_executors
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.owner import Owner
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface import (
@@ -136,7 +137,7 @@ class Broken:
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
     config = replace(CONFIG, keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)))
-    executors = build_executors(allow_commands=True) | {"container": Broken()}
+    executors = build_executors(allow_commands=True, owner=Owner.of(tmp_path, "n1")) | {"container": Broken()}
     async with open_node(tmp_path, config, executors) as created:
         task = asyncio.create_task(created.node.runtime.run())
         yield created

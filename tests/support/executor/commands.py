@@ -1,7 +1,6 @@
 """Build command attempts and inspect the processes that they create."""
 
 import asyncio
-import itertools
 import os
 import time
 from collections.abc import Callable
@@ -11,23 +10,33 @@ from typing import Any
 from executor.base.interface import Assignment
 from executor.base.owner import Owner
 from executor.process import process_marks
-from executor.process.command import CommandExecutor
+from executor.supervisor.client import SupervisedExecutor
+from executor.supervisor.settings import Settings
 from tests.support.executor.outputs import RecordedOutput
 
-CLUSTER = f"test-{os.getpid()}"
-_starts = itertools.count()
+INSTANCE = f"test-{os.getpid()}"
 
 
-def started() -> CommandExecutor:
+def started(directory: Path, node: str = "n1") -> SupervisedExecutor:
     """Provide the command executor of a freshly started node."""
-    return CommandExecutor(owner())
+    return SupervisedExecutor(Settings(owner=owner(directory, node)))
 
 
-def owner(node: str = "n1") -> Owner:
-    return Owner(cluster=CLUSTER, node=node, incarnation=str(next(_starts)))
+def owner(directory: Path, node: str = "n1") -> Owner:
+    return Owner(instance=INSTANCE, node=node, directory=str(directory / f"supervisor-{node}"))
+
+
+async def supervisor_pid(executor: SupervisedExecutor) -> int:
+    """Return the pid of the executor's own supervisor, once it is ready."""
+    await executor.reap()
+    assert executor._own is not None
+    hello = await executor._own.hello
+    assert hello is not None, executor._settings.error_log.read_text()
+    return hello.pid
 
 
 def attempt(*argv: str, args: bytes = b"null", timeout_s: float = 20.0, token: int = 7, **fields: Any) -> Assignment:
+    options = {name: fields.pop(name) for name in ("lease_s", "kill_grace_s", "secret_values") if name in fields}
     return Assignment(
         run_id="0193f2aa0000-01JD",
         job_id="01JD",
@@ -38,6 +47,7 @@ def attempt(*argv: str, args: bytes = b"null", timeout_s: float = 20.0, token: i
         args=args,
         timeout_s=timeout_s,
         started_ms=0,
+        **options,
     )
 
 
@@ -45,12 +55,12 @@ def shell(line: str, **fields: Any) -> Assignment:
     return attempt("/bin/sh", "-c", line, **fields)
 
 
-async def until(what: str, holds: Callable[[], bool]) -> None:
+async def until(what: str, holds: Callable[[], bool], every_s: float = 0.005) -> None:
     """Poll for a change that the kernel makes without a notification."""
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 30
     while not holds():
-        assert time.monotonic() < deadline, f"not within 10 s: {what}"
-        await asyncio.to_thread(os.sched_yield)
+        assert time.monotonic() < deadline, f"not within 30 s: {what}"
+        await asyncio.sleep(every_s)
 
 
 def is_gone(pid: int) -> bool:
@@ -74,6 +84,6 @@ def marked(matches: Callable[[process_marks.Environment], bool]) -> list[int]:
             environment = process_marks._environment_of(pid)
         except OSError:
             continue
-        if environment.get("HORAE_MARK", "").startswith(CLUSTER) and matches(environment) and not is_gone(pid):
+        if environment.get("HORAE_MARK", "").startswith(INSTANCE) and matches(environment) and not is_gone(pid):
             found.append(pid)
     return found

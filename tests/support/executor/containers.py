@@ -1,19 +1,20 @@
 """Build container attempts and inspect a real Docker Engine."""
 
-import os
+from pathlib import Path
 from typing import Any
 
 from executor.base.interface import Assignment
-from executor.base.owner import Owner
-from executor.process.container import ContainerExecutor
-from executor.process.docker import DockerClient
+from executor.supervisor.settings import Settings
 from tests.support.docker_engine import IMAGE, engine_request
+from tests.support.executor.commands import INSTANCE, owner
+from tests.support.executor.in_process import InProcessExecutor
 
-CLUSTER = f"test-{os.getpid()}"
-OWNER = Owner(cluster=CLUSTER, node="n1", incarnation="a")
+NAME = f"horae-0193f2aa0000-01JD-7-{INSTANCE}"
+"""The name of the container of `attempt()`."""
 
 
 def attempt(*command: str, args: bytes = b"null", timeout_s: float = 60.0, token: int = 7, **fields: Any) -> Assignment:
+    options = {name: fields.pop(name) for name in ("lease_s", "kill_grace_s") if name in fields}
     return Assignment(
         run_id="0193f2aa0000-01JD",
         job_id="01JD",
@@ -24,6 +25,7 @@ def attempt(*command: str, args: bytes = b"null", timeout_s: float = 60.0, token
         args=args,
         timeout_s=timeout_s,
         started_ms=0,
+        **options,
     )
 
 
@@ -31,8 +33,8 @@ def shell(line: str, **fields: Any) -> Assignment:
     return attempt("sh", "-c", line, **fields)
 
 
-def executor_on(socket: str, owner: Owner = OWNER, **fields: Any) -> ContainerExecutor:
-    return ContainerExecutor(DockerClient(socket), owner, **fields)
+def executor_on(socket: str, directory: Path, node: str = "n1", **fields: Any) -> InProcessExecutor:
+    return InProcessExecutor(Settings(owner=owner(directory, node), docker_socket=socket, **fields))
 
 
 def containers(socket: str) -> dict[str, dict[str, Any]]:

@@ -8,11 +8,15 @@ class RecordedOutput:
 
     def __init__(self) -> None:
         self.pieces: list[bytes] = []
+        self.skipped = 0
         self._come = asyncio.Event()
 
     def write(self, data: bytes) -> None:
         self.pieces.append(data)
         self._come.set()
+
+    def skip(self, size: int) -> None:
+        self.skipped += size
 
     @property
     def data(self) -> bytes:

@@ -1,0 +1,48 @@
+"""The interface between the supervisor and the code that runs one type of process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol
+
+from executor.base.interface import Assignment, Outcome, OutputSink
+
+
+class Origin(NamedTuple):
+    """The supervisor and the attempt that started a process or container, as written in its mark or labels."""
+
+    supervisor: str
+    run_id: str
+    fence_token: str
+
+
+@dataclass(slots=True)
+class Progress:
+    """The state of an attempt, which the runner updates and the supervisor reads."""
+
+    terminate: Callable[[float], object] | None = None
+    """Sends SIGTERM, given the grace period in seconds. None until the process has started."""
+    has_exited: bool = False
+    """True while the runner cleans up after the process."""
+    delay_hint: str = ""
+    """The likely reason why the process has not started yet."""
+
+
+class Runner(Protocol):
+    """Starts and kills commands or containers. It has no timers: the supervisor decides when an attempt must stop."""
+
+    async def run(self, assignment: Assignment, output: OutputSink, progress: Progress) -> Outcome:
+        """Run one attempt until it exits. Cancelling the task sends SIGKILL and re-raises once the process is gone."""
+        ...
+
+    async def kill(self, matches: Callable[[Origin], bool]) -> int:
+        """Kill this node's matching processes or containers, and return their number. Raises Unavailable.
+
+        Works from any process. `matches` may be called in another thread.
+        """
+        ...
+
+    async def close(self) -> None:
+        """Release threads and connections."""
+        ...

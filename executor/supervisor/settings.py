@@ -1,0 +1,39 @@
+"""The settings of a supervisor, which it receives as JSON on its command line."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from executor.base.owner import Owner
+from executor.process.command import CommandRunner
+from executor.process.container import ContainerRunner
+from executor.process.docker import DockerClient
+from executor.process.runner import Runner
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Settings:
+    """A supervisor runs containers if it has a `docker_socket`, and commands otherwise."""
+
+    owner: Owner
+    docker_socket: str | None = None
+    allow_host_network: bool = False
+
+    @property
+    def kind(self) -> str:
+        return "command" if self.docker_socket is None else "container"
+
+    @property
+    def socket(self) -> Path:
+        return Path(self.owner.directory, f"{self.kind}.{self.owner.supervisor}.sock")
+
+    @property
+    def error_log(self) -> Path:
+        """The file that receives the supervisor's standard error. It stays empty unless the supervisor has a bug."""
+        return Path(self.owner.directory, "errors.log")
+
+    def runner(self) -> Runner:
+        if self.docker_socket is None:
+            return CommandRunner(self.owner)
+        return ContainerRunner(DockerClient(self.docker_socket), self.owner, allow_host_network=self.allow_host_network)
