@@ -175,6 +175,8 @@ class LocalCluster:
         """Kill all remaining processes, including Raft processes left behind by nodes that exited."""
         await self.kill(*self._processes)
         self._processes.clear()
+        for place in self.places.values():
+            stop_supervisors(place.data_dir)
         self._ports.release()
 
     def _arguments(self, place: NodePlace) -> Iterable[str]:
@@ -209,6 +211,12 @@ class LocalCluster:
     def _is_gone(self, name: str) -> bool:
         process = self._processes[name]
         return process.poll() is not None and not _group_is_alive(process.pid)
+
+
+def stop_supervisors(data_dir: Path) -> None:
+    """Make the supervisors of a stopped node kill their attempts and exit, by removing their sockets."""
+    for socket in data_dir.glob("supervisor/*.sock"):
+        socket.unlink(missing_ok=True)
 
 
 def death_signal() -> Callable[[], None] | None:

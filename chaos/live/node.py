@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from bench.harness.local_cluster import NodePlace, death_signal
+from bench.harness.local_cluster import NodePlace, death_signal, stop_supervisors
 from chaos.history.events import Outage, Sample
 from chaos.live.disk import FILLER
 
@@ -128,6 +128,7 @@ class LiveNode:
         self._signal("both", signal.SIGKILL)
         if self._process is not None:
             await self._process.wait()
+        stop_supervisors(self.place.data_dir)
 
     def samples(self) -> list[Sample]:
         """Return the current resource usage of each process."""

@@ -57,6 +57,9 @@ class Node:
         await self.executor.close()
         self.executor = SupervisedExecutor(self.settings)
 
+    def files(self, pattern: str) -> list[Path]:
+        return list(Path(self.settings.owner.directory).glob(pattern))
+
     async def attach(self, assignment: Assignment) -> tuple[Outcome, RecordedOutput]:
         output = RecordedOutput()
         return await self.executor.attach(assignment, output), output
@@ -127,7 +130,7 @@ async def test_output_is_masked_and_bounded_while_the_node_is_away(node: Node, t
     assert output.data.replace(b"\0", b"") == b"up\n***\n***\n"
     assert len(output.data) + output.skipped == 3_000_011
     assert HEAD_BYTES + TAIL_BYTES <= len(output.data) < 1_500_000
-    assert [path.name for path in Path(node.settings.owner.directory).iterdir() if path.stat().st_size] == []
+    assert [path.name for path in node.files("*") if path.stat().st_size] == []
 
 
 NODE = """
@@ -242,7 +245,7 @@ async def test_kernel_kills_commands_if_no_horae_process_is_left(node: Node) -> 
         os.kill(pid, signal.SIGKILL)
     await until("the process group is gone", lambda: all(map(is_gone, pids_in(output))))
     assert await node.executor.surviving() == []
-    assert list(Path(node.settings.owner.directory).glob("*.sock")) == []
+    assert node.files("*.sock") == []
 
 
 async def test_node_enforces_the_lease_if_the_supervisor_is_stopped(node: Node) -> None:
