@@ -201,6 +201,8 @@ class Runtime:
         if status.node in status.low_disks:
             free_mib = (status.disk_free_bytes or 0) / MIB
             return f"the disk of this node is nearly full ({free_mib:.0f} MiB free)"
+        if status.waiting_reason:
+            return status.waiting_reason
         if self.probe.stale_s > QUORUM_LOST_S:
             return "this node cannot reach a majority of the cluster"
         if not self.worker.may_start():

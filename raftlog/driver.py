@@ -56,6 +56,7 @@ class Driver:
         ready = self._disk_monitor.completed(ready)
         self._server.deliver(replace(ready, status=replace(ready.status, peer_errors=self._peers.errors())))
         self._send(self._disk_monitor.turn())
+        self._peers.set_cluster_id(ready.status.cluster_id)
         self._peers.reach(self._node.peers_to_connect())
         self._peers.set_isolated(self._disk_monitor.should_isolate())
 

@@ -69,7 +69,7 @@ class RaftProcessSettings:
     node: str
     listen: str | None
     peers: Mapping[str, str]
-    cluster_id: str
+    keyring_id: str
     secrets: Callable[[], Sequence[bytes]] = field(repr=False)
     """Returns the accepted cluster secrets, newest first. Called on every turn, so that a rotation takes effect."""
     bootstrap: bool = False
@@ -85,7 +85,7 @@ class RaftProcessSettings:
         return Identity(
             node=self.node,
             members=tuple(sorted(self.peers)),
-            cluster_id=self.cluster_id,
+            keyring_id=self.keyring_id,
             addresses=self.peers,
             bootstrap=self.bootstrap,
             learner=self.listen is None,
@@ -166,7 +166,7 @@ def _peers(
     tls = None if settings.tls is None else RaftTls(settings.tls, monotonic)
     try:
         return Peers(
-            credentials=Credentials(node=settings.node, cluster_id=settings.cluster_id, secrets=settings.secrets),
+            credentials=Credentials(node=settings.node, secrets=settings.secrets),
             listen=listen,
             addresses={peer: parse_address(address) for peer, address in settings.peers.items()},
             node=node,

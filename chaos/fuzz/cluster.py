@@ -195,7 +195,7 @@ class MemoryNode:
             tags={"host": self.name},
             keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)),
         )
-        identity = Identity(node=self.name, cluster_id="memory", raft_addresses={}, tzdata="t")
+        identity = Identity(node=self.name, raft_addresses={}, tzdata="t")
         self.node = compose(config, dependencies, identity, version="0")
         cluster.loop.create_task(self.node.runtime.run()).add_done_callback(self._exited)
 

@@ -237,7 +237,7 @@ class SimulatedNode:
             clock=self.clock,
             random=self._rng("node"),
         )
-        identity = Identity(node=self.name, cluster_id="simulated", raft_addresses={}, tzdata="simulated")
+        identity = Identity(node=self.name, raft_addresses={}, tzdata="simulated")
         return compose(self._config(), dependencies, identity, version="simulated")
 
     def crash_in_target_call(self) -> None:

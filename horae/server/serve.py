@@ -239,7 +239,6 @@ def _compose(
     )
     identity = Identity(
         node=settings.node_id,
-        cluster_id=keys.cluster_id,
         raft_addresses=settings.peers,
         tzdata=pin_tzdata(),
     )

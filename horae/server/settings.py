@@ -66,7 +66,7 @@ class ServeSettings:
     public_url: str | None = None
     trusted_proxies: str | None = None
     bootstrap: bool = False
-    """Allow this node to vote with an empty data directory. Safe only when a new cluster first starts."""
+    """Allow this node to found a new cluster, if all members turn out to have empty data directories."""
     worker: bool = False
     insecure: bool = False
     tls_cert: Path | None = None

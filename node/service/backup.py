@@ -11,6 +11,7 @@ Run logs are not included; they are in the nodes' files or the log store.
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import struct
 from collections.abc import AsyncGenerator, Iterator
@@ -22,6 +23,7 @@ import msgspec
 
 from node.base.clock import Clock, rfc3339
 from node.interface import Overloaded
+from raftlog.base.interface import LogStatus
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.restore import init_from_state
@@ -63,12 +65,11 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
 class Backups:
     """The backups that one node streams, one at a time."""
 
-    def __init__(self, *, cluster_id: str, clock: Clock) -> None:
-        self._cluster_id = cluster_id
+    def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
         self._in_progress = False
 
-    async def stream(self, reader: StateReader, *, term: int) -> AsyncGenerator[bytes]:
+    async def stream(self, reader: StateReader, status: LogStatus) -> AsyncGenerator[bytes]:
         """Yield a backup in chunks. An interrupted one lacks its checksum, so it cannot pass as complete.
 
         Raise Overloaded while another backup is in progress, and TimeoutError after BACKUP_S_MAX.
@@ -80,9 +81,9 @@ class Backups:
         try:
             header = BackupHeader(
                 format=FORMAT_VERSION,
-                cluster_id=self._cluster_id,
+                cluster_id=status.cluster_id,
                 applied_index=snapshot.index,
-                term=term,
+                term=status.term,
                 created_at=rfc3339(self._clock.wall_ms()),
             )
             check = blake2b(digest_size=DIGEST_BYTES)
@@ -186,6 +187,12 @@ def check(backup: Path) -> BackupHeader:
     return header
 
 
+def _checksum_of(backup: Path) -> str:
+    with backup.open("rb") as file:
+        file.seek(-DIGEST_BYTES, os.SEEK_END)
+        return file.read().hex()
+
+
 def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
     disk = LmdbDisk(database_path(data_dir))
     try:
@@ -202,7 +209,8 @@ def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
         machine.pause_restored(disk.transaction, "restored from a backup")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()
-        init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)
+        origin = _checksum_of(backup)
+        init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation, origin=origin)
         disk.commit()
     except UnsupportedVersion as error:
         raise BadBackup(str(error)) from None

@@ -60,7 +60,7 @@ class Cluster(BaseService):
         self._log = deps.log
         self._skews = skews
         self._set_draining = set_draining
-        self._backups = Backups(cluster_id=deps.identity.cluster_id, clock=deps.clock)
+        self._backups = Backups(clock=deps.clock)
         self.ready = not_ready
         self.metrics_text = metrics_text
 
@@ -73,7 +73,7 @@ class Cluster(BaseService):
             cluster_version = view.cluster_version()
             pause = view.scheduling().pause
         return ClusterView(
-            cluster_id=self._deps.identity.cluster_id,
+            cluster_id=status.cluster_id,
             node=self._node,
             leader=status.leader if quorum else None,
             term=status.term,
@@ -108,7 +108,7 @@ class Cluster(BaseService):
     async def backup(self) -> AsyncGenerator[bytes]:
         await self._proposer.audit("backup")
         await self._reads.read_index()
-        async with aclosing(self._backups.stream(self._reads.reader, term=self._log.status.term)) as chunks:
+        async with aclosing(self._backups.stream(self._reads.reader, self._log.status)) as chunks:
             async for chunk in chunks:
                 yield chunk
 

@@ -175,12 +175,15 @@ class Identity:
     """IDs of the configured members, including this node unless it is a learner. They are the initial members of a new
     cluster; after that, the log determines the membership.
     """
-    cluster_id: str
+    cluster_id: str = ""
+    """Empty except in simulations, where a fixed ID replaces the founding of the cluster (see `Founding`)."""
+    keyring_id: str = ""
+    """The ID of the cluster secret file, which a rotation does not change."""
     addresses: Mapping[str, str] = field(default_factory=dict)
     """The members' host:port addresses. Empty in simulations."""
     bootstrap: bool = False
-    """True on the first start of a new cluster. Without it, an empty store does not vote, campaign or count toward a
-    quorum until it has caught up (see `Joining`).
+    """True if this node may found a new cluster. In an existing cluster, an empty store does not vote, campaign or
+    count toward a quorum until it has caught up (see `Joining`).
     """
     learner: bool = False
     """True for a node that replicates the log and proposes, but never votes, campaigns or counts toward a quorum."""
@@ -197,5 +200,3 @@ class Identity:
             raise ValueError("the member list is empty")
         if len(set(self.members)) != len(self.members):
             raise ValueError("the member list contains a duplicate ID")
-        if not self.cluster_id:
-            raise ValueError("the cluster id is empty")

@@ -3,6 +3,14 @@
 from __future__ import annotations
 
 
+def other_cluster(peer: str, theirs: str, ours: str) -> str:
+    """Return the message for a peer that belongs to another cluster."""
+    return (
+        f"cluster ID mismatch: {peer} belongs to cluster {theirs}, but this node belongs to {ours}; after a recovery "
+        "or restore, a node of the old cluster can rejoin only with an empty data directory"
+    )
+
+
 class LogError(Exception):
     """Base class of log errors. `definite` is true if the operation certainly had no effect and never will."""
 

@@ -157,6 +157,10 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """True if this leader heard from a quorum, or this follower from its leader, within `leader_fallback_s`."""
     members: tuple[str, ...]
     """The committed membership."""
+    cluster_id: str = ""
+    """The random ID that the cluster got when it was founded. Empty until a new node has found its cluster."""
+    waiting_reason: str = ""
+    """While `cluster_id` is empty, the reason and its remedy."""
     proposals_pending: int = 0
     commit_seconds: float = 0.0
     """Duration of the last LMDB commit, including fsync."""

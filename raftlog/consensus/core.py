@@ -83,6 +83,9 @@ class Core(ConfChanges):
         self.durable_index = self._journal.last_index
         self.durable_applied_index = self.applied_index()
 
+    def join_as_founder(self) -> None:
+        self._joining.found()
+
     def has_backlog(self) -> bool:
         """Return True if another tick has work to do even without input."""
         alone = self._majority == 1 and self.is_leader()

@@ -8,7 +8,7 @@ from raftlog.storage.meta import MetaStore
 class Joining:
     """A gate that keeps a node with an empty data directory from voting or counting toward a quorum too early.
 
-    Unless it was bootstrapped, the node may have lost a disk that held votes and acknowledged entries. It joins, and
+    Unless it founded the cluster, the node may have lost a disk that held votes and acknowledged entries. It joins, and
     records that on disk, once both conditions hold:
 
     1. A quorum of other nodes has confirmed the leader since this node first heard from that leader. Otherwise the
@@ -27,6 +27,11 @@ class Joining:
 
     def has_joined(self) -> bool:
         return self._joined
+
+    def found(self) -> None:
+        """Join at once, because the cluster is new and this store has never voted in it (see `Founding`)."""
+        self._joined = True
+        self._meta.put_joined()
 
     def heard(self, term: int, leader_last_index: int, seq: int, confirmed_seq: int) -> None:
         """Record an append_entries from the leader. `confirmed_seq` is the latest that a quorum has responded to."""

@@ -12,7 +12,7 @@ from raftlog.base.wire import Message
 IMMEDIATE: Final = frozenset(
     {
         *("append_entries", "pre_vote", "pre_vote_answer", "timeout_now", "propose", "barrier", "barrier_result"),
-        *("snapshot_offer", "snapshot_chunk", "members"),
+        *("snapshot_offer", "snapshot_chunk", "members", "cluster"),
     }
 )
 """Message types that may be sent before the tick's commit, because they do not depend on this node's unsaved writes:

@@ -35,8 +35,9 @@ from raftlog.base.members import Members
 from raftlog.base.wire import Message
 from raftlog.consensus import guards
 from raftlog.consensus.core import Core, Hooks
-from raftlog.consensus.outbox import Outbox
+from raftlog.consensus.outbox import Outbox, Outgoing
 from raftlog.consensus.pysyncobj_bindings import LibraryContext, verify_library
+from raftlog.replica import founding
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
 from raftlog.replica.read_index import LeaderReads, LocalReads
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
@@ -103,6 +104,9 @@ class ConnectionNumbers:
     def is_open(self, peer: str, number: int) -> bool:
         return peer in self._open and number == self._last[peer]
 
+    def peers(self) -> list[str]:
+        return sorted(self._open)
+
     def last(self, peer: str) -> int:
         """Return the number of the latest connection, or 0 if there was none."""
         return self._last.get(peer, 0)
@@ -145,6 +149,7 @@ class RaftNode:
         self._commit_seconds = 0.0
         try:
             self._core = self._open_store(random)
+            self._founding = founding.Founding(identity, self._meta, self._on_founded)
             disk.commit()
         except BaseException:
             disk.abort()
@@ -205,6 +210,9 @@ class RaftNode:
         """
         with self._call_guard:
             number = self._connections.open(peer)
+            self._founding.forget(peer)
+            if (greeting := self._founding.message(self._core.term())) is not None:
+                self._outbox.put(peer, greeting)
             self._core.peer_connected(peer)
             return number
 
@@ -212,6 +220,7 @@ class RaftNode:
         """Register the loss of a connection and drop its later messages. Ignored if it was already replaced."""
         with self._call_guard:
             if self._connections.close(peer, connection):
+                self._founding.forget(peer)
                 self._core.peer_disconnected(peer)
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
@@ -220,7 +229,11 @@ class RaftNode:
         Raises MessageRejected for an invalid message; the caller must then close the connection.
         """
         with self._call_guard:
-            if self._connections.is_open(peer, connection):
+            if not self._connections.is_open(peer, connection):
+                return
+            if message.get("type") == founding.MESSAGE:
+                self._founding.receive(peer, message)
+            elif self._founding.admits(peer, message.get("type")):
                 guards.check_message(message, self._config)
                 _RECEIVERS.get(message["type"], RaftNode._receive_consensus)(self, peer, message)
 
@@ -273,6 +286,7 @@ class RaftNode:
             if self._stepped:
                 raise LogFatalError("step() was called before the previous step was committed")
             self._stepped = True
+            self._announce_cluster()
             self._route_own()
             self._core.tick()
             self._maybe_renew_incarnation()
@@ -308,6 +322,15 @@ class RaftNode:
         self._call_guard.is_closed = True
         self._core.snapshots_out.close()
         self._disk.abort()
+
+    def _on_founded(self) -> None:
+        self._core.join_as_founder()
+        self._needs_incarnation = False  # a new cluster has seen no proposal IDs
+
+    def _announce_cluster(self) -> None:
+        """Tell the peers, after the commit, that this node has entered a cluster."""
+        if self._founding.take_changed() and (message := self._founding.message(self._core.term())) is not None:
+            self._outbox.held += [Outgoing(peer, message) for peer in self._connections.peers()]
 
     # Proposal IDs after a disk loss.
 
@@ -458,6 +481,8 @@ class RaftNode:
             last_index=self._journal.last_index,
             quorum=self._core.has_quorum(),
             members=self._core.committed_members(),
+            cluster_id=self._founding.cluster_id,
+            waiting_reason=self._founding.waiting_reason(),
             proposals_pending=len(self._proposals),
             commit_seconds=self._commit_seconds,
             first_index=self._journal.first_index,
@@ -477,7 +502,8 @@ _RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
 
 def _key_fields(status: LogStatus) -> tuple[object, ...]:
     """Return the fields whose changes are reported immediately."""
-    return status.role, status.leader, status.term, status.quorum, status.members, status.snapshots_received
+    cluster = status.cluster_id, status.waiting_reason
+    return status.role, status.leader, status.term, status.quorum, status.members, status.snapshots_received, cluster
 
 
 def _log_election_events(before: LogStatus, after: LogStatus) -> None:

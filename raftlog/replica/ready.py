@@ -19,6 +19,7 @@ Messages are dicts of msgpack values. Fields are integers in [0, 2**63) unless n
     barrier          id                                        A read index request; `id` is the round.
     barrier_result   id, index                                 The leader's response to it.
     members          members                                   The sender's view of the membership.
+    cluster          the fields of `Store`                     The sender's cluster and store; see founding.py.
     disk             low: bool                                 The sender's disk pressure; see disk_pressure.py.
 
 `members` and `founders` (the initial members) map node IDs to addresses.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from typing import Any
 
 import msgpack
@@ -13,9 +14,14 @@ from raftlog.storage.disk import Disk
 
 FORMAT_VERSION = 2
 """The storage format version of the `raft/log` and `raft/meta` databases."""
+STORE_ID_BYTES = 8
 
 _FORMAT = b"format"
 _CLUSTER = b"cluster_id"
+_STORE = b"store_id"
+_KEYRING = b"keyring_id"
+_ORIGIN = b"origin"
+_FOUNDING = b"founding"
 _NODE = b"node"
 _MEMBERS = b"members"
 _INITIAL_MEMBERS = b"founders"
@@ -33,6 +39,36 @@ class MetaStore:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._database = disk.database("raft/meta")
+
+    def cluster_id(self) -> str:
+        """Return the ID of the store's cluster, or "" if it belongs to none yet; see `Founding`."""
+        return str(self._get(_CLUSTER, ""))
+
+    def put_cluster(self, cluster_id: str, founding_stores: tuple[str, ...]) -> None:
+        self._put(_CLUSTER, cluster_id)
+        self._put(_FOUNDING, (self.term_and_vote()[0], founding_stores))
+
+    def founding_term(self) -> int:
+        """Return the term in which the store entered its cluster."""
+        return int(self._get(_FOUNDING, (0, ()))[0])
+
+    def founding_stores(self) -> tuple[str, ...]:
+        return tuple(self._get(_FOUNDING, (0, ()))[1])
+
+    def store_id(self) -> str:
+        """Return the random ID that the store got on its first start."""
+        return str(self._get(_STORE, ""))
+
+    def origin(self) -> str:
+        """Return the checksum of the backup that the store's history starts from, or ""."""
+        return str(self._get(_ORIGIN, ""))
+
+    def put_origin(self, origin: str) -> None:
+        self._put(_ORIGIN, origin)
+
+    def node(self) -> str:
+        """Return the ID of the node that owns the store, or "" before its first start."""
+        return str(self._get(_NODE, ""))
 
     def term_and_vote(self) -> tuple[int, str | None]:
         """Return the current term and the node that this node voted for in it."""
@@ -91,6 +127,9 @@ class MetaStore:
             self._initialize(identity)
         else:
             self._check(stored_format, identity)
+            if not self.cluster_id():  # the settings can be corrected until the store belongs to a cluster
+                self._put(_KEYRING, identity.keyring_id)
+                self._put(_MEMBERS, sorted(identity.members))
         return self.next_incarnation()
 
     def next_incarnation(self, *, least: int = 1) -> int:
@@ -101,9 +140,11 @@ class MetaStore:
     def _initialize(self, identity: Identity) -> None:
         self._put(_FORMAT, FORMAT_VERSION)
         self._put(_CLUSTER, identity.cluster_id)
+        self._put(_STORE, identity.cluster_id or secrets.token_hex(STORE_ID_BYTES))
+        self._put(_KEYRING, identity.keyring_id)
         self._put(_NODE, identity.node)
         self._put(_MEMBERS, sorted(identity.members))
-        if identity.bootstrap:
+        if identity.bootstrap and identity.cluster_id:
             self.put_joined()
 
     def _check(self, stored_format: int, identity: Identity) -> None:
@@ -114,8 +155,10 @@ class MetaStore:
         cluster_id, node = self._get(_CLUSTER, None), self._get(_NODE, None)
         if cluster_id is None or node is None:
             raise LogCorrupted("the cluster ID or node ID is missing")
-        if cluster_id != identity.cluster_id:
-            raise LogStartError("the data directory belongs to another cluster (or the cluster secret was changed)")
+        if identity.cluster_id not in ("", cluster_id):
+            raise LogStartError("the data directory belongs to another cluster")
+        if cluster_id and self._get(_KEYRING, identity.keyring_id) != identity.keyring_id:
+            raise LogStartError("the data directory was created with another cluster secret file; put that file back")
         if node != identity.node:
             raise LogStartError(f"the data directory belongs to node {node!r}, not {identity.node!r}")
 

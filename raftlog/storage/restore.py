@@ -1,7 +1,7 @@
 """Initialization of a new cluster's store from a backup.
 
-Every member must be restored from the same backup. A member with a different history could vote to undo acknowledged
-entries ("partial restore" in DESIGN.md).
+A restored store belongs to no cluster. It founds a new one with stores that were restored from the same backup, and
+never follows another leader ("partial restore" in DESIGN.md).
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ INCARNATIONS_SKIPPED = 1000
 """Amount by which a restore advances the incarnation (restart counter), so that proposal IDs are not reused."""
 
 
-def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int) -> None:
+def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int, origin: str) -> None:
     """Start an empty store's log after the restored state at (`index`, `term`).
 
-    `incarnation` is the highest one that the state records for any member. The caller writes the state and commits.
+    `incarnation` is the highest one that the state records for any member, and `origin` identifies the backup. The
+    caller writes the state and commits.
     """
     meta = MetaStore(disk)
     journal = LmdbJournal(disk, meta, cache_bytes=0)
@@ -25,4 +26,4 @@ def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int) -> N
     journal.setCurrentTerm(term, None)
     journal.install(index, term)
     meta.next_incarnation(least=incarnation + INCARNATIONS_SKIPPED)
-    meta.put_joined()
+    meta.put_origin(origin)

@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from raftlog.base.errors import other_cluster
 from raftlog.base.members import NODE_ID_LENGTH_MAX
 from raftlog.base.wire import WireError, pack
 
@@ -62,7 +63,8 @@ class Credentials:
     """This node's identity. `secrets` returns the cluster secrets that it accepts now, newest first."""
 
     node: str
-    cluster_id: str
+    cluster_id: str = ""
+    """Empty if this node belongs to no cluster yet, in which case it may connect to a node of any cluster."""
     secrets: Callable[[], Sequence[bytes]] = field(repr=False)
 
     def __post_init__(self) -> None:
@@ -154,10 +156,10 @@ class DialerHandshake:
 
     def _challenged(self, message: Any) -> bytes:
         cluster, acceptor, dialer, nonce = _fields(message, _CHALLENGE, (str, str, str, bytes))
-        _check_cluster(self._credentials, cluster)
+        _check_cluster(self._credentials, self.peer, cluster)
         if acceptor != self.peer or dialer != self._credentials.node:
             raise HandshakeRejected(f"expected node {self.peer}, but reached {_printable(acceptor)}")
-        self._transcript = _transcript(self._credentials, self._credentials.node, acceptor, self._nonce, nonce)
+        self._transcript = _transcript(self._credentials.node, acceptor, self._nonce, nonce)
         proofs = (_proof(secret, b"dialer", self._transcript) for secret in self._credentials.secrets())
         return pack([_PROOF, b"".join(proofs)])
 
@@ -169,7 +171,7 @@ class AcceptorHandshake:
         self._credentials = credentials
         self._may_dial = may_dial
         self._nonce = _checked_nonce(nonce)
-        self._dialer = ""
+        self._dialer = self._cluster = ""
         self._transcript: bytes | None = None
         self.session: Session | None = None
 
@@ -182,6 +184,7 @@ class AcceptorHandshake:
             return self._greeted(message)
         (proof,) = _fields(message, _PROOF, (bytes,))
         secret = _proven_secret(self._credentials, b"dialer", self._transcript, proof)
+        _check_cluster(self._credentials, self._dialer, self._cluster)  # after the challenge, which tells the dialer
         self.session = _session(secret, self._dialer, self._transcript, dialer=False)
         return pack([_WELCOME, _proof(secret, b"acceptor", self._transcript)])
 
@@ -189,7 +192,6 @@ class AcceptorHandshake:
         version, cluster, dialer, acceptor, nonce = _fields(message, _HELLO, (int, str, str, str, bytes))
         if version != PROTOCOL_VERSION:
             raise HandshakeRejected(f"unsupported protocol version {version}; expected {PROTOCOL_VERSION}")
-        _check_cluster(self._credentials, cluster)
         if acceptor != self._credentials.node:
             raise HandshakeRejected(
                 f"the peer expected node {_printable(acceptor)}, but this is {self._credentials.node}"
@@ -198,8 +200,8 @@ class AcceptorHandshake:
             raise HandshakeRejected(
                 f"node {_printable(dialer)} may not connect: duplicate connection, invalid ID or too many workers"
             )
-        self._dialer = dialer
-        self._transcript = _transcript(self._credentials, dialer, acceptor, nonce, self._nonce)
+        self._dialer, self._cluster = dialer, cluster
+        self._transcript = _transcript(dialer, acceptor, nonce, self._nonce)
         return pack([_CHALLENGE, self._credentials.cluster_id, acceptor, dialer, self._nonce])
 
 
@@ -213,9 +215,9 @@ def _fields(message: Any, kind: str, types: tuple[type, ...]) -> list[Any]:
     return fields
 
 
-def _check_cluster(credentials: Credentials, cluster: str) -> None:
-    if cluster != credentials.cluster_id:
-        raise HandshakeRejected("cluster ID mismatch: the peer has another cluster secret or is in another cluster")
+def _check_cluster(credentials: Credentials, peer: str, cluster: str) -> None:
+    if credentials.cluster_id and cluster not in ("", credentials.cluster_id):
+        raise HandshakeRejected(other_cluster(peer, _printable(cluster), repr(credentials.cluster_id)))
 
 
 def _proven_secret(credentials: Credentials, role: bytes, transcript: bytes, proofs: bytes) -> bytes:
@@ -235,11 +237,11 @@ def _checked_nonce(nonce: bytes) -> bytes:
 
 
 def _transcript(
-    credentials: Credentials, dialer: str, acceptor: str, dialer_nonce: bytes, acceptor_nonce: bytes
+    dialer: str, acceptor: str, dialer_nonce: bytes, acceptor_nonce: bytes
 ) -> bytes:
     """Encode the handshake. msgpack is prefix-free, so different handshakes have different transcripts."""
     nonces = (_checked_nonce(dialer_nonce), _checked_nonce(acceptor_nonce))
-    return pack([PROTOCOL_VERSION, credentials.cluster_id, dialer, acceptor, *nonces])
+    return pack([PROTOCOL_VERSION, dialer, acceptor, *nonces])
 
 
 def _proof(secret: bytes, role: bytes, transcript: bytes) -> bytes:

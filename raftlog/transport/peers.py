@@ -13,6 +13,7 @@ import logging
 import selectors
 import socket
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any, Protocol
 
 from raftlog.base.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address, stream_socket
@@ -178,6 +179,11 @@ class Peers:
         moments += [connection.deadline_s(self._timeout_s) for connection in self._unauthenticated]
         moments += [listener.next_turn_s() for listener in self._listeners]
         return min(moments, default=float("inf"))
+
+    def set_cluster_id(self, cluster_id: str) -> None:
+        """Reject nodes of other clusters from now on, before they can replace a member's connection."""
+        if cluster_id != self._credentials.cluster_id:
+            self._credentials = replace(self._credentials, cluster_id=cluster_id)
 
     def set_isolated(self, isolated: bool) -> None:
         """Disconnect from all peers and stay disconnected, or resume connecting."""

@@ -85,6 +85,9 @@ class Script:
     def reach(self, members: dict[str, str]) -> None:
         self.call(f"reach {', '.join(members)}")
 
+    def set_cluster_id(self, cluster_id: str) -> None:
+        pass
+
     def set_isolated(self, isolated: bool) -> None:
         self.call(f"isolated: {isolated}")
 

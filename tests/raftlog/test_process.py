@@ -150,7 +150,7 @@ class TestStart:
             node="n1",
             listen="",
             peers={"n1": ""},
-            cluster_id="c",
+            keyring_id="c",
             secrets=[b"do not tell it 12"].copy,
         )
         assert "do not tell" not in repr(settings)

@@ -95,7 +95,9 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="File with the shared cluster secret (at least 16 bytes, identical on every node).",
 )
 @setting(
-    "--bootstrap", is_flag=True, help="Initialize a new cluster. Use only when the cluster starts for the first time."
+    "--bootstrap", is_flag=True, help="Start a new cluster if all members in --peers are running with empty data directories. Otherwise it has no "
+    "effect, so it can stay set.",
+
 )
 @setting(
     "--worker",

@@ -17,7 +17,6 @@ class Identity:
     """A node's identity and its configured peers."""
 
     node: str
-    cluster_id: str
     raft_addresses: Mapping[str, str]
     """Raft addresses by node ID, including this node's."""
     tzdata: str

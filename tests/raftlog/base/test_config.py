@@ -60,11 +60,9 @@ def test_voter_must_be_among_the_members() -> None:
         Identity(node="n4", members=("n1", "n2"), cluster_id="c").validate()
 
 
-def test_duplicate_member_and_empty_cluster_id_are_rejected() -> None:
+def test_duplicate_member_is_rejected() -> None:
     with pytest.raises(ValueError, match="duplicate"):
         Identity(node="n1", members=("n1", "n2", "n2"), cluster_id="c").validate()
-    with pytest.raises(ValueError, match="cluster id"):
-        Identity(node="n1", members=("n1",), cluster_id="").validate()
 
 
 @pytest.mark.parametrize(("size", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])

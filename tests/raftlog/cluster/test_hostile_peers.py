@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
-from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, HandshakeRejected, Session, cluster_id_of
+from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, HandshakeRejected, Session
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster
 
@@ -46,7 +46,7 @@ class Attacker:
         return unpack(content)
 
     async def do_handshake(self, target: str, *, secret: bytes = ledger.SECRET, node: str = "n1") -> Session:
-        credentials = Credentials(node=node, cluster_id=cluster_id_of(ledger.SECRET), secrets=lambda: [secret])
+        credentials = Credentials(node=node, secrets=lambda: [secret])
         handshake = DialerHandshake(credentials, target, random.randbytes(NONCE_BYTES))
         self.send(frame(handshake.start(), 4096))
         self.send(frame(handshake.receive(await self.receive()) or b"", 4096))
@@ -71,7 +71,9 @@ class Attacker:
 async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
     """Start n2 and n3. The member n1 stays down so that the attacker can pose as it."""
     cluster = LogCluster(tmp_path, 3)
-    await cluster.start("n2", "n3")
+    await cluster.start()
+    await cluster.kill("n1")
+    await cluster.until(lambda: all(client.status.leader in cluster.clients for client in cluster.clients.values()))
     yield cluster
     await cluster.close()
 

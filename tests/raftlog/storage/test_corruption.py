@@ -57,7 +57,7 @@ def data(tmp_path: Path) -> Path:
         node="n1",
         listen=ADDRESS,
         peers={"n1": ADDRESS},
-        cluster_id=cluster_id_of(ledger.SECRET),
+        keyring_id=cluster_id_of(ledger.SECRET),
         secrets=lambda: [ledger.SECRET],
         bootstrap=True,
     )

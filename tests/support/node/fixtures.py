@@ -143,7 +143,6 @@ async def open_node(
     )
     identity = Identity(
         node=config.node,
-        cluster_id="c",
         raft_addresses={config.node: config.raft},
         tzdata="t",
     )

@@ -51,6 +51,7 @@ class Bench:
         *,
         config: RaftConfig | None = None,
         bootstrap: bool = True,
+        cluster_id: str = "bench",
         make_applier: MAKE_APPLIER = ChainApplier,
         started: Iterable[str] | None = None,
     ) -> None:
@@ -58,6 +59,7 @@ class Bench:
         self.root = root
         self.config = config or RaftConfig()
         self.bootstrap = bootstrap
+        self.cluster_id = cluster_id
         self.make_applier = make_applier
         self.members = tuple(f"n{number}" for number in range(1, size + 1))
         self.disks: dict[str, LmdbDisk] = {}
@@ -80,7 +82,7 @@ class Bench:
             identity=Identity(
                 node=name,
                 members=peers,
-                cluster_id="bench",
+                cluster_id=self.cluster_id,
                 bootstrap=self.bootstrap if bootstrap is None else bootstrap,
                 learner=name not in peers,
             ),

@@ -116,7 +116,7 @@ def main() -> int:
         node=arguments["node"],
         listen=arguments["peers"].get(arguments["node"]),
         peers=arguments["peers"],
-        cluster_id=cluster_id_of(arguments["secret"].encode()),
+        keyring_id=cluster_id_of(arguments["secret"].encode()),
         secrets=lambda: [arguments["secret"].encode()],
         bootstrap=arguments["node"] in arguments["peers"],
         raft=RaftConfig(**arguments.get("raft", {})),

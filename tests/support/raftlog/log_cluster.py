@@ -43,6 +43,8 @@ class LogCluster:
         self.clients.update(zip(nodes or self.peers, started, strict=True))
         for node in nodes or self.peers:
             self._keepalives[node] = asyncio.create_task(keep_alive(self.clients[node]))
+        if not nodes:  # a new cluster accepts proposals only once it is founded
+            await self.until(lambda: all(client.status.cluster_id for client in started))
 
     async def _started(self, node: str) -> LogClient:
         argv = ledger.argv(self.data_dir(node), node, self.peers, raft=self.raft)

@@ -1,0 +1,187 @@
+"""The founding of a cluster, and the cluster ID that keeps different clusters apart.
+
+A store that belongs to no cluster yet is either empty or restored from a backup. Nodes describe their stores to each
+other in `cluster` messages. A cluster is founded only when *every* initial member has been seen to belong to no
+cluster and to have the same content. Two empty nodes therefore cannot outvote a survivor that has data, and
+`--bootstrap` is safe on a node that has lost its disk.
+
+The founder is the member with the smallest ID among those that may bootstrap. Its random store ID becomes the cluster
+ID. The stores that it saw cannot have voted before, so they may vote at once. Any other store takes the ID of the
+first leader that it hears from, and catches up before it votes (see `Joining`).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Annotated, Final
+
+import msgspec
+
+from raftlog.base.config import Identity
+from raftlog.base.errors import MessageRejected, other_cluster
+from raftlog.base.wire import Message
+from raftlog.storage.meta import MetaStore
+
+logger = logging.getLogger(__name__)
+
+MESSAGE: Final = "cluster"
+_Name = Annotated[str, msgspec.Meta(pattern=r"^[\w.-]{0,64}\Z")]
+
+
+class Store(msgspec.Struct, frozen=True, kw_only=True, tag=MESSAGE):
+    """A node's description of its store."""
+
+    cluster_id: _Name
+    """Empty if the store belongs to no cluster yet."""
+    store_id: _Name
+    origin: _Name
+    """The checksum of the backup that the store was restored from, or empty."""
+    may_found: bool
+    members: tuple[_Name, ...]
+    """The initial members."""
+    founding_stores: tuple[_Name, ...] = ()
+    """The stores that the founder saw. Sent only before the first election, after which they may have voted."""
+
+
+class Founding:
+    """One node's part in founding or finding its cluster. Writes are part of the tick's transaction.
+
+    `on_founded` is called when this store turns out to be a founding store.
+    """
+
+    def __init__(self, identity: Identity, meta: MetaStore, on_founded: Callable[[], None]) -> None:
+        self._node = identity.node
+        self._meta = meta
+        self._on_founded = on_founded
+        self._peers: dict[str, Store] = {}
+        self._changed = False
+        self._logged = ""
+        self._own = Store(
+            cluster_id=meta.cluster_id(),
+            store_id=meta.store_id(),
+            origin=meta.origin(),
+            may_found=not identity.learner and (identity.bootstrap or bool(meta.origin())),
+            members=tuple(sorted(meta.initial_members())),
+            founding_stores=meta.founding_stores(),
+        )
+        self._is_fixed = bool(identity.cluster_id)
+        self._maybe_found()
+
+    @property
+    def cluster_id(self) -> str:
+        return self._own.cluster_id
+
+    def message(self, term: int) -> Message | None:
+        """Return the first message for a new connection, or None if the cluster ID is fixed by the configuration."""
+        own = self._own if term == self._meta.founding_term() else _without_founding_stores(self._own)
+        return None if self._is_fixed else dict(msgspec.to_builtins(own))
+
+    def take_changed(self) -> bool:
+        """Return True, once, if the peers need a new message. Send it only after the commit."""
+        changed, self._changed = self._changed, False
+        if (reason := self.waiting_reason()) != self._logged:
+            self._logged = reason
+            if reason:
+                logger.info("%s", reason)
+        return changed
+
+    def forget(self, peer: str) -> None:
+        self._peers.pop(peer, None)
+
+    def receive(self, peer: str, message: Message) -> None:
+        """Handle a `cluster` message. Raises MessageRejected if it is malformed or comes from another cluster."""
+        try:
+            store = self._peers[peer] = msgspec.convert(message, Store)
+        except msgspec.ValidationError as error:
+            raise MessageRejected(f"{MESSAGE} message: {error}") from None
+        if self.cluster_id:
+            self._check(peer, store)
+        elif store.cluster_id and self._own.store_id in store.founding_stores:
+            self._found(store.cluster_id, store.founding_stores)
+        else:
+            self._maybe_found()
+
+    def admits(self, peer: str, kind: object) -> bool:
+        """Return whether to handle a message of any other type. Raises MessageRejected for another cluster's."""
+        store = self._peers.get(peer)
+        if self.cluster_id:
+            if store is not None:
+                self._check(peer, store)
+            return True
+        if kind != "append_entries":
+            return True
+        # An empty store can follow any leader, but a restored one only a leader whose history starts with its state.
+        if store is None or not store.cluster_id or self._own.origin not in ("", store.origin):
+            return False
+        self._enter(store.cluster_id, store.origin, ())
+        logger.info("%s found cluster %s, led by %s", self._node, store.cluster_id, peer)
+        return True
+
+    def waiting_reason(self) -> str:
+        """Return why this node belongs to no cluster yet, and what to do about it. Empty once it does."""
+        if self.cluster_id:
+            return ""
+        for peer, store in sorted(self._peers.items()):
+            if obstacle := self._obstacle(peer, store):
+                return obstacle
+        stores = self._initial_stores()
+        if not any(store.may_found for store in stores.values()):
+            return "this node has an empty data directory and is waiting for a leader; a new cluster needs --bootstrap"
+        missing = ", ".join(member for member in self._own.members if member not in stores)
+        return f"waiting for a leader, or for all initial members to start a new cluster (missing: {missing or 'none'})"
+
+    def _obstacle(self, peer: str, store: Store) -> str:
+        own = self._own
+        if own.origin and peer not in own.members:
+            return ""  # a leftover worker of the old cluster must not block a restore
+        if store.cluster_id and own.origin not in ("", store.origin):
+            return (
+                f"this node was restored from a backup, but {peer} belongs to cluster {store.cluster_id}; restore "
+                "every member, or empty this node's data directory to join that cluster"
+            )
+        if store.cluster_id:
+            return (
+                f"{peer} has the data of cluster {store.cluster_id}, so this node is waiting for that cluster's "
+                "leader; if most members are lost for good, run `horae cluster recover` on a survivor"
+            )
+        if peer in own.members and store.origin != own.origin:
+            return f"{peer} and this node were not restored from the same backup; restore the same file on every member"
+        if peer in own.members and store.members != own.members:
+            return (
+                f"{peer} has the initial members {', '.join(store.members)}, but this node has "
+                f"{', '.join(own.members)}; use the same --peers on every member"
+            )
+        return ""
+
+    def _initial_stores(self) -> dict[str, Store]:
+        known = self._peers | {self._node: self._own}
+        return {member: known[member] for member in self._own.members if member in known}
+
+    def _maybe_found(self) -> None:
+        stores = self._initial_stores()
+        if self.cluster_id or len(stores) < len(self._own.members):
+            return
+        if any(self._obstacle(peer, store) for peer, store in self._peers.items()):
+            return
+        if min((member for member, store in stores.items() if store.may_found), default=None) == self._node:
+            self._found(self._own.store_id, tuple(store.store_id for store in stores.values()))
+
+    def _found(self, cluster_id: str, stores: tuple[str, ...]) -> None:
+        self._enter(cluster_id, self._own.origin, stores)
+        self._on_founded()
+        logger.info("%s is a founding member of the new cluster %s", self._node, cluster_id)
+
+    def _enter(self, cluster_id: str, origin: str, stores: tuple[str, ...]) -> None:
+        self._own = msgspec.structs.replace(self._own, cluster_id=cluster_id, origin=origin, founding_stores=stores)
+        self._meta.put_cluster(cluster_id, stores)
+        self._meta.put_origin(origin)
+        self._changed = True
+
+    def _check(self, peer: str, store: Store) -> None:
+        if store.cluster_id not in ("", self.cluster_id):
+            raise MessageRejected(other_cluster(peer, store.cluster_id, self.cluster_id))
+
+
+def _without_founding_stores(store: Store) -> Store:
+    return msgspec.structs.replace(store, founding_stores=())

@@ -1,0 +1,140 @@
+"""A cluster is founded only by a complete set of empty members, and never mixes with another cluster."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from itertools import combinations
+from pathlib import Path
+
+import pytest
+
+from raftlog.base.errors import MessageRejected
+from raftlog.base.interface import Role
+from tests.support.raftlog.bench import Bench
+
+
+@pytest.fixture
+def new(tmp_path: Path) -> Iterator[Bench]:
+    bench = Bench(tmp_path, cluster_id="", started=())
+    yield bench
+    bench.close()
+
+
+def start(bench: Bench, *names: str, bootstrap: bool = True) -> None:
+    for name in names:
+        bench.start(name, bootstrap=bootstrap)
+    bench.connect_all()
+    bench.run(4)
+
+
+def wipe(bench: Bench, *names: str) -> None:
+    for name in names:
+        bench.crash(name)
+        shutil.rmtree(bench.root / name)
+
+
+def ids(bench: Bench) -> dict[str, str]:
+    return {name: node.status.cluster_id for name, node in bench.nodes.items()}
+
+
+def leaders(bench: Bench) -> list[str]:
+    return [name for name, node in bench.nodes.items() if node.status.role is Role.LEADER]
+
+
+def test_cluster_is_founded_only_when_every_initial_member_is_present(new: Bench) -> None:
+    start(new, "n1", "n2")
+    assert (ids(new), leaders(new)) == ({"n1": "", "n2": ""}, [])
+    assert "missing: n3" in new.nodes["n1"].status.waiting_reason
+    start(new, "n3")
+    [cluster_id] = set(ids(new).values())
+    assert cluster_id and len(leaders(new)) == 1
+    assert new.nodes["n1"].status.waiting_reason == ""
+
+
+def test_each_cluster_gets_its_own_id_and_keeps_it(new: Bench) -> None:
+    start(new, *new.members)
+    first = ids(new)
+    for name in new.members:
+        new.crash(name)
+    start(new, *new.members)
+    assert ids(new) == first
+    wipe(new, *new.members)
+    start(new, *new.members)
+    assert ids(new)["n1"] not in ("", first["n1"])
+
+
+def test_one_member_with_bootstrap_is_enough_and_none_is_not(new: Bench) -> None:
+    start(new, *new.members, bootstrap=False)
+    assert leaders(new) == [] and "--bootstrap" in new.nodes["n2"].status.waiting_reason
+    new.crash("n3")
+    start(new, "n3")
+    assert len(leaders(new)) == 1
+
+
+@pytest.mark.parametrize("survivor_first", [True, False])
+@pytest.mark.parametrize("survivor", ["n1", "n3"])
+def test_two_empty_peers_cannot_replace_a_survivor(new: Bench, survivor: str, survivor_first: bool) -> None:
+    start(new, *new.members)
+    new.propose(survivor, 1)
+    new.run(1)
+    digest, empty = new.digests()[survivor], [name for name in new.members if name != survivor]
+    wipe(new, *empty)
+    new.crash(survivor)
+    for names in ([survivor], empty) if survivor_first else (empty, [survivor]):
+        start(new, *names)
+        assert leaders(new) == []
+    assert new.digests()[survivor] == digest
+    assert "horae cluster recover" in new.nodes[empty[0]].status.waiting_reason
+
+
+def test_surviving_worker_prevents_a_new_empty_cluster(new: Bench) -> None:
+    new.start("w1", bootstrap=False)
+    start(new, *new.members)
+    wipe(new, *new.members)
+    for name in new.members:
+        new.start(name)
+        new.connect(name, "w1")
+    new.settle()
+    for one, other in combinations(new.members, 2):
+        new.connect(one, other)
+    new.run(4)
+    assert leaders(new) == [] and "w1 has the data" in new.nodes["n1"].status.waiting_reason
+
+
+def test_wiped_member_with_bootstrap_does_not_vote_before_it_has_caught_up(new: Bench) -> None:
+    start(new, *new.members)
+    cluster_id = ids(new)["n1"]
+    wipe(new, "n1")
+    new.crash("n2")
+    new.run(4)
+    start(new, "n1")
+    assert leaders(new) == []
+    start(new, "n2")
+    assert set(ids(new).values()) == {cluster_id} and len(set(new.digests().values())) == 1
+
+
+def test_members_with_different_peer_lists_wait_until_they_are_corrected(new: Bench) -> None:
+    new.start("n3", peers=("n1", "n2", "n3", "n4"))
+    start(new, "n1", "n2")
+    assert leaders(new) == [] and "--peers" in new.nodes["n1"].status.waiting_reason
+    new.crash("n3")
+    start(new, "n3")
+    assert len(leaders(new)) == 1
+
+
+def test_node_of_another_cluster_is_rejected(new: Bench) -> None:
+    start(new, *new.members)
+    new.start("n4", peers=("n4",))
+    new.connect("n1", "n4")
+    new.step("n4")
+    with pytest.raises(MessageRejected, match="cluster ID mismatch"):
+        new.deliver("n4", "n1")
+
+
+@pytest.mark.parametrize("fields", [{}, {"cluster_id": 5}, {"cluster_id": "a\nforged log line"}])
+def test_malformed_description_is_rejected(new: Bench, fields: dict[str, object]) -> None:
+    start(new, "n1", "n2")
+    valid = {"store_id": "s", "origin": "", "may_found": True, "members": []}
+    with pytest.raises(MessageRejected):
+        new.nodes["n1"].receive("n2", {"type": "cluster", **valid, **fields}, connection=new.connections["n2", "n1"])
