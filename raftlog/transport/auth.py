@@ -236,9 +236,7 @@ def _checked_nonce(nonce: bytes) -> bytes:
     return nonce
 
 
-def _transcript(
-    dialer: str, acceptor: str, dialer_nonce: bytes, acceptor_nonce: bytes
-) -> bytes:
+def _transcript(dialer: str, acceptor: str, dialer_nonce: bytes, acceptor_nonce: bytes) -> bytes:
     """Encode the handshake. msgpack is prefix-free, so different handshakes have different transcripts."""
     nonces = (_checked_nonce(dialer_nonce), _checked_nonce(acceptor_nonce))
     return pack([PROTOCOL_VERSION, dialer, acceptor, *nonces])

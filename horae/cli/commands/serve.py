@@ -95,9 +95,10 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="File with the shared cluster secret (at least 16 bytes, identical on every node).",
 )
 @setting(
-    "--bootstrap", is_flag=True, help="Start a new cluster if all members in --peers are running with empty data directories. Otherwise it has no "
+    "--bootstrap",
+    is_flag=True,
+    help="Start a new cluster if all members in --peers are running with empty data directories. Otherwise it has no "
     "effect, so it can stay set.",
-
 )
 @setting(
     "--worker",
