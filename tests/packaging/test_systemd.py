@@ -1,0 +1,109 @@
+"""A command survives restarts of its node under the shipped unit and a real systemd."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+from tests.support.systemd import PYTHON, Systemd, booted
+
+BINARY = ROOT / "dist" / "horae"
+STATE = "var/lib/horae"
+CONFIG = """
+data_dir = "/var/lib/horae/data"
+node_id = "n1"
+http = "127.0.0.1:8101"
+raft = "127.0.0.1:7101"
+cluster_secret_file = "/etc/horae/secret"
+bootstrap = true
+allow_commands = true
+[peers]
+n1 = "127.0.0.1:7101"
+"""
+JOB = """#!/bin/sh -e
+cd /var/lib/horae
+echo started >> starts
+kept="$(mktemp -p /tmp) $(mktemp -p /var/tmp)"
+count=0
+until [ -e finish ]; do
+    rm "$(mktemp -p /tmp)" "$(mktemp -p /var/tmp)"
+    count=$((count + 1))
+    echo $count | tee -a lines
+    sleep 0.1
+done
+rm $kept
+exit 3
+"""
+HORAE = "HORAE_URL=http://127.0.0.1:8101 horae"
+
+
+@pytest.fixture(params=[pytest.param("python", marks=pytest.mark.long), pytest.param("binary", marks=pytest.mark.dist)])
+def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]:
+    """A machine with Horae installed as deploy/README.md describes."""
+    with booted(tmp_path) as systemd:
+        unit = (ROOT / "deploy" / "horae.service").read_text()
+        program = systemd.root / "usr/local/bin/horae"
+        systemd.output("rm -rf /usr/local/bin/horae /etc/horae /var/lib/horae /var/cache/horae; mkdir /etc/horae")
+        if request.param == "binary":
+            shutil.copy(BINARY, program)
+            unit = unit.replace("NotifyAccess=main", "NotifyAccess=all")
+        else:
+            program.write_text(f'#!/bin/sh\nexec {PYTHON} -m horae "$@"\n')
+        (systemd.root / "units/horae.service").write_text(unit)
+        (systemd.root / "etc/horae/horae.toml").write_text(CONFIG)
+        (systemd.root / "usr/local/bin/job").write_text(JOB)
+        systemd.output("""
+            id horae || useradd --system --home-dir /var/lib/horae --shell /usr/sbin/nologin horae
+            head -c 32 /dev/urandom | base64 > /etc/horae/secret
+            chmod 600 /etc/horae/secret; chown -R horae /etc/horae; chmod 755 /usr/local/bin/horae /usr/local/bin/job
+            systemctl daemon-reload; systemctl start horae
+        """)
+        yield systemd
+
+
+def test_command_survives_a_restart_an_upgrade_and_a_crash(machine: Systemd) -> None:
+    def show(name: str) -> str:
+        return machine.output(f"systemctl show horae --value --property {name}")
+
+    def lines() -> list[str]:
+        return machine.run(f"cat /{STATE}/lines").stdout.split()
+
+    def wait_for_new_output() -> None:
+        """Wait until the node's log of the run has a line that the command writes from now on."""
+        count = len(lines())
+        logs = f"{HORAE} run logs {run_id}"
+        machine.wait_until("the log continues", lambda: str(count + 1) in machine.run(logs).stdout.split())
+
+    machine.wait_until("the node is ready", lambda: machine.run(f"{HORAE} job list").returncode == 0)
+    machine.output(
+        f"{HORAE} job create --name long --schedule '@every 1d' --command job --timeout 3600 --max-retries 0"
+    )
+    run_id = json.loads(machine.output(f"{HORAE} job run long"))["run_id"]
+    wait_for_new_output()
+
+    machine.output("cd /usr/local/bin; cp horae new; mv new horae; systemctl restart horae")
+    wait_for_new_output()
+    machine.output(f"kill -9 {show('MainPID')}")
+    machine.wait_until("systemd restarts the node", lambda: (show("NRestarts"), show("SubState")) == ("1", "running"))
+    wait_for_new_output()
+    machine.output(f"systemctl stop horae; touch /{STATE}/finish")
+    assert show("Result") == "success"
+    machine.wait_until("the command has exited", lambda: machine.run("pgrep -x job").returncode == 1)
+    machine.output("systemctl start horae")
+
+    get = f"{HORAE} run show {run_id}"
+    machine.wait_until(
+        "the run has finished", lambda: json.loads(machine.run(get).stdout or "{}").get("state") == "dead"
+    )
+    attempts = json.loads(machine.output(get))["attempts"]
+    assert [(attempt["outcome"], attempt["status"]) for attempt in attempts] == [("failed", 3)]
+    assert machine.output(f"cat /{STATE}/starts") == "started"
+    assert machine.output(f"{HORAE} run logs {run_id}").split() == lines()
+    print(machine.journal())
+    machine.output("systemctl stop horae")
+    machine.wait_until("all processes have exited", lambda: machine.run("pgrep -u horae").returncode == 1)
