@@ -24,7 +24,10 @@ from tests.support.paths import ROOT
 
 SYSTEMD = "/lib/systemd/systemd"
 WAIT_S = 90.0
-PYTHON = f"env PYTHONPATH=/opt/source:/opt/packages LD_LIBRARY_PATH=/opt/python/lib /opt/python/bin/python3.{sys.version_info.minor}"
+PYTHON = (
+    "env PYTHONPATH=/opt/source:/opt/packages LD_LIBRARY_PATH=/opt/python/lib "
+    f"/opt/python/bin/python3.{sys.version_info.minor}"
+)
 """The command for this interpreter and source tree, which are mounted where a hardened unit can read them."""
 BOOT = f"""
 set -eu
