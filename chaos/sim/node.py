@@ -222,7 +222,11 @@ class SimulatedNode:
         assert self.raft is not None
         self._client = log = await LogClient.connect(self.machine.directory, RaftConfig())
         self.node = node = self._compose(log, self.raft.reader)
-        await node.runtime.run()
+        try:
+            await node.runtime.run()
+        except Exception as error:  # Left to the task, it would be reported only by a later garbage collection.
+            self._sim.loop.call_exception_handler({"exception": error})
+            return
         self._sim.loop.call_soon(self.crash, "left", context=NO_PROCESS)
 
     def _compose(self, log: LogClient, reader: StateReader) -> Node:

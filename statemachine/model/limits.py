@@ -161,7 +161,7 @@ RECOVERY_STEP_ITEMS = 20
 RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
 ROLLUP_MAX = 2048
-"""Results rolled up per renewal: about 30 ms. A three-node cluster renews twice a second."""
+"""Results rolled up per renewal: about 40 ms. A three-node cluster renews twice a second."""
 PRUNED_RUNS_MAX = 512
 """Runs deleted per PruneRuns: about 10 ms."""
 PRUNED_BACKFILLS_MAX = 64

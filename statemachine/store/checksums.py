@@ -268,14 +268,14 @@ class Cursor:
         before = self._row[0]
         found = self._load(self._raw.next())
         if found and self._row[0] <= before:
-            raise self._db.corrupt("keys are out of order", before)
+            self._on_wrong_order()
         return found
 
     def prev(self) -> bool:
         after = self._row[0]
         found = self._load(self._raw.prev())
         if found and b"" < after <= self._row[0]:
-            raise self._db.corrupt("keys are out of order", after)
+            self._on_wrong_order()
         return found
 
     def set_range(self, key: bytes) -> bool:
@@ -290,11 +290,12 @@ class Cursor:
 
     def delete(self) -> bool:
         """Delete the current row and move to the next. Return False if the cursor is not on a row."""
-        key = self._row[0]
+        key, stored = self._raw.item()  # Not `_row`: the row may have been overwritten since.
         if not key:
             return False
-        self._transaction.delete(key, db=self._db)
-        self._load(self._raw.set_range(key))
+        self._transaction._record(self._db, key, -self._db.verify(key, stored))
+        self._raw.delete()
+        self._load(bool(self._raw.key()))
         return True
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
@@ -302,11 +303,18 @@ class Cursor:
         db, before = self._db, b""
         for row in self._raw:
             key, stored = self._row = row
-            if crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID or key <= before:
-                raise db.corrupt("wrong checksum or key order", key)
+            if crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID:
+                raise db.corrupt("wrong checksum", key)
+            if key <= before:
+                self._on_wrong_order()
             before = key
             yield key, stored[:-CHECKSUM_BYTES]
         self._row = _NO_ROW
+
+    def _on_wrong_order(self) -> None:
+        """Report damage, unless this transaction has changed the table: a write may move an open cursor back."""
+        if self._db.name not in self._transaction._changes:
+            raise self._db.corrupt("keys are out of order", self._row[0])
 
     def _load(self, found: bool) -> bool:
         if not found:

@@ -86,3 +86,14 @@ def test_without_a_majority_the_mismatch_is_only_reported(tmp_path: Path, member
         run(cluster, 1.0)
         assert [one.node for one in status.result().nodes if not one.digest_matches] == victims
         assert all(one.digest_index and one.scrubbed_ms for one in status.result().nodes)
+
+
+def test_comparisons_from_before_a_restart_are_ignored(tmp_path: Path) -> None:
+    """A cluster that is recovered or restored from a diverged replica inherits them."""
+    with idle_cluster(tmp_path, 3) as (cluster, diverged):
+        plant(cluster, "n3", b"")
+        run(cluster, DETECTED_S)
+        for name, node in cluster.nodes.items():
+            node.crash(downtime_s=0.1 if name == "n3" else 1000.0)
+        run(cluster, DETECTED_S)
+        assert (diverged, mismatches(cluster, "n3")[:2]) == (["n3"], ["n1", "n2"])

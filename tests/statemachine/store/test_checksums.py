@@ -114,6 +114,26 @@ def test_intact_rows_in_the_wrong_order_are_detected(filled: Driver, tmp_path: P
         read(transaction, transaction.tables.rotation)
 
 
+def test_writes_under_an_open_cursor_are_not_damage(filled: Driver) -> None:
+    """A false alarm during apply would stop every replica."""
+    with filled.machine.begin(write=True) as transaction:
+        table = transaction.tables.rotation
+        cursor = transaction.cursor(db=table)
+        cursor.first()
+        transaction.delete(b"key-1", db=table)
+        transaction.put(b"key-1", b"", db=table)
+        assert (cursor.prev(), cursor.key()) == (True, b"key-1")
+
+
+@pytest.mark.parametrize("key", [b"\0", b"key-", b"key-3\0", b"key-3" + b"x" * 5000, b"\xff" * 511])
+def test_looking_up_an_unusual_key_is_not_damage(filled: Driver, key: bytes) -> None:
+    with filled.machine.begin() as transaction:
+        cursor = transaction.cursor(db=transaction.tables.rotation)
+        cursor.set_range(key)
+        assert cursor.key() == next((stored for stored in KEYS if stored > key), b"")
+        assert transaction.get(key, db=transaction.tables.rotation) is None
+
+
 def test_a_row_is_valid_only_in_its_own_table(filled: Driver) -> None:
     with raw_table(filled, "rotation") as cursor:
         stored = cursor.get(b"key-3")

@@ -167,7 +167,6 @@ def test_damage_to_lmdb_structures_never_returns_wrong_data(original: Original) 
         assert result not in (Result.WRONG_DATA, Result.UNDETECTED, Result.TEST_ERROR), offset
         results[result] += 1
     assert results[Result.REPORTED] > CASES // 3, results
-    print(results)
 
 
 def test_deleted_and_inserted_rows_fail_verification_and_snapshots(original: Original) -> None:
