@@ -13,7 +13,7 @@ SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,rest
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check test test-all test-slow test-dist test-long test-tools docs chaos chaos-short chaos-short-sim \
+.PHONY: help install demo check test test-all test-slow test-dist test-long test-tools docs record-log chaos chaos-short chaos-short-sim \
 	chaos-short-live mutants fuzz dist wheel lock clean
 
 help:  ## List the targets
@@ -51,6 +51,9 @@ test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some
 
 docs: $(DEV)  ## Regenerate the reference pages in docs/
 	HORAE_REWRITE=1 $(PYTEST) tests/test_reference_pages.py tests/horae/cli/test_reference.py
+
+record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 replaces an unreleased one)
+	$(VENV)/bin/python -m tests.support.statemachine.recorded_log record $(if $(FORCE),--force)
 
 chaos: test-tools  ## Inject faults into simulated clusters and a real one (about 20 minutes; see docs/chaos.md)
 	$(VENV)/bin/horae chaos sim --seeds 110

@@ -79,6 +79,8 @@ class LocalCluster:
         self._secret = root / "secret"
         self._flags = tuple(flags)
         self._environment = dict(environment or {})
+        self.node_environments: dict[str, Mapping[str, str]] = {}
+        """Extra environment variables by node, used from its next start."""
         self._clock = clock or SystemClock()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._started: set[str] = set()
@@ -121,7 +123,7 @@ class LocalCluster:
                     stdout=log,
                     stderr=log,
                     start_new_session=True,  # signals to the group also reach the Raft process
-                    env=_environment(self._environment),
+                    env=_environment({**self._environment, **self.node_environments.get(name, {})}),
                     preexec_fn=death_signal(),
                 )
             self._started.add(name)
@@ -143,6 +145,11 @@ class LocalCluster:
             code = self._processes[name].poll()
             if code is not None:
                 raise NodeDied(f"{name} exited with code {code}:\n{self.log_tail(name)}")
+
+    async def wait_exit(self, name: str, *, timeout_s: float = START_TIMEOUT_S) -> int:
+        """Wait until a node exits by itself, and return its exit code. Raises TimeoutError."""
+        await self._wait_gone(name, timeout_s)
+        return self._processes[name].returncode
 
     def log_tail(self, name: str, lines: int = 30) -> str:
         text = self.places[name].log.read_text(errors="replace")

@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING
 
 from chaos.history.events import Fault
 from chaos.live.network import Cut, both_ways, ring_cuts
+from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, PlannedFault
 
@@ -156,17 +157,39 @@ async def restart(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
 
 @asynccontextmanager
 async def rolling(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Restart each node after the previous one is ready, as in an upgrade."""
+    """Restart each node after the previous one is ready."""
     order = rng.sample(list(cluster.nodes.values()), len(cluster.nodes))
-    for node in order:
+    await _restart_in_turn(cluster, [(node, node.build) for node in order])
+    yield ">".join(node.name for node in order)
+
+
+@asynccontextmanager
+async def upgrade(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Upgrade some nodes to the next build and roll the others back. They stay mixed during the faults that follow.
+
+    One node always keeps this build. The cluster version therefore does not rise, and every replica must hold the same
+    bytes as the checker's replay of the log on this build.
+    """
+    nodes = list(cluster.nodes.values())
+    build = next((node.build for node in nodes if node.build), None)
+    if build is None:
+        build = await asyncio.to_thread(make_next_build, cluster.root / f"next-build-{planned.number}")
+    upgraded = rng.sample(nodes[1:], rng.randint(1, len(nodes) - 1)) if len(nodes) > 1 else []
+    changes = [(node, build if node in upgraded else {}) for node in nodes]
+    await _restart_in_turn(cluster, [(node, wanted) for node, wanted in changes if node.build != wanted])
+    yield f"{_names(upgraded) or 'no node'} on the next build"
+
+
+async def _restart_in_turn(cluster: LiveCluster, builds: Iterable[tuple[LiveNode, Mapping[str, str]]]) -> None:
+    for node, build in builds:
         await cluster.wait_ready(READY_S)
+        node.build = build
         node.terminate()
         if not await node.wait_down():
             cluster.errors.append(f"{node.name} did not exit in time during a rolling restart")
             node.kill()
     if not await cluster.wait_ready(READY_S):
         cluster.errors.append(f"not all nodes were ready {READY_S:g} s after a rolling restart")
-    yield ">".join(node.name for node in order)
 
 
 @asynccontextmanager
@@ -369,6 +392,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "clock": clock,
     "restart": restart,
     "rolling": rolling,
+    "upgrade": upgrade,
     "transfer": transfer,
     "wipe": wipe,
     "members": members,

@@ -52,6 +52,8 @@ class LiveNode:
         self.outages: list[Outage] = []
         self.wanted = asyncio.Event()
         """Set while the supervisor should keep the node running."""
+        self.build: Mapping[str, str] = {}
+        """Environment variables that select another build from the next start on (next_build.py)."""
         self._argv = argv
         self._environment = environment
         self._enter = enter
@@ -164,7 +166,7 @@ class LiveNode:
                 stdout=log,
                 stderr=log,
                 env={name: value for name, value in os.environ.items() if not name.startswith("HORAE_")}
-                | dict(self._environment),
+                | {**self._environment, **self.build},
                 start_new_session=True,
                 preexec_fn=before_exec(self._enter),
             )

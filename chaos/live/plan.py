@@ -27,11 +27,12 @@ KINDS = (
     "clock",
     "restart",
     "rolling",
+    "upgrade",
     "transfer",
     "wipe",
     "members",
 )
-EXCLUSIVE = ("wipe", "rolling")
+EXCLUSIVE = ("wipe", "rolling", "upgrade")
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
 whether a rolling restart loses quorum.
 """
@@ -110,6 +111,6 @@ def _lengths(kind: str) -> Sequence[float]:
         return DOWNTIMES_S
     if kind == "pause":
         return PAUSES_S
-    if kind in ("restart", "rolling", "wipe"):
+    if kind in ("restart", "rolling", "upgrade", "wipe"):
         return (0.0,)
     return CUTS_S

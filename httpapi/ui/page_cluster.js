@@ -33,6 +33,7 @@ function render(cluster) {
   const age = cluster.stale_s === null ? "is missing" : `is up to ${Math.ceil(cluster.stale_s)} s old`;
   const facts = [
     ["Leader", cluster.leader ?? "none"],
+    ["Cluster version", String(cluster.cluster_version)],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],
     ["Served by", cluster.node],

@@ -1,0 +1,32 @@
+"""The cluster version check at the end of the peer handshake."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftlog.base.wire import WireError
+from raftlog.transport.versions import Versions, check_versions
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [((1, 1, 1), (1, 2, 1)), ((1, 2, 1), (2, 3, 2)), ((1, 2, 0), (2, 3, 0)), ((1, 2, 1), (1, 2, 2))]
+)
+def test_compatible_nodes_accept_each_other(old: Versions, new: Versions) -> None:
+    check_versions(old, "new", list(new))
+    check_versions(new, "old", list(old))
+
+
+@pytest.mark.parametrize(("old", "new"), [((1, 1, 1), (1, 2, 2)), ((1, 1, 0), (1, 2, 2)), ((1, 1, 0), (2, 3, 0))])
+def test_both_sides_name_the_node_to_upgrade(old: Versions, new: Versions) -> None:
+    with pytest.raises(WireError, match="upgrade this node"):
+        check_versions(old, "new", list(new))
+    with pytest.raises(WireError, match="upgrade node old"):
+        check_versions(new, "old", list(old))
+
+
+@pytest.mark.parametrize("message", [None, {"type": "append_entries"}, [1, 1], [1, 1, "1"], [True, 1, 1]])
+def test_other_messages_are_rejected(message: Any) -> None:
+    with pytest.raises(WireError):
+        check_versions((1, 1, 1), "n2", message)

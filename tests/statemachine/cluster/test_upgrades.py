@@ -1,0 +1,154 @@
+"""Raising the cluster version, rejecting newer commands, and halting on a version that the build does not support."""
+
+from collections.abc import Callable
+from typing import Annotated
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from statemachine.machine import Machine
+from statemachine.model import cluster_version
+from statemachine.model.cluster_version import UnsupportedVersion, since
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import command_version, encode_command
+from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, open_session, scratch_driver
+
+Install = Callable[[int, int], None]
+MEMBERS = ("n1", "n2")
+
+
+class NewerRedrive(c.Redrive, frozen=True, kw_only=True, tag="redrive"):
+    force: Annotated[bool, since(2)] = False
+
+
+@pytest.fixture(autouse=True)
+def install(monkeypatch: pytest.MonkeyPatch) -> Install:
+    """Return a function that sets the versions that the build supports. They start as 1 to 2."""
+
+    def supports(lowest: int, highest: int) -> None:
+        monkeypatch.setattr(cluster_version, "VERSION_MIN", lowest)
+        monkeypatch.setattr(cluster_version, "VERSION_MAX", highest)
+
+    supports(1, 2)
+    return supports
+
+
+def start(driver: Driver, *nodes: str, newest: int = 2, incarnation: int = 1) -> None:
+    for node in nodes:
+        driver.apply(replace(open_session(node, incarnation, slots=1, ahead=1), version_max=newest))
+
+
+def stop(driver: Driver, node: str) -> None:
+    driver.apply(c.ExpireSession(now_ms=NOW_MS, node=node, incarnation=1, renewal=0))
+
+
+def raise_to(driver: Driver, version: int) -> tuple[str, int]:
+    """Return the reply's code and the resulting cluster version."""
+    code = driver.apply(c.RaiseVersion(now_ms=NOW_MS, version=version, members=MEMBERS)).reply.code
+    with driver.read_view() as view:
+        return code, view.cluster_version()
+
+
+def codes(driver: Driver, *commands: bytes) -> list[str]:
+    driver.seq += 1
+    return [reply.code for reply in driver.propose(Proposal(seq=driver.seq, commands=commands)).replies]
+
+
+def audited(command: bytes) -> bytes:
+    return encode_command(c.Audited(now_ms=NOW_MS, caller_id="1", caller="ann", address="", command=command))
+
+
+def test_version_waits_for_every_member_even_if_it_is_down(driver: Driver) -> None:
+    start(driver, "n1")
+    assert raise_to(driver, 2) == ("upgrade_required", 1)
+    start(driver, "n2", newest=1)
+    stop(driver, "n2")
+    assert raise_to(driver, 2) == ("upgrade_required", 1)
+    start(driver, "n2", incarnation=2)
+    assert raise_to(driver, 2) == ("ok", 2)
+    assert raise_to(driver, 1) == ("ok", 2)
+
+
+def test_version_waits_for_a_worker_only_while_it_is_live(driver: Driver) -> None:
+    start(driver, *MEMBERS)
+    start(driver, "w1", newest=1)
+    assert raise_to(driver, 2) == ("upgrade_required", 1)
+    stop(driver, "w1")
+    assert raise_to(driver, 2) == ("ok", 2)
+
+
+def test_new_cluster_keeps_the_oldest_version_of_its_first_node(driver: Driver) -> None:
+    assert driver.machine.versions() == (1, 2, 0)
+    driver.apply(replace(open_session("n1", 1, slots=1, ahead=1), version_min=2, version_max=2))
+    start(driver, "n2")
+    assert driver.machine.versions() == (1, 2, 2)
+
+
+def test_newer_command_is_rejected_until_the_version_rises(driver: Driver) -> None:
+    unused, used = (encode_command(NewerRedrive(now_ms=NOW_MS, run_id="r", force=force)) for force in (False, True))
+    assert unused == encode_command(c.Redrive(now_ms=NOW_MS, run_id="r"))
+    assert (command_version(unused), command_version(used)) == (1, 2)
+    # An old build cannot decode a newer command, and must reply like a new build that can.
+    unknown = used.replace(b"redrive", b"unknown")
+    commands = (used, audited(used), unknown, audited(unknown))
+    start(driver, *MEMBERS)
+    assert codes(driver, *commands) == ["upgrade_required"] * 4
+    assert not driver.table("audit")
+    raise_to(driver, 2)
+    assert codes(driver, *commands) == ["unknown_run", "unknown_run", "malformed", "malformed"]
+
+
+def test_no_invalid_command_halts_the_node(driver: Driver) -> None:
+    start(driver, *MEMBERS)
+    assert codes(driver, b"v", b"v\xff\xff", b"v\0\0", b"") == [
+        "malformed",
+        "upgrade_required",
+        "malformed",
+        "malformed",
+    ]
+    assert raise_to(driver, 99) == ("upgrade_required", 1)
+
+
+def test_rolled_back_node_halts_before_the_rise_and_resumes_once_upgraded(driver: Driver, install: Install) -> None:
+    start(driver, *MEMBERS)
+    before = driver.digest()
+    install(1, 1)
+    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 2"):
+        raise_to(driver, 2)
+    assert driver.digest() == before
+    install(1, 2)
+    driver.index -= 1
+    assert raise_to(driver, 2) == ("ok", 2)
+
+
+@pytest.mark.parametrize("supported", [(1, 1), (3, 4)])
+def test_unsupported_data_directory_is_refused(driver: Driver, install: Install, supported: tuple[int, int]) -> None:
+    start(driver, *MEMBERS)
+    raise_to(driver, 2)
+    install(*supported)
+    with pytest.raises(UnsupportedVersion, match="data directory"):
+        Machine(driver.environment)
+
+
+def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver, install: Install) -> None:
+    start(driver, *MEMBERS)
+    raise_to(driver, 2)
+    snapshot = driver.machine.open_snapshot()
+    first, *others = msgspec.msgpack.decode(snapshot.read(b"", 1 << 20).data)
+    snapshot.close()
+    install(1, 1)
+    chunk = msgspec.msgpack.encode([first, ["a_new_table", [b"key", b"value"]], *others])
+    with scratch_driver() as old, old.environment.begin(write=True) as transaction:
+        with pytest.raises(UnsupportedVersion, match="snapshot"):
+            old.machine.receive(transaction, chunk)
+
+
+def test_entries_of_a_dropped_version_are_not_replayed(driver: Driver, install: Install) -> None:
+    start(driver, *MEMBERS)
+    raise_to(driver, 2)
+    with driver.environment.begin() as transaction:
+        assert driver.machine.unreplayable_index(transaction, 1) is None
+        install(2, 3)
+        assert driver.machine.unreplayable_index(transaction, 1) == driver.index
+        assert driver.machine.unreplayable_index(transaction, driver.index) is None

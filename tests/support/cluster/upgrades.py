@@ -1,0 +1,32 @@
+"""Restart the nodes of a test cluster on another build. `make_next_build` returns the build to upgrade to."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from chaos.live.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
+from tests.support.cluster.conditions import until
+
+__all__ = ["NEXT_RELEASE", "NEXT_VERSION", "THIS_BUILD", "make_next_build", "restart_on", "wait_cluster_version"]
+
+THIS_BUILD: Mapping[str, str] = {}
+READY_TIMEOUT_S = 60.0
+
+
+async def restart_on(cluster: LocalCluster, name: str, build: Mapping[str, str], *, wait: bool = True) -> None:
+    """Stop a node gracefully and start it on `build`, which later restarts keep. Optionally wait until it is ready."""
+    if name in cluster.running:
+        await cluster.stop(name, timeout_s=READY_TIMEOUT_S)
+    cluster.node_environments[name] = build
+    cluster.start(name)
+    if wait:
+        await cluster.wait_ready(name, timeout_s=READY_TIMEOUT_S)
+
+
+async def wait_cluster_version(api: Api, version: int, *, node: str = "n1") -> None:
+    async def is_raised() -> bool:
+        return (await api.call("GET", "/v1/cluster", node=node))["cluster_version"] == version
+
+    await until(f"cluster version {version}", is_raised, 60)
