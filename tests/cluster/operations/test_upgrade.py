@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from chaos.live.next_build import DEFAULT_PAUSE_REASON
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
@@ -61,6 +61,7 @@ async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) 
     # The new build recognizes a request that the old one served, although it has more fields.
     retry = {"name": "first", "idempotency_key": "key-first", **DAILY, "notify": {"url": "https://example.com/"}}
     assert (await api.call("POST", "/v1/jobs", json=retry, node="n1"))["job_id"] == first["job_id"]
+    await wait_digests_match(api)
 
     # The worker's session expires, so the version rises without it while its Raft process still receives the log.
     os.kill(cluster.pid("w1"), signal.SIGSTOP)
@@ -88,6 +89,18 @@ async def check_features_are_off(api: Api, *, outdated: str) -> None:
     status, problem = await api.once("POST", "/v1/cluster:note", node="n1")
     assert status == 409 and outdated in problem["detail"]
     assert await reason_of_new_pause(api, "mixed") is None
+
+
+async def wait_digests_match(api: Api) -> None:
+    """Wait until the upgraded member has compared its current state with the other members', and assert they agree."""
+    index = (await api.call("GET", "/v1/cluster", node="n1"))["applied_index"]
+
+    async def compared() -> list[Json] | None:
+        nodes = (await api.call("GET", "/v1/cluster", node="n1"))["nodes"]
+        others = [node for node in nodes if node["node"] in ("n2", "n3")]
+        return others if all((node["digest_index"] or 0) >= index for node in others) else None
+
+    assert all(node["digest_matches"] for node in await until("digests to be compared", compared, 60))
 
 
 async def check_features_are_on(api: Api) -> str:

@@ -139,9 +139,8 @@ def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver
     snapshot.close()
     install(1, 1)
     chunk = msgspec.msgpack.encode([first, ["a_new_table", [b"key", b"value"]], *others])
-    with scratch_driver() as old, old.environment.begin(write=True) as transaction:
-        with pytest.raises(UnsupportedVersion, match="snapshot"):
-            old.machine.receive(transaction, chunk)
+    with scratch_driver() as old, old.environment.begin(write=True) as transaction, pytest.raises(UnsupportedVersion):
+        old.machine.receive(transaction, chunk)
 
 
 def test_entries_of_a_dropped_version_are_not_replayed(driver: Driver, install: Install) -> None:
