@@ -82,7 +82,7 @@ def compose(
     skews = ClockSkews(deps.clock, config.node)
     clock = CorrectedClock(deps.clock, skews)
     metrics = Metrics(
-        state_gauges=lambda: read_state_gauges(deps.reader, clock.wall_ms),
+        state_gauges=lambda: read_state_gauges(deps.reader, clock.wall_ms, config.keys),
         log_status=lambda: deps.log.status,
         running=lambda: runtime.worker.attempts.running_by_kind(),
         waiting=lambda: runtime.worker.attempts.waiting,
@@ -103,6 +103,7 @@ def compose(
         machine_clock=deps.clock,
         skews=skews,
         random=deps.random.random,
+        random_bytes=deps.random.randbytes,
         metrics=metrics,
         make_plan=make_plan,
         version=version,

@@ -13,6 +13,7 @@ from node.base.isolation import supervise
 from node.base.views import StateSource
 from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier, Sender
+from node.leader.reencryption import ReencryptionLoop
 from node.leader.retention import RetentionLoop
 from node.policy.plans import Plan, PlanCache
 from node.runlogs.store import RunLogs
@@ -22,6 +23,7 @@ from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews
 from node.session.divergence import watch_replica
+from node.session.key_check import KeyCheck
 from node.session.lease import SetDraining
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
@@ -35,6 +37,7 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import EVERY_NODE, Log, LogStatus
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import Job, Session
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_event
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import (
@@ -82,6 +85,7 @@ class Runtime:
         machine_clock: Clock,
         skews: ClockSkews,
         random: Callable[[], float],
+        random_bytes: Callable[[int], bytes],
         metrics: Metrics,
         make_plan: Callable[[Job], Plan],
         version: str,
@@ -97,6 +101,7 @@ class Runtime:
         self._other_tzdata: dict[str, str] = {}
         self.skews = skews
         self.reaper = Reaper(executors)
+        self._key_check = KeyCheck(config.keys, source)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
         session_client = SessionClient(
@@ -109,7 +114,7 @@ class Runtime:
             tzdata=tzdata,
             running=lambda: len(self.worker.attempts),
             kinds=executors.keys(),
-            down=lambda: self.reaper.unavailable.keys(),
+            down=lambda: TARGET_TYPES if self._key_check.outdated() else self.reaper.unavailable.keys(),
         )
         self.worker = Worker(
             config=config,
@@ -135,6 +140,9 @@ class Runtime:
         )
         self._leader = LeaderLoop(config=config, log=log, source=source, clock=clock)
         self._retention = RetentionLoop(config=config, log=log, source=source, clock=clock)
+        self._reencryption = ReencryptionLoop(
+            config=config, log=log, source=source, clock=clock, random_bytes=random_bytes
+        )
         self._notifier = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
@@ -164,6 +172,8 @@ class Runtime:
                     self._leader.run(),
                     supervise("notification", self._notifier.run),
                     supervise("retention", self._retention.run),
+                    supervise("keys", self._reencryption.run),
+                    supervise("keys", self._key_check.run),
                     self.probe.run(),
                     self.loop_lag.run(),
                     supervise("reaper", self.reaper.run),
@@ -209,7 +219,7 @@ class Runtime:
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:
             return "scheduling on this node has stalled"
-        return None
+        return self._key_check.outdated()
 
     def _on_status(self, status: LogStatus) -> None:
         self._leader.on_status(status)

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from statemachine.access.audit import audited, note_action
-from statemachine.access.secrets import delete_secret, put_secret
+from statemachine.access.secrets import delete_secret, put_secret, reencrypt_secrets
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.buckets import assign_buckets
@@ -118,6 +118,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.CreateToken: create_token,
     c.RevokeToken: revoke_token,
     c.PutSecret: put_secret,
+    c.ReencryptSecrets: reencrypt_secrets,
     c.DeleteSecret: delete_secret,
     c.Audited: lambda ctx, command: audited(ctx, command, _handle),
     c.NoteAction: note_action,

@@ -197,7 +197,11 @@ def team(view: TeamView) -> Json:
 
 def cluster(view: ClusterView) -> Json:
     return _fill(
-        responses.ClusterResponse, view, pause=_pause(view.pause), nodes=[node(member) for member in view.nodes]
+        responses.ClusterResponse,
+        view,
+        keys=_fill(responses.KeyUseResponse, view.keys),
+        pause=_pause(view.pause),
+        nodes=[node(member) for member in view.nodes],
     )
 
 
@@ -211,7 +215,8 @@ def resume_preview(view: ResumePreview) -> Json:
 
 
 def node(view: NodeView) -> Json:
-    return _fill(responses.NodeResponse, view, kind_slots=dict(view.kind_slots), tags=dict(view.tags))
+    keys = None if view.keys is None else _fill(responses.NodeKeysResponse, view.keys)
+    return _fill(responses.NodeResponse, view, keys=keys, kind_slots=dict(view.kind_slots), tags=dict(view.tags))
 
 
 def upcoming(item: Upcoming) -> Json:

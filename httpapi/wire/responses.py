@@ -382,6 +382,23 @@ class AuditPageResponse(PageResponse[AuditResponse], frozen=True, kw_only=True):
 # Cluster
 
 
+class NodeKeysResponse(ResponseBody, frozen=True, kw_only=True):
+    """The cluster secret file that a node uses. Fingerprints do not reveal the keys."""
+
+    version: Annotated[int, doc("Version of the file. Each step of a rotation adds one.")]
+    cluster_secrets: Annotated[list[str], doc("Fingerprints of the accepted cluster secrets, the primary one first.")]
+    encryption_keys: Annotated[list[str], doc("Fingerprints of the encryption keys, the primary one first.")]
+    file_invalid: Annotated[bool, doc("True if the file on disk is unusable, so the node uses an earlier one.")]
+
+
+class KeyUseResponse(ResponseBody, frozen=True, kw_only=True):
+    """The encryption keys that stored secrets need."""
+
+    checked_at: Annotated[str, doc("Time of this response on the node's clock (RFC 3339).")]
+    secrets_by_key: Annotated[dict[str, int], doc("Number of stored secrets for each key fingerprint.")]
+    secrets_without_key: Annotated[int, doc("Stored secrets whose key is not in the responding node's file.")]
+
+
 class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     """A node of the cluster."""
 
@@ -414,6 +431,7 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     version: Annotated[str, doc("Horae release that the node runs, or last ran.")]
     cluster_version_min: Annotated[int | None, doc("Oldest cluster version that this release supports.")]
     cluster_version_max: Annotated[int | None, doc("Newest cluster version that this release supports.")]
+    keys: Annotated[NodeKeysResponse | None, doc("The keys that the node last reported, or null.")]
 
 
 class ClusterPauseResponse(ResponseBody, frozen=True, kw_only=True):
@@ -469,6 +487,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     cluster_version: Annotated[int, doc("Cluster version. It rises once all nodes support a newer one.")]
     tzdata: Annotated[str, doc("Version of the time zone database.")]
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
+    keys: Annotated[KeyUseResponse, doc("The encryption keys that stored secrets need.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
 
 

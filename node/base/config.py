@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from node.base.keyring import KeyStore
 from node.base.names import label_error
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
+from statemachine.model.records import Token
 
 SLOTS_DEFAULT = 256
 """Concurrent attempts per node. Sustains 2,500 callbacks per second at 100 ms each."""
@@ -132,6 +133,8 @@ class NodeConfig:
     """The cluster secret and encryption key, which can change while the node runs."""
     requires_tokens: bool = False
     """Enable authentication for the whole cluster when this node joins."""
+    first_token: Token | None = None
+    """An admin token to create if this node is the one that enables authentication."""
     has_tls: bool = False
     """True if the API uses TLS."""
     callback_url: str | None = None

@@ -11,7 +11,9 @@ from typing import Literal, get_args
 
 from statemachine.store.errors import is_local_error
 
-Component = Literal["apply", "schedule", "backfill", "attempt", "notification", "retention", "run_logs", "reaper"]
+Component = Literal[
+    "apply", "schedule", "backfill", "attempt", "notification", "retention", "run_logs", "reaper", "keys"
+]
 
 RESTART_DELAY_S = 5.0
 LOGGED_IN_FULL = 100

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hmac
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Annotated
 
@@ -151,6 +151,12 @@ class KeyStore:
         """Return the accepted cluster secrets, newest first."""
         keyring = self.keyring
         return () if keyring is None else keyring.cluster_secret.newest_first
+
+    def missing(self, secrets_by_key: Mapping[str, int]) -> dict[str, int]:
+        """Return the entries for the encryption keys that are not in the keyring."""
+        keyring = self.keyring
+        own = () if keyring is None else keyring.encryption_key.fingerprints
+        return {key: count for key, count in secrets_by_key.items() if key not in own}
 
     def report(self) -> KeyReport | None:
         """Return the fingerprints that this node publishes in its session."""

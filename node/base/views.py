@@ -140,6 +140,22 @@ class SecretsView(Protocol):
         ...
 
 
+class KeysView(Protocol):
+    """State read to rotate the encryption key."""
+
+    def sessions(self) -> Sequence[Session]:
+        """Return the latest session of every node."""
+        ...
+
+    def secrets(self, team: str | None = None, after: tuple[str, str] | None = None) -> Iterator[Secret]:
+        """Yield secrets in order of (team, name)."""
+        ...
+
+    def secrets_by_key(self) -> Mapping[str, int]:
+        """Return the number of stored secrets for each encryption key fingerprint."""
+        ...
+
+
 class TimerDue(NamedTuple):
     """An entry of the `timers` index: a run that its bucket's owner must release at `at_ms`."""
 
@@ -219,6 +235,7 @@ class StateView(
     OutboxView,
     RetentionView,
     SecretsView,
+    KeysView,
     Protocol,
 ):
     """A consistent view of the state at one applied index."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from statemachine.model.records import ClusterPause
+from statemachine.model.records import ClusterPause, KeyReport
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -41,6 +41,16 @@ class NodeView:
     kind_slots: Mapping[str, int] = field(default_factory=dict)
     """Slot limits by target type. 0 means that the node cannot run that type."""
     tags: Mapping[str, str] = field(default_factory=dict)
+    keys: KeyReport | None = None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class KeyUse:
+    """The encryption keys that stored secrets need, at `checked_ms` on the responding node's clock."""
+
+    checked_ms: int
+    secrets_by_key: Mapping[str, int]
+    secrets_without_key: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -59,6 +69,7 @@ class ClusterView:
     tzdata: str
     nodes: Sequence[NodeView]
     pause: ClusterPause | None = None
+    keys: KeyUse
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -24,6 +24,7 @@ from node.interface import (
     Unavailable,
     UnrunnableJobs,
 )
+from node.interface.cluster import KeyUse
 from node.service.backup import Backups
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.unrunnable import find_unrunnable
@@ -71,8 +72,14 @@ class Cluster(BaseService):
             nodes = self._node_views(status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S)
             stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
             cluster_version = view.cluster_version()
+            by_key = view.secrets_by_key()
             pause = view.scheduling().pause
         return ClusterView(
+            keys=KeyUse(
+                checked_ms=self._clock.wall_ms(),
+                secrets_by_key=by_key,
+                secrets_without_key=sum(self._deps.keys.missing(by_key).values()),
+            ),
             cluster_id=status.cluster_id,
             node=self._node,
             leader=status.leader if quorum else None,
@@ -225,6 +232,7 @@ class Cluster(BaseService):
                 slots=session.slots,
                 kind_slots=session.kind_slots,
                 tags=session.tags,
+                keys=session.keys,
                 applied_index=session.applied_index or None,
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,

@@ -25,6 +25,7 @@ from node.interface import (
 from node.interface.secrets import SECRET_VALUE_BYTES_MAX, SECRET_VALUE_CHARS_MIN
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok, read_after_commit
+from node.session.key_check import newer_reports
 from statemachine.model.records import (
     Secret,
 )
@@ -64,6 +65,7 @@ class Secrets(BaseService):
     async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretView:
         team = DEFAULT_TEAM if request.team is None else request.team
         _validate(name, team, request.value)
+        await self._check_key()
         for _ in range(TRIES_MAX):
             version = await self._version_of(team, name) if expected_version is None else expected_version
             reply = await self._proposer.propose(self._put_command(team, name, version, request.value))
@@ -91,6 +93,17 @@ class Secrets(BaseService):
         except MissingKey:
             raise Unavailable("The secret was not saved: this node has no cluster secret to encrypt it with.") from None
         return PutSecret(now_ms=self._clock.wall_ms(), secret=secret, expected_version=version)
+
+    async def _check_key(self) -> None:
+        """Raise Unavailable if this node would encrypt with a key that the others have removed."""
+        own = self._deps.keys.report()
+        with await self._reads.open() as (view, _):
+            newer = newer_reports(view, self._deps.keys)
+        if own is not None and any(own.encryption_keys[0] not in report.encryption_keys for report in newer):
+            raise Unavailable(
+                "The secret was not saved: this node missed a rotation of the encryption key. Copy the current cluster "
+                "secret file to it."
+            )
 
     async def _version_of(self, team: str, name: str) -> int:
         with await self._reads.open() as (view, _):

@@ -62,8 +62,10 @@ class Tokens(BaseService):
         )
         reply = await self._proposer.propose(CreateToken(now_ms=now_ms, token=token))
         if reply.code == "token_name_taken":
-            error = FieldError(path="name", message="another token has this name")
-            raise Conflict("Another token has this name. Revoke it, or choose another name.", errors=[error])
+            error = FieldError(path="name", message="another token of this team has this name")
+            raise Conflict(
+                "Another token of this team has this name. Revoke it, or choose another name.", errors=[error]
+            )
         if reply.code == "tokens_limit":
             raise Conflict(f"The team has used its share of the cluster's {TOKENS_MAX} tokens. Revoke some first.")
         expect_ok(reply)

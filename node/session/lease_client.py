@@ -109,8 +109,10 @@ class SessionClient:
             kind_slots=self._kind_slots,
             tags=dict(self._config.tags),
             requires_tokens=self._config.requires_tokens,
+            first_token=self._config.first_token,
             takes_buckets=self._config.takes_buckets,
             down=self._down_now(),
+            keys=self._config.keys.report(),
         )
 
     def _down_now(self) -> tuple[str, ...]:
@@ -134,6 +136,7 @@ class SessionClient:
             commands_failed=commands_failed,
             digest=digest,
             down=self._down_now(),
+            keys=self._config.keys.report(),
         )
         try:
             reply = await self._propose(command)

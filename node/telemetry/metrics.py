@@ -17,7 +17,7 @@ from node.runlogs.store import RunLogStats
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.records import Counters
+from statemachine.model.records import Counters, KeyReport
 
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """Histogram buckets for start delays: fine-grained below the 2 s p99 target, and wide enough for an outage."""
@@ -49,6 +49,8 @@ class StateGauges:
     live_nodes: Collection[str] = ()
     digest_mismatches: int = 0
     scrubbed_ms: int = 0
+    keys: KeyReport | None = None
+    secrets_without_key: int = 0
 
 
 class Metrics:
@@ -119,6 +121,7 @@ class Metrics:
         if gauges is not None:
             yield from _counters(gauges.counters)
             yield from _state(gauges)
+            yield from _keys(gauges)
             skew_s = self._skew_s(gauges.live_nodes)
             if skew_s is not None and self._log_status().quorum:
                 text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
@@ -197,6 +200,18 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", gauges.lmdb_map_bytes),
     ):
         yield GaugeMetricFamily(name, text, value=value)
+
+
+def _keys(gauges: StateGauges) -> Iterable[Metric]:
+    keys = gauges.keys or KeyReport(version=0, cluster_secrets=(), encryption_keys=())
+    rotating = len(keys.cluster_secrets) > 1 or len(keys.encryption_keys) > 1
+    for name, text, value in (
+        ("horae_keyring_version", "Version of the cluster secret file that this node uses.", keys.version),
+        ("horae_keyring_rotating", "1 if this node accepts both an old and a new key.", rotating),
+        ("horae_keyring_file_invalid", "1 if the cluster secret file on disk is unusable.", keys.file_invalid),
+        ("horae_secrets_without_key", "Stored secrets whose key is not in that file.", gauges.secrets_without_key),
+    ):
+        yield GaugeMetricFamily(name, text, value=float(value))
 
 
 def _raft(status: LogStatus) -> Iterable[Metric]:

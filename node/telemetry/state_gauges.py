@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import islice
 
+from node.base.keyring import KeyStore
 from node.policy.pending_reasons import unplaceable
 from node.telemetry.metrics import StateGauges
 from statemachine.queries.read_view import ReadView
@@ -18,7 +19,7 @@ OVERDUE_AFTER_MS = 10_000
 """A tick that has no run this long after it was due counts as overdue. Longer than a failover takes."""
 
 
-def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGauges:
+def read_state_gauges(reader: StateReader, now_ms: Callable[[], int], keys: KeyStore) -> StateGauges:
     """Read all values from one read view."""
     space = reader.space()
     with reader.read_view() as view:
@@ -37,6 +38,8 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGa
             unplaceable=unplaceable(view),
             slow_targets=len(view.slow_targets()),
             team_claims=_team_claims(view),
+            keys=keys.report(),
+            secrets_without_key=sum(keys.missing(view.secrets_by_key()).values()),
             live_nodes=live_nodes,
             digest_mismatches=sum(not checks[node].matches for node in live_nodes if node in checks),
             scrubbed_ms=view.digest_report().scrubbed_ms or 0,

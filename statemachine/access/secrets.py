@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from hashlib import sha256
 from itertools import islice
 
 import msgspec
@@ -13,13 +14,15 @@ from statemachine.model.limits import (
     SECRETS_MAX,
     SECRETS_TEAM_MAX,
     TEAM_LENGTH_MAX,
+    WORD_LENGTH_MAX,
 )
 from statemachine.model.records import Secret
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_secret, encode
-from statemachine.protocol.commands import DeleteSecret, PutSecret, SecretReply
+from statemachine.protocol.commands import DeleteSecret, PutSecret, ReencryptSecrets, SecretReply
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import secret_key, team_prefix
+from statemachine.store.team_counts import add_to_count
 
 
 def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
@@ -37,8 +40,26 @@ def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
         return SecretReply(code="secrets_limit", detail=limit_error)
     created_ms = ctx.now_ms if before is None else before.created_ms
     stored = msgspec.structs.replace(secret, version=version + 1, created_ms=created_ms, updated_ms=ctx.now_ms)
-    ctx.transaction.put(secret_key(secret.team, secret.name), encode(stored), db=ctx.tables.secrets)
+    _store(ctx, stored, before)
     return SecretReply(version=stored.version)
+
+
+def reencrypt_secrets(ctx: ApplyContext, command: ReencryptSecrets) -> SecretReply:
+    """Replace each ciphertext that is still the expected one."""
+    if not all(is_valid(item.secret) for item in command.items for _, is_valid in _CHECKS):
+        return SecretReply(code="malformed", detail="a secret is out of range")
+    for item in command.items:
+        before = secret_of(ctx, item.secret.team, item.secret.name)
+        if before is not None and sha256(before.sealed).digest() == item.expected_digest:
+            _store(ctx, msgspec.structs.replace(before, sealed=item.secret.sealed, key=item.secret.key), before)
+    return SecretReply()
+
+
+def _store(ctx: ApplyContext, secret: Secret, before: Secret | None) -> None:
+    if before is not None:
+        add_to_count(ctx, ctx.tables.secret_keys, before.key, -1)
+    add_to_count(ctx, ctx.tables.secret_keys, secret.key, 1)
+    ctx.transaction.put(secret_key(secret.team, secret.name), encode(secret), db=ctx.tables.secrets)
 
 
 def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
@@ -48,6 +69,7 @@ def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
         return SecretReply(code="unknown_secret")
     if command.expected_version not in (None, before.version):
         return SecretReply(code="version_conflict", version=before.version)
+    add_to_count(ctx, ctx.tables.secret_keys, before.key, -1)
     ctx.transaction.delete(secret_key(command.team, command.name), db=ctx.tables.secrets)
     return SecretReply(version=before.version)
 
@@ -72,5 +94,6 @@ def _limit_error(ctx: ApplyContext, team: str) -> str | None:
 _CHECKS: tuple[tuple[str, Callable[[Secret], bool]], ...] = (
     ("team", lambda secret: 1 <= len(secret.team) <= TEAM_LENGTH_MAX and "\0" not in secret.team),
     ("name", lambda secret: 1 <= len(secret.name) <= SECRET_NAME_LENGTH_MAX and "\0" not in secret.name),
+    ("key", lambda secret: len(secret.key) <= WORD_LENGTH_MAX and "\0" not in secret.key),
     ("sealed", lambda secret: 1 <= len(secret.sealed) <= SECRET_SEALED_BYTES_MAX),
 )

@@ -19,17 +19,17 @@ from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_token, encode
 from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import pair_prefix
+from statemachine.store.keys import pair_key
 from statemachine.store.team_counts import add_to_count, count_of
 
 
 def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
-    """Store a token. Names are unique, so that a name identifies a token in the audit log."""
+    """Store a token. Names are unique within a team, so that one team cannot probe or take the names of another."""
     token = command.token
     error = _validation_error(token)
     if error is not None:
         return TokenReply(code="malformed", detail=error)
-    tables, name_key = ctx.tables, pair_prefix(token.name)
+    tables, name_key = ctx.tables, _name_key(token)
     if ctx.transaction.get(name_key, db=tables.token_names) is not None or _token(ctx, token.token_id) is not None:
         return TokenReply(code="token_name_taken")
     held, used = count_of(ctx, tables.token_counts, token.team), ctx.transaction.stat(tables.tokens)["entries"]
@@ -49,8 +49,12 @@ def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
         return TokenReply(code="unknown_token")
     add_to_count(ctx, ctx.tables.token_counts, token.team, -1)
     ctx.transaction.delete(command.token_id.encode(), db=ctx.tables.tokens)
-    ctx.transaction.delete(pair_prefix(token.name), db=ctx.tables.token_names)
+    ctx.transaction.delete(_name_key(token), db=ctx.tables.token_names)
     return TokenReply()
+
+
+def _name_key(token: Token) -> bytes:
+    return pair_key(token.name, token.team or "")
 
 
 def _token(ctx: ApplyContext, token_id: str) -> Token | None:

@@ -11,7 +11,8 @@ from itertools import islice
 
 import msgspec
 
-from statemachine.access.grants import require_tokens
+from statemachine.access.grants import require_tokens, requires_tokens
+from statemachine.access.tokens import create_token
 from statemachine.cluster.digests import record_report
 from statemachine.cluster.upgrades import set_first_version
 from statemachine.history.lateness import scan_late_runs
@@ -20,6 +21,7 @@ from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import Session
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
+    CreateToken,
     ExpireSession,
     OpenSession,
     PlainReply,
@@ -46,6 +48,8 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
         if node_state.session.live:
             _end(ctx, node_state)
     if command.requires_tokens:
+        if command.first_token is not None and not requires_tokens(ctx.transaction, ctx.tables):
+            create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))
         require_tokens(ctx.transaction, ctx.tables)
     set_first_version(ctx, command.version_min)
     ctx.add_session(_session_of(ctx, command))
@@ -74,6 +78,7 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
         commands_failed=command.commands_failed,
         running=command.running,
         down=command.down,
+        keys=command.keys,
         suspect=False,
         off_at_ms=ctx.off_at_ms(command.now_ms),
     )
@@ -185,4 +190,5 @@ def _session_of(ctx: ApplyContext, command: OpenSession) -> Session:
         tags=command.tags,
         takes_buckets=command.takes_buckets,
         down=command.down,
+        keys=command.keys,
     )

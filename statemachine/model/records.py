@@ -312,6 +312,7 @@ class Session(Record, frozen=True, kw_only=True):
     version_min: int = 1
     version_max: int = 1
     """The cluster versions that the node's build supports. `version` is its release."""
+    keys: KeyReport | None = None
 
 
 class BucketOwner(Record, frozen=True, kw_only=True):

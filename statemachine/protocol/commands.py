@@ -30,6 +30,7 @@ from statemachine.model.limits import (
     NONCE_LENGTH_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
+    REENCRYPTED_SECRETS_MAX,
     REPAIR_ITEMS_MAX,
     REPAIR_KEY_BYTES_MAX,
     RUN_ID_LENGTH_MAX,
@@ -41,7 +42,7 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
 )
-from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Job, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Job, KeyReport, Secret, Team, Token
 from statemachine.protocol.events import (
     BucketsMoved,
     ClusterPaused,
@@ -470,6 +471,9 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     version_min: Count = 1
     version_max: Count = 1
     """The cluster versions that the node's build supports. `version` is its release."""
+    keys: KeyReport | None = None
+    first_token: Token | None = None
+    """A token to create if this command turns authentication on. Revoking it is therefore permanent."""
 
 
 class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
@@ -487,6 +491,7 @@ class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
     """The node's `Counters.commands_failed` at `applied_index`. Shows that a failure hit every replica."""
     down: Down = ()
     digest: DigestReport | None = None
+    keys: KeyReport | None = None
 
 
 class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):
@@ -603,6 +608,19 @@ class DeleteSecret(Command, frozen=True, kw_only=True, tag="delete_secret"):
     team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
     name: Annotated[str, Meta(min_length=1, max_length=SECRET_NAME_LENGTH_MAX)]
     expected_version: Count | None = None
+
+
+class ReencryptItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """A secret under a new key, and the SHA-256 digest of the ciphertext that it replaces."""
+
+    secret: Secret
+    expected_digest: bytes
+
+
+class ReencryptSecrets(Command, frozen=True, kw_only=True, tag="reencrypt_secrets"):
+    """Replace the ciphertext of secrets, keeping their versions and times. Secrets that changed are left alone."""
+
+    items: Annotated[tuple[ReencryptItem, ...], Meta(max_length=REENCRYPTED_SECRETS_MAX)]
 
 
 class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
@@ -777,6 +795,7 @@ AnyCommand = (
     | DeleteSecret
     | PauseCluster
     | ResumeCluster
+    | ReencryptSecrets
     | Audited
     | NoteAction
 )

@@ -504,6 +504,11 @@ class ReadView:
         for _, value in self._scan_prefix(self._tables.secrets, prefix, start):
             yield decode_secret(value)
 
+    def secrets_by_key(self) -> dict[str, int]:
+        """Return the number of stored secrets for each encryption key fingerprint."""
+        rows = self._scan_prefix(self._tables.secret_keys, b"", b"")
+        return {key[:-1].decode(): U64.unpack(value)[0] for key, value in rows}
+
     def audit_entries(self, before: int = INT_MAX) -> Iterator[AuditEntry]:
         """Yield audit entries numbered below `before`, newest first."""
         cursor = self._transaction.cursor(db=self._tables.audit)

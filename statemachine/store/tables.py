@@ -88,9 +88,10 @@ class Tables:
     proposers: Any  # node → Proposer
     results: Any  # node \0 incarnation, seq → replies
     tokens: Any  # token_id → Token
-    token_names: Any  # digest of name → token_id
+    token_names: Any  # digests of name, team → token_id
     token_counts: Any  # team \0 → number of its tokens
     secrets: Any  # team \0 name → Secret
+    secret_keys: Any  # encryption key fingerprint \0 → number of secrets
     audit: Any  # sequence number → AuditEntry
     audit_by_team: Any  # caller's team \0 number → nothing
     audit_counts: Any  # caller's team \0 → number of its audit entries

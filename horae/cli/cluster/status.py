@@ -71,7 +71,7 @@ def _supported_versions(node: Json) -> str | None:
 
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
-    head = fields([(name, value) for name, value in view.items() if name != "nodes"])
+    head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys")])
     columns = (
         *(
             "NODE",

@@ -63,6 +63,10 @@ COMMANDS: list[c.Command] = [
     c.DeleteTeam(now_ms=1, team="t"),
     c.CreateToken(now_ms=1, token=Token(token_id="T", name="ci", role="viewer", digest=b"d" * 32)),
     c.RevokeToken(now_ms=1, token_id="T", team="t"),
+    c.ReencryptSecrets(
+        now_ms=1,
+        items=(c.ReencryptItem(secret=Secret(team="t", name="k", sealed=b"n", key="f"), expected_digest=b"d"),),
+    ),
     c.PutSecret(now_ms=1, secret=Secret(team="t", name="k", sealed=b"s"), expected_version=0),
     c.DeleteSecret(now_ms=1, team="t", name="k", expected_version=1),
     c.Audited(

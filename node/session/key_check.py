@@ -1,0 +1,64 @@
+"""Compare this node's keys with those of the other nodes and of the stored secrets."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from node.base.keyring import KeyStore
+from node.base.views import KeysView, StateSource
+from statemachine.model.records import KeyReport
+
+CHECK_EVERY_S = 1.0
+
+logger = logging.getLogger(__name__)
+
+
+def newer_reports(view: KeysView, keys: KeyStore) -> list[KeyReport]:
+    """Return the keys of the live nodes that have a newer cluster secret file than this node."""
+    keyring = keys.keyring
+    reports = (session.keys for session in view.sessions() if session.live and session.keys is not None)
+    return [] if keyring is None else [report for report in reports if report.version > keyring.version]
+
+
+class KeyCheck:
+    """Detector of missing encryption keys."""
+
+    def __init__(self, keys: KeyStore, source: StateSource) -> None:
+        self._keys = keys
+        self._source = source
+
+    def outdated(self) -> str | None:
+        """Return an error message if this node missed a rotation and cannot decrypt what the others can, else None.
+
+        Such a node takes no claims. If no node has the key, as after a restore, they all carry on, so that jobs
+        without secrets still run.
+        """
+        with self._source.view() as view:
+            missing = self._keys.missing(view.secrets_by_key()).keys() - self._keys.decryption_keys.keys()
+            if missing and any(missing & set(report.encryption_keys) for report in newer_reports(view, self._keys)):
+                return (
+                    "this node missed a rotation of the encryption key and runs no jobs; copy the current cluster "
+                    "secret file to it"
+                )
+        return None
+
+    async def run(self) -> None:
+        """Log each new problem once."""
+        logged = None
+        while True:
+            await asyncio.sleep(CHECK_EVERY_S)
+            problem = self.outdated() or self._missing()
+            if problem is not None and problem != logged:
+                logger.error("%s", problem)
+            logged = problem
+
+    def _missing(self) -> str | None:
+        with self._source.view() as view:
+            missing = self._keys.missing(view.secrets_by_key())
+        if not missing:
+            return None
+        return (
+            f"stored secrets need encryption key {', '.join(missing)}, which is not in the cluster secret file; use a "
+            "file that has it, or set the secrets again"
+        )
