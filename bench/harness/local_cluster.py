@@ -76,7 +76,7 @@ class LocalCluster:
         self._learners = [f"n{number}" for number in range(size + 1, size + learners + 1)]
         names = [*self._members, *self._learners, *(f"w{number}" for number in range(1, workers + 1))]
         self.places = _places(root, names, self._ports.ports, "http" if ca is None else "https")
-        self._secret = root / "secret"
+        self.secret_file = root / "secret"
         self._flags = tuple(flags)
         self._environment = dict(environment or {})
         self.node_environments: dict[str, Mapping[str, str]] = {}
@@ -191,7 +191,7 @@ class LocalCluster:
         peers = ",".join(f"{name}={self.places[name].raft}" for name in named)
         yield from ("serve", "--data-dir", str(place.data_dir), "--node-id", place.name)
         yield from ("--http", place.http, "--raft", place.raft, "--peers", peers)
-        yield from ("--cluster-secret-file", str(self._secret))
+        yield from ("--cluster-secret-file", str(self.secret_file))
         if place.name not in named:
             yield "--worker"
         elif place.name in self._members and place.name not in self._started:
@@ -199,10 +199,10 @@ class LocalCluster:
         yield from self._flags
 
     def _write_secret(self) -> None:
-        if not self._secret.exists():
-            self._secret.parent.mkdir(parents=True, exist_ok=True)
-            self._secret.touch(mode=0o600)
-            self._secret.write_text(secrets.token_hex(32))
+        if not self.secret_file.exists():
+            self.secret_file.parent.mkdir(parents=True, exist_ok=True)
+            self.secret_file.touch(mode=0o600)
+            self.secret_file.write_text(secrets.token_hex(32))
 
     def _signal(self, name: str, number: signal.Signals) -> None:
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -36,6 +37,7 @@ from node.base.config import (
 )
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.transport.tls import RaftTlsFiles
+from statemachine.model.records import Token
 
 CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
@@ -44,6 +46,7 @@ RAFT_LOG_MIB_MAX = 4_096
 """Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
 LOG_MIB_DEFAULT = 2_048
 """Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
+FIRST_TOKEN_DIGEST = re.compile(r"([0-9A-Z]{26}):([0-9a-f]{64})")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 
@@ -77,6 +80,7 @@ class ServeSettings:
     raft_tls_ca: Path | None = None
     auth: str | None = None
     """One of AUTH_MODES. If unset, tokens are required unless the API listens on loopback."""
+    first_token_digest: str | None = None
     open: str = PROBES_OPEN_DEFAULT
     slots: int = SLOTS_DEFAULT
     container_slots: int = CONTAINER_SLOTS_DEFAULT
@@ -109,6 +113,7 @@ class ServeSettings:
             raft=self.advertised_raft,
             public_url=self.public_url and self.public_url.rstrip("/"),
             requires_tokens=self.requires_tokens,
+            first_token=self._first_token(),
             has_tls=self.has_tls,
             callback_url=self.callback_url,
             slots=self.slots,
@@ -148,6 +153,15 @@ class ServeSettings:
         """Return every host at which the API can be reached, starting with the listen address."""
         hosts = [split_address("http", self.http)[0], split_address("advertise-http", self.advertised_http)[0]]
         return hosts if self.public_url is None else [*hosts, urlsplit(self.public_url).hostname or ""]
+
+    def _first_token(self) -> Token | None:
+        """Return the admin token that `first_token_digest` describes. Raises ConfigError."""
+        if self.first_token_digest is None:
+            return None
+        match = FIRST_TOKEN_DIGEST.fullmatch(self.first_token_digest)
+        if match is None:
+            raise ConfigError("first-token-digest: must be ID:SHA256, as written by `horae cluster init`")
+        return Token(token_id=match[1], name="admin", role="admin", digest=bytes.fromhex(match[2]), created_ms=0)
 
     def _kind_slots(self) -> dict[str, int]:
         """Return the slot limits by target type. The default container limit is capped at `slots`."""

@@ -129,6 +129,11 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "[default: none if --http, --advertise-http and --public-url are on loopback, otherwise tokens]",
 )
 @setting(
+    "--first-token-digest",
+    metavar="ID:SHA256",
+    help="Digest of an admin token to create when the cluster first turns tokens on. Set by `horae cluster init`.",
+)
+@setting(
     "--open",
     default=PROBES_OPEN_DEFAULT,
     help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.",

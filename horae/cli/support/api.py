@@ -36,13 +36,16 @@ class ClusterUnavailable(click.ClickException):
     exit_code = 3
 
 
-def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
-    """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable."""
+def call(server: str, work: Callable[[Client], Awaitable[T]], *, token: str | None = None) -> T:
+    """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable.
+
+    `token` replaces the configured token with one derived from the cluster secret file.
+    """
     import asyncio
 
     from httpapi.client.client import BadAddress, BadHeader, Client, ClientError, NoQuorum, Refused, Unreachable
 
-    token, token_origin = current_token()
+    token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
 
     async def with_client() -> T:

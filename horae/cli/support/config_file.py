@@ -23,7 +23,10 @@ ORIGINS = {
 
 
 def load_settings(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
-    """Load the --config file as the defaults of the command's options. Raises UsageError."""
+    """Load the --config file as the defaults of the command's options. Raises UsageError.
+
+    Relative paths start at the file's directory, so that a node's directory can be moved.
+    """
     if path is None:
         return None
     import tomllib
@@ -47,6 +50,8 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
         if key in found:
             raise click.UsageError(f"--config {path}: duplicate setting {name}")
         found[key] = _checked(f"--config {path}: {name}", key, options[key], value)
+        if isinstance(options[key].type, click.Path):
+            found[key] = str(path.absolute().parent / found[key])
     context.default_map = found
     return path
 

@@ -1,0 +1,229 @@
+"""The directory that `horae cluster init` writes.
+
+ca.pem, ca.key    The certificate authority. The key stays with the administrator.
+secret            The cluster secret file.
+admin.token       The first admin token.
+cluster.json      The nodes' addresses, for adding nodes and renewing certificates.
+NODE/             Everything that one node needs. Its paths are relative, so it can be moved.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import re
+import secrets
+import shutil
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import timedelta
+from pathlib import Path
+
+import click
+import msgspec
+
+from horae.cli.cluster.authority import CertificateAuthority
+from horae.cli.cluster.files import write_private
+from horae.cli.support.api import CommandFailed
+from node.base.access_keys import SECRET_BYTES, new_token, token_digest
+from node.base.clock import SystemClock
+from node.base.config import NODE_ID, is_loopback
+from node.base.keyring import Keyring, KeyringError, read_keyring
+from node.base.ulid import UlidSource
+
+HTTP_PORT, RAFT_PORT = 8101, 7101
+CA, CA_KEY, SECRET, TOKEN, INVENTORY = "ca.pem", "ca.key", "secret", "admin.token", "cluster.json"
+NODE_SPEC = re.compile(r"([^=]+)=(\[[^\]]+\]|[^:]+)(?::([0-9]{1,5})(?::([0-9]{1,5}))?)?")
+HOST_NAME = re.compile(
+    r"(?!.{254})([a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?\.)*(?![0-9]+\Z)[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?"
+)
+
+
+class NodeEntry(msgspec.Struct, frozen=True, kw_only=True):
+    host: str
+    http_port: int
+    raft_port: int
+    worker: bool = False
+
+    def address(self, port: int) -> str:
+        return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+
+    def listen_address(self, port: int) -> str:
+        """Return the address to bind. A host name often resolves to loopback on its own machine, so it is not used."""
+        return f"0.0.0.0:{port}" if _ip(self.host) is None and not is_loopback(self.host) else self.address(port)
+
+
+class Inventory(msgspec.Struct, kw_only=True):
+    """The contents of cluster.json. `extra_hosts` are added to every certificate."""
+
+    data_dir: str
+    extra_hosts: list[str]
+    nodes: dict[str, NodeEntry]
+
+    def add(self, spec: str, *, worker: bool) -> str:
+        """Add a node given as NODE=HOST[:HTTP_PORT[:RAFT_PORT]] and return its ID. Raises UsageError."""
+        match = NODE_SPEC.fullmatch(spec)
+        if match is None:
+            raise click.UsageError(
+                f"{spec!r}: expected NODE=HOST[:HTTP_PORT[:RAFT_PORT]], such as n1=10.0.0.1 or n1=[fd00::1]:8101:7101"
+            )
+        name, host = match[1], parse_host(match[2])
+        if NODE_ID.match(name) is None or name in (CA, CA_KEY, SECRET, TOKEN, INVENTORY):
+            raise click.UsageError(f"{name!r} is not a valid node ID; use lowercase letters, digits and '-', as in n1")
+        if name in self.nodes:
+            raise click.UsageError(f"There is already a node {name}; choose another ID.")
+        local = [node for node in self.nodes.values() if _machine(node.host) == _machine(host)]
+        taken = {port for node in local for port in (node.http_port, node.raft_port)}
+        ports = []
+        for given, default in ((match[3], HTTP_PORT), (match[4], RAFT_PORT)):
+            port = int(given) if given else next(port for port in range(default, 65536) if port not in taken)
+            if port in taken or not 0 < port < 65536:
+                raise click.UsageError(f"{spec!r}: port {port} is out of range or already used on that host")
+            taken.add(port)
+            ports.append(port)
+        if local and Path(self.data_dir).is_absolute():
+            raise click.UsageError(f"{spec!r}: nodes on one host cannot share the data directory {self.data_dir}")
+        self.nodes[name] = NodeEntry(host=host, http_port=ports[0], raft_port=ports[1], worker=worker)
+        return name
+
+    @property
+    def members(self) -> dict[str, NodeEntry]:
+        return {name: node for name, node in self.nodes.items() if not node.worker}
+
+
+def parse_host(text: str) -> str:
+    """Return a host name or IP address in canonical form. Raises UsageError."""
+    host = text.removeprefix("[").removesuffix("]").lower()
+    address = _ip(host)
+    if HOST_NAME.fullmatch(host) is None if address is None else address.is_unspecified or "%" in host:
+        raise click.UsageError(f"{text!r} is not a host name or IP address at which other machines can reach a node")
+    return host if address is None else str(address)
+
+
+def create_cluster(directory: Path, inventory: Inventory, lifetime: timedelta) -> None:
+    """Write the directory of a new cluster, completely or not at all. Raises CommandFailed."""
+    keyring = Keyring.generate(secrets.token_bytes)
+    authority = CertificateAuthority.create(f"Horae CA {secrets.token_hex(4)}")
+    token_id = UlidSource(wall_ms=SystemClock().wall_ms, random_bytes=secrets.token_bytes)()
+    token = new_token(token_id, secrets.token_bytes(SECRET_BYTES))
+    founding = {"bootstrap": True, "first_token_digest": f"{token_id}:{token_digest(token).hex()}"}
+    shared = {CA: authority.certificate_pem, SECRET: keyring.encode()}
+    with _new_directory(directory) as staging:
+        _write_all(staging, {**shared, CA_KEY: authority.key_pem, TOKEN: f"{token}\n".encode()})
+        _save(staging, inventory)
+        for name, node in inventory.nodes.items():
+            (staging / name).mkdir(mode=0o700)
+            config = _config(inventory, name, {} if node.worker else founding)
+            _write_all(staging / name, {**shared, **_certificate(authority, inventory, name, lifetime), **config})
+
+
+def create_node(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> None:
+    """Write the directory of a node that joins an existing cluster, and save `inventory`. Raises CommandFailed."""
+    files = _certificate(_authority(directory), inventory, name, lifetime) | _config(inventory, name, {})
+    try:
+        files |= {SECRET: read_keyring(directory / SECRET).encode(), CA: _read(directory / CA)}
+    except KeyringError as error:
+        raise CommandFailed(f"Cannot read the {error}") from None
+    with _new_directory(directory / name) as staging:
+        _write_all(staging, files)
+    _save(directory, inventory)
+
+
+def renew(directory: Path, inventory: Inventory, names: Sequence[str], lifetime: timedelta) -> None:
+    """Replace the nodes' certificates and keys. Raises CommandFailed."""
+    authority = _authority(directory)
+    for name in names:
+        try:
+            (directory / name).mkdir(mode=0o700, exist_ok=True)
+        except OSError as error:
+            raise CommandFailed(f"Cannot create {directory / name}: {error.strerror}") from None
+        _write_all(directory / name, _certificate(authority, inventory, name, lifetime))
+
+
+def read_inventory(directory: Path) -> Inventory:
+    """Read cluster.json. Raises CommandFailed."""
+    try:
+        return msgspec.json.decode(_read(directory / INVENTORY), type=Inventory)
+    except msgspec.DecodeError as error:
+        raise CommandFailed(f"{directory / INVENTORY} is invalid: {error}") from None
+
+
+def _config(inventory: Inventory, name: str, more: Mapping[str, object]) -> dict[str, bytes]:
+    node = inventory.nodes[name]
+    settings: dict[str, object] = {"node_id": name, "data_dir": inventory.data_dir}
+    for setting, port in {"http": node.http_port, **({} if node.worker else {"raft": node.raft_port})}.items():
+        settings |= {setting: node.listen_address(port), f"advertise_{setting}": node.address(port)}
+    settings |= {"worker": True} if node.worker else {}
+    settings |= {"auth": "tokens", "cluster_secret_file": SECRET}
+    for prefix in ("tls", "raft_tls"):
+        settings |= {f"{prefix}_cert": "node.pem", f"{prefix}_key": "node.key", f"{prefix}_ca": CA}
+    lines = [
+        "# Start this node with: horae serve --config horae.toml",
+        "# Add --print-config to list all settings. Relative paths start at the directory of this file.",
+        *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in {**settings, **more}.items()),
+        "\n[peers]",
+        *(f'"{peer}" = "{entry.address(entry.raft_port)}"' for peer, entry in inventory.members.items()),
+    ]
+    return {"horae.toml": "".join(f"{line}\n" for line in lines).encode()}
+
+
+def _certificate(
+    authority: CertificateAuthority, inventory: Inventory, name: str, lifetime: timedelta
+) -> dict[str, bytes]:
+    certificate, key = authority.issue(name, [inventory.nodes[name].host, *inventory.extra_hosts], lifetime)
+    return {"node.key": key, "node.pem": certificate}
+
+
+def _authority(directory: Path) -> CertificateAuthority:
+    try:
+        return CertificateAuthority.load(_read(directory / CA), _read(directory / CA_KEY))
+    except ValueError as error:
+        raise CommandFailed(f"Cannot use {directory / CA} and {CA_KEY}: {error}.") from None
+
+
+@contextmanager
+def _new_directory(path: Path) -> Iterator[Path]:
+    """Yield a private directory that becomes `path` on success. `path` must be missing or empty."""
+    try:
+        if path.exists() and (not path.is_dir() or any(path.iterdir())):
+            raise CommandFailed(f"{path} already exists, and nothing was changed. Move it away or use another --dir.")
+        target = path.resolve()
+        target.parent.mkdir(parents=True, exist_ok=True)
+        staging = Path(tempfile.mkdtemp(dir=target.parent, prefix=f".{target.name}."))
+        try:
+            yield staging
+            staging.rename(target)
+        finally:
+            shutil.rmtree(staging, ignore_errors=True)
+    except OSError as error:
+        raise CommandFailed(f"Cannot create {path}: {error.strerror or error}") from None
+
+
+def _save(directory: Path, inventory: Inventory) -> None:
+    write_private(directory / INVENTORY, msgspec.json.format(msgspec.json.encode(inventory)) + b"\n")
+
+
+def _write_all(directory: Path, files: Mapping[str, bytes]) -> None:
+    for name, data in files.items():
+        write_private(directory / name, data)
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise CommandFailed(
+            f"Cannot read {path}: {error.strerror}. --dir must be the directory that `horae cluster init` wrote."
+        ) from None
+
+
+def _machine(host: str) -> str:
+    return "127.0.0.1" if host == "localhost" else host
+
+
+def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(host)
+    except ValueError:
+        return None
