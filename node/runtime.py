@@ -173,7 +173,7 @@ class Runtime:
                     supervise("notification", self._notifier.run),
                     supervise("retention", self._retention.run),
                     supervise("keys", self._reencryption.run),
-                    supervise("keys", self._key_check.run),
+                    supervise("keys", lambda: self._key_check.run(lambda: self.probe.stale_s < QUORUM_LOST_S)),
                     self.probe.run(),
                     self.loop_lag.run(),
                     supervise("reaper", self.reaper.run),

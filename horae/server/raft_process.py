@@ -94,7 +94,7 @@ def main(text: str) -> int:
         node=settings.node,
         listen=settings.raft,
         peers=settings.peers,
-        keyring_id=keys.cluster_id,
+        keyring_id=keys.keyring_id,
         secrets=keys.cluster_secrets,
         bootstrap=settings.bootstrap,
         raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),

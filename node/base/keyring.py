@@ -15,7 +15,7 @@ from typing import Annotated
 
 import msgspec
 
-from raftlog.transport.auth import SECRET_BYTES_MIN, cluster_id_of
+from raftlog.transport.auth import SECRET_BYTES_MIN, keyring_id_of
 from statemachine.model.records import KeyReport
 
 KEY_BYTES = 32
@@ -65,9 +65,9 @@ class RetiredCompletionKey(_Private, frozen=True, kw_only=True):
 
 
 class Keyring(_Private, frozen=True, kw_only=True):
-    """The contents of the cluster secret file. `version` increases with every change; `cluster_id` never changes."""
+    """The contents of the cluster secret file. `version` increases with every change; `keyring_id` never changes."""
 
-    cluster_id: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{16}$")]
+    keyring_id: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{16}$")]
     version: Annotated[int, msgspec.Meta(ge=1, le=2**31)]
     cluster_secret: Keys
     encryption_key: Keys
@@ -77,7 +77,7 @@ class Keyring(_Private, frozen=True, kw_only=True):
     def of_secret(cls, secret: bytes) -> Keyring:
         """Return the keyring that a plain secret stands for."""
         return cls(
-            cluster_id=cluster_id_of(secret),
+            keyring_id=keyring_id_of(secret),
             version=1,
             cluster_secret=Keys(primary=secret),
             encryption_key=Keys(primary=hmac.digest(secret, b"horae secrets of teams", "sha256")),
@@ -174,7 +174,7 @@ class KeyFile(KeyStore):
     def __init__(self, path: Path, monotonic: Callable[[], float], *, quiet: bool = False) -> None:
         keyring = read_keyring(path)
         super().__init__(keyring)
-        self.cluster_id = keyring.cluster_id
+        self.keyring_id = keyring.keyring_id
         self._path = path
         self._monotonic = monotonic
         self._quiet = quiet
@@ -209,7 +209,7 @@ class KeyFile(KeyStore):
 
     def _read(self) -> Keyring:
         keyring = read_keyring(self._path)
-        if keyring.cluster_id != self.cluster_id:
+        if keyring.keyring_id != self.keyring_id:
             raise KeyringError(
                 f"cluster secret file {self._path}: belongs to another cluster; put the previous file back, and use "
                 "`horae cluster keys rotate` to change the secret"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 
 from node.base.keyring import KeyStore
 from node.base.views import KeysView, StateSource
@@ -43,11 +44,13 @@ class KeyCheck:
                 )
         return None
 
-    async def run(self) -> None:
-        """Log each new problem once."""
+    async def run(self, is_current: Callable[[], bool]) -> None:
+        """Log each new problem once. A replica that is not current may show keys that are long gone."""
         logged = None
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
+            if not is_current():
+                continue
             problem = self.outdated() or self._missing()
             if problem is not None and problem != logged:
                 logger.error("%s", problem)

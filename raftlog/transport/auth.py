@@ -74,7 +74,7 @@ class Credentials:
             raise ValueError(f"a node ID must have 1 to {NODE_ID_LENGTH_MAX} characters")
 
 
-def cluster_id_of(secret: bytes) -> str:
+def keyring_id_of(secret: bytes) -> str:
     """Derive the cluster ID from the secret with a one-way function, so that nodes agree without coordination."""
     key = secret if len(secret) <= blake2b.MAX_KEY_SIZE else blake2b(secret).digest()
     return blake2b(b"horae cluster id", digest_size=8, key=key).hexdigest()

@@ -24,7 +24,7 @@ from raftlog.storage.corruption import REJOIN, describe_storage_error
 from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
-from raftlog.transport.auth import cluster_id_of
+from raftlog.transport.auth import keyring_id_of
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import free_port
 from tests.support.raftlog.small_disk import SmallDisk
@@ -57,7 +57,7 @@ def data(tmp_path: Path) -> Path:
         node="n1",
         listen=ADDRESS,
         peers={"n1": ADDRESS},
-        keyring_id=cluster_id_of(ledger.SECRET),
+        keyring_id=keyring_id_of(ledger.SECRET),
         secrets=lambda: [ledger.SECRET],
         bootstrap=True,
     )

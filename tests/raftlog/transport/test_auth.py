@@ -18,7 +18,7 @@ from raftlog.transport.auth import (
     FrameForged,
     HandshakeRejected,
     Session,
-    cluster_id_of,
+    keyring_id_of,
 )
 
 SECRET = b"sixteen byte key"
@@ -229,9 +229,9 @@ class TestIdentity:
 
 
 def test_cluster_id_derives_from_a_secret_of_any_length() -> None:
-    ids = {cluster_id_of(secret) for secret in (SECRET, b"another secret!!", bytes(64), bytes(65), bytes(1000))}
+    ids = {keyring_id_of(secret) for secret in (SECRET, b"another secret!!", bytes(64), bytes(65), bytes(1000))}
     assert len(ids) == 5
-    assert cluster_id_of(SECRET) == cluster_id_of(SECRET)
+    assert keyring_id_of(SECRET) == keyring_id_of(SECRET)
     assert all(len(cluster_id) == 16 for cluster_id in ids)
 
 

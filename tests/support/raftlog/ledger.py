@@ -15,7 +15,7 @@ import lmdb
 from raftlog.base.config import RaftConfig
 from raftlog.process import RaftProcessSettings, database_path, run_raft_process
 from raftlog.replica.disk_pressure import DiskLimits
-from raftlog.transport.auth import cluster_id_of
+from raftlog.transport.auth import keyring_id_of
 from tests.support.raftlog.applier import ChainApplier
 
 SECRET = b"the secret of the tests' cluster"
@@ -116,7 +116,7 @@ def main() -> int:
         node=arguments["node"],
         listen=arguments["peers"].get(arguments["node"]),
         peers=arguments["peers"],
-        keyring_id=cluster_id_of(arguments["secret"].encode()),
+        keyring_id=keyring_id_of(arguments["secret"].encode()),
         secrets=lambda: [arguments["secret"].encode()],
         bootstrap=arguments["node"] in arguments["peers"],
         raft=RaftConfig(**arguments.get("raft", {})),
