@@ -99,7 +99,7 @@ class Site:
 
     async def wait_renewed(self, number: int) -> None:
         host, port = self.address(number).split(":")
-        renewed = (self.root / "horae-cluster" / f"n{number}" / "node.pem").read_text()
+        renewed = await asyncio.to_thread((self.root / "horae-cluster" / f"n{number}" / "node.pem").read_text)
 
         async def is_served() -> bool:
             return await asyncio.to_thread(ssl.get_server_certificate, (host, int(port))) == renewed
