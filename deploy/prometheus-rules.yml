@@ -86,6 +86,29 @@ groups:
         annotations:
           summary: "The {{ $labels.setting }} of {{ $labels.instance }} has expired"
           description: New connections fail. Replace the certificate file. No restart is needed.
+      - alert: HoraeSecretsWithoutKey
+        expr: horae_secrets_without_key{job="horae"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks the encryption key of {{ $value }} stored secrets"
+          description: Run horae cluster keys status, and give the node a cluster secret file that has the key.
+      - alert: HoraeKeyringFileInvalid
+        expr: horae_keyring_file_invalid{job="horae"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its cluster secret file and may fail to restart"
+          description: Copy the current file to the node.
+      - alert: HoraeKeyRotationUnfinished
+        expr: >-
+          horae_keyring_rotating{job="horae"} == 1
+          or horae_keyring_version{job="horae"} < scalar(max(horae_keyring_version{job="horae"}))
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not finished a key rotation"
+          description: Run horae cluster keys status, and finish the rotation.
       - alert: HoraeLoopLag
         expr: horae_loop_lag_seconds{job="horae"} > 1
         for: 2m

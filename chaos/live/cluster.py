@@ -76,7 +76,7 @@ class LiveCluster:
         self.sink_file = root / "sink.jsonl"
         self.sink_url = ""
         self.node_of_peer: dict[str, str] = {}
-        self._secret = root / "secret"
+        self.secret_file = root / "secret"
         self._names = tuple(f"n{number}" for number in range(1, size + 1))
         self._seed = seed
         self._isolated, self._small_disks, self._own_clocks = isolated, small_disks, own_clocks
@@ -96,6 +96,10 @@ class LiveCluster:
     def origin_s(self) -> float:
         """The monotonic clock's value at time 0 of the run."""
         return self._origin_s
+
+    def secret_file_of(self, name: str) -> Path:
+        """Return a node's own copy of `secret_file`."""
+        return self.root / f"{name}.secret"
 
     def now(self) -> float:
         return self._monotonic() - self._origin_s
@@ -120,8 +124,10 @@ class LiveCluster:
                 self.disks[name] = SmallDisk(self.root / f"{name}.img", place.data_dir)
                 self._stack.push_async_callback(self.disks[name].close)
                 await self.disks[name].open()
-        self._secret.touch(mode=0o600)
-        self._secret.write_text(secrets.token_hex(32))
+        self.secret_file.touch(mode=0o600)
+        self.secret_file.write_text(secrets.token_hex(32))
+        for name in places:
+            shutil.copy(self.secret_file, self.secret_file_of(name))
         await self._start_sink()
         peers = ",".join(f"{place.name}={place.raft}" for place in places.values())
         for name, place in places.items():
@@ -166,7 +172,7 @@ class LiveCluster:
             return (
                 *("-c", self._entry, "serve", "--data-dir", str(place.data_dir), "--node-id", name),
                 *("--http", place.http, "--raft", place.raft, "--peers", peers),
-                *("--cluster-secret-file", str(self._secret), "--auth", "tokens", "--insecure"),
+                *("--cluster-secret-file", str(self.secret_file_of(name)), "--auth", "tokens", "--insecure"),
                 *("--raft-log-mib", str(RAFT_LOG_MIB)),
                 *(("--bootstrap",) if first else ()),
             )
@@ -216,7 +222,7 @@ class LiveCluster:
     async def log_in(self) -> aiohttp.ClientSession:
         """Return an HTTP session with an admin token. A node must be ready. Raises LoginFailed."""
         assert self._session is not None
-        await log_in(self._session, next(iter(self.nodes.values())).place.url, self._secret)
+        await log_in(self._session, next(iter(self.nodes.values())).place.url, self.secret_file)
         return self._session
 
     # Operations for nemeses.

@@ -17,6 +17,7 @@ from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, PlannedFault
+from chaos.live.rotation import rotate_secret
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -396,4 +397,5 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "transfer": transfer,
     "wipe": wipe,
     "members": members,
+    "rotate-secret": rotate_secret,
 }

@@ -31,6 +31,7 @@ KINDS = (
     "transfer",
     "wipe",
     "members",
+    "rotate-secret",
 )
 EXCLUSIVE = ("wipe", "rolling", "upgrade")
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
@@ -111,6 +112,6 @@ def _lengths(kind: str) -> Sequence[float]:
         return DOWNTIMES_S
     if kind == "pause":
         return PAUSES_S
-    if kind in ("restart", "rolling", "upgrade", "wipe"):
+    if kind in ("restart", "rolling", "rotate-secret", "upgrade", "wipe"):
         return (0.0,)
     return CUTS_S

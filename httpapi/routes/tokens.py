@@ -51,7 +51,8 @@ async def list_tokens(api: Scheduler, team: TeamFilter, page: Paging) -> web.Res
 async def create(api: Scheduler, body: TokenRequest, _key: IdempotencyKey) -> web.Response:
     """Create a token.
 
-    The value, `token`, is returned only once. Names are unique, so a retry after a lost response fails with 409 even
+    The value, `token`, is returned only once. Names are unique within a team, so a
+    retry after a lost response fails with 409 even
     with an `Idempotency-Key`. In that case, revoke the token and create another.
     """
     created = await api.tokens.create(body)

@@ -13,7 +13,8 @@ This page is generated from the options of `horae serve` by `make docs`.
 
 Each setting can come from a flag, an environment variable or a TOML file (`--config FILE`), in that order of
 precedence. `horae serve --print-config` validates the configuration and prints it as TOML, with the source of each
-value. For a sample file, see [deploy/horae.toml](../deploy/horae.toml).
+value. Relative paths in the file start at the file's directory. For a sample file,
+see [deploy/horae.toml](../deploy/horae.toml).
 
 | File key | Flag | Environment variable | Default | Description |
 |---|---|---|---|---|

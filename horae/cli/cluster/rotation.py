@@ -11,9 +11,12 @@ the file. In particular, the nodes' addresses are not taken from the cluster, wh
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import os
 import secrets
 import subprocess
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -74,10 +77,14 @@ class Rotation:
 
     def run(self, kinds: Collection[str]) -> None:
         """Finish any rotation in progress, and rotate the `kinds` that it did not cover. Raises CommandFailed."""
-        try:
-            keyring = read_keyring(self.file)
-        except KeyringError as error:
-            raise click.UsageError(str(error)) from None
+        with _locked(self.file.resolve().parent):
+            try:
+                keyring = read_keyring(self.file)
+            except KeyringError as error:
+                raise click.UsageError(str(error)) from None
+            self._run(keyring, kinds)
+
+    def _run(self, keyring: Keyring, kinds: Collection[str]) -> None:
         view = self._status(keyring)
         self._check(keyring, view)
         unfinished = {kind for kind, keys in _keys(keyring) if len(keys.newest_first) > 1}
@@ -196,6 +203,21 @@ class Rotation:
                     f"{sanitize(name)} uses other keys (version {keys['version']}). Use the file from that node. "
                     "Nothing was changed."
                 )
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Exclude other rotations. The lock is on the directory, because each edit replaces the file."""
+    with ExitStack() as stack:
+        try:
+            descriptor = os.open(directory, os.O_RDONLY)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise CommandFailed(f"Another rotation is running in {directory}. Wait for it to finish.") from None
+        except OSError as error:
+            raise CommandFailed(f"Cannot lock {directory}: {error.strerror or error}") from None
+        yield
 
 
 def _matches(keys: Json, keyring: Keyring) -> bool:

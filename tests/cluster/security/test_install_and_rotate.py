@@ -115,8 +115,6 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
     created.ports.release()
-    for log in sorted(tmp_path.glob("*.log")):
-        print(log.name, log.read_text())
 
 
 async def start_jobs(client: Client, sink: Sink) -> tuple[str, RecordedRequest]:

@@ -13,11 +13,13 @@ import pytest
 from aiohttp import ClientPayloadError
 from aiohttp.test_utils import TestClient
 
+from horae.cli.cluster import rotation
 from httpapi.client.client import Client, Refused
 from httpapi.middleware import revocation
 from httpapi.middleware.authorization import Access
 from httpapi.web import event_stream
 from node.base.access_keys import completion_token
+from node.base.keyring import Keyring
 from node.interface import (
     ROLES,
     Run,
@@ -330,6 +332,25 @@ async def test_completion_token_authorizes_only_reports_for_its_attempt(api: Tes
     assert (await api.post(path, headers=own, json=body)).status == 200
     for method, other in (("GET", f"/v1/runs/{run.run_id}"), ("POST", f"/v1/runs/{run.run_id}:cancel")):
         assert (await api.request(method, other, headers=own)).status == 401
+
+
+async def test_removed_secret_signs_reports_only_for_earlier_runs(api: TestClient, backend: Backend) -> None:
+    async def status_with_old_secret(run: Any) -> int:
+        headers = {"Authorization": f"Bearer {completion_token(CLUSTER_SECRET, run.run_id, run.token)}"}
+        return (
+            await api.post(f"/v1/runs/{run.run_id}:heartbeat", headers=headers, json={"fence_token": run.token})
+        ).status
+
+    authenticated = (200, 409)  # 409: the attempt is not running
+    earlier = await run_of(backend, "red")
+    backend.clock.now_ms += 60_000
+    later = await run_of(backend, "blue")
+    promoted = rotation.promote(rotation.stage(Keyring.of_secret(CLUSTER_SECRET), rotation.KINDS))
+    backend.use_keyring(promoted)
+    assert await status_with_old_secret(later) in authenticated
+    backend.use_keyring(rotation.remove(promoted, earlier.created_ms))
+    assert await status_with_old_secret(earlier) in authenticated
+    assert await status_with_old_secret(later) == 401
 
 
 # Forwarding and the Python client

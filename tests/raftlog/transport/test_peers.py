@@ -300,6 +300,24 @@ def test_nodes_with_different_secrets_never_connect(net: Net, caplog: pytest.Log
     assert net.nodes["n2"].events == []
 
 
+@pytest.mark.parametrize(("rotated", "other"), [("n1", "n2"), ("n2", "n1")])
+def test_removing_a_secret_disconnects_a_peer_until_it_has_the_new_one(net: Net, rotated: str, other: str) -> None:
+    one, two = net.pair()
+    net.run_until(lambda: one.connected() == ["n2"] and two.connected() == ["n1"])
+    [old], new = net.secrets[rotated], b"the new cluster secret"
+    net.secrets[rotated] = [new, old]
+    net.turn()
+    assert net.peers[rotated].connected() == [other]
+    net.secrets[rotated] = [new]
+    net.run_until(lambda: one._links["n2"].attempts >= 3, move_clock=True)
+    assert (one.connected(), two.connected()) == ([], [])
+    net.secrets[other] = [new, old]
+    net.run_until(lambda: one.connected() == ["n2"] and two.connected() == ["n1"], move_clock=True)
+    net.secrets[other] = [new]
+    net.turn()
+    assert net.peers[other].connected() == [rotated]
+
+
 def test_accept_failure_pauses_the_listener(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
     one, two = net.pair()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import Any
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from statemachine.access import secrets
 from statemachine.model import limits
 from statemachine.model.records import Secret
-from statemachine.protocol.commands import DeleteSecret, PutSecret
+from statemachine.protocol.commands import DeleteSecret, PutSecret, ReencryptItem, ReencryptSecrets
 from tests.support.statemachine.driver import NOW_MS, Driver
 
 
@@ -125,3 +126,27 @@ def test_secrets_per_cluster_are_limited(driver: Driver, monkeypatch: pytest.Mon
     assert put(driver).code == "ok"
     rejected = put(driver, team="blue")
     assert rejected.code == "secrets_limit" and {"blue", "1"} <= set(rejected.detail.split())
+
+
+def reencrypt(driver: Driver, name: str, old: bytes, key: str = "new") -> str:
+    item = ReencryptItem(
+        secret=Secret(team="red", name=name, sealed=b"renewed", key=key, version=9),
+        expected_digest=sha256(old).digest(),
+    )
+    return str(driver.apply(ReencryptSecrets(now_ms=NOW_MS + 5, items=(item,))).reply.code)
+
+
+def test_reencryption_replaces_only_the_expected_ciphertext(driver: Driver) -> None:
+    for name in ("kept", "recreated", "deleted"):
+        put(driver, name, key="old")
+    for name in ("recreated", "deleted"):
+        delete(driver, name)
+    put(driver, "recreated", sealed=b"another value", key="old")
+    assert {reencrypt(driver, name, b"sealed") for name in ("kept", "recreated", "deleted")} == {"ok"}
+    assert reencrypt(driver, "kept", b"renewed", key="\0") == "malformed"
+    with driver.read_view() as view:
+        assert [(item.sealed, item.version, item.updated_ms) for item in view.secrets()] == [
+            (b"renewed", 1, NOW_MS),
+            (b"another value", 1, NOW_MS),
+        ]
+        assert view.secrets_by_key() == {"new": 1, "old": 1}

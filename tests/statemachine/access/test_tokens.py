@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from statemachine.access import tokens
 from statemachine.model import limits
 from statemachine.model.records import Token
 from statemachine.protocol.commands import CreateToken, RevokeToken
-from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.driver import NOW_MS, Driver, open_session
 
 DIGEST = b"d" * limits.TOKEN_DIGEST_BYTES
 
@@ -106,3 +107,24 @@ def test_teams_leave_tokens_for_each_other_and_for_admins(driver: Driver, monkey
     created = [sum(create(driver, f"{team}{n}", team=team).code == "ok" for n in range(16)) for team in "abcde"]
     assert created == [7, 4, 2, 1, 0]
     assert create(driver, "root").code == "ok"
+
+
+def test_names_are_unique_within_a_team(driver: Driver) -> None:
+    teams = (None, "red", "blue")
+    assert [create(driver, f"A{team}", name="ci", team=team).code for team in teams] == ["ok"] * 3
+    revoke(driver, "Ared")
+    codes = [create(driver, f"B{team}", name="ci", team=team).code for team in teams]
+    assert codes == ["token_name_taken", "ok", "token_name_taken"]
+
+
+def test_first_token_is_created_only_when_tokens_are_turned_on(driver: Driver) -> None:
+    def start_node(incarnation: int) -> Token | None:
+        first = Token(token_id="T1", name="admin", role="admin", digest=DIGEST)
+        command = open_session("n1", incarnation, slots=1, ahead=1)
+        driver.apply(msgspec.structs.replace(command, requires_tokens=True, first_token=first))
+        with driver.read_view() as view:
+            return view.token("T1")
+
+    assert start_node(1) is not None
+    revoke(driver)
+    assert start_node(2) is None

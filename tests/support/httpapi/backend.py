@@ -123,7 +123,6 @@ class Backend:
         config = NodeConfig(node=name, keys=self.keys, http="127.0.0.1:8101", raft="127.0.0.1:7101")
         identity = Identity(
             node=name,
-            cluster_id="c1d2",
             raft_addresses={name: config.raft},
             tzdata="2026f",
         )
@@ -137,6 +136,10 @@ class Backend:
     def app(self, **options: Any) -> web.Application:
         """Build the HTTP application. The options are those of `build_app`."""
         return build_app(self.service, node=self.name, **options)
+
+    def use_keyring(self, keyring: Keyring) -> None:
+        """Change this node's keys, as if its cluster secret file had been replaced."""
+        self.keys.use(keyring)
 
     def add_peer(self, name: str = "n2") -> Backend:
         """Add a cluster member that shares this node's replicated state but has its own run logs."""

@@ -63,6 +63,7 @@ class Net:
         self.selector = selectors.DefaultSelector()
         self.peers: dict[str, Peers] = {}
         self.nodes: dict[str, Recorder] = {}
+        self.secrets: dict[str, list[bytes]] = {}
         self.sockets: list[socket.socket] = []
         self._nonces = 0
 
@@ -80,8 +81,9 @@ class Net:
         tls: RaftTls | None = None,
     ) -> Peers:
         self.nodes[node] = Recorder()
+        self.secrets[node] = [secret]
         self.peers[node] = Peers(
-            credentials=Credentials(node=node, cluster_id="c1", secrets=lambda: [secret]),
+            credentials=Credentials(node=node, cluster_id="c1", secrets=lambda: self.secrets[node]),
             listen=Address("127.0.0.1", port),
             addresses=others,
             node=self.nodes[node],

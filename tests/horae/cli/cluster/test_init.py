@@ -1,0 +1,144 @@
+"""`horae cluster init`, `init-node` and `renew-certs`."""
+
+from __future__ import annotations
+
+import ssl
+import stat
+import tomllib
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from horae.cli.main import main
+from horae.cli.support.contexts import contexts_path, read_contexts
+
+DIRECTORY = Path("horae-cluster")
+HOSTS = {"n1": "10.0.0.1", "n2": "node2.example.com", "n3": "fd00::3", "w1": "10.0.0.1"}
+INIT = ("init", "n1=10.0.0.1", "n2=Node2.example.com:443:7000", "n3=[fd00::3]", "--worker", "w1=10.0.0.1")
+
+
+@pytest.fixture(autouse=True)
+def _isolated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+
+
+def cluster(*arguments: str, exit_code: int = 0) -> str:
+    result = CliRunner().invoke(main, ["cluster", *arguments], catch_exceptions=False)
+    assert result.exit_code == exit_code, result.output
+    return result.output
+
+
+def settings(node: Path) -> dict[str, Any]:
+    """Return a node's settings after `horae serve` has validated them."""
+    result = CliRunner().invoke(main, ["serve", "--config", str(node / "horae.toml"), "--print-config"])
+    assert result.exit_code == 0, result.output
+    return tomllib.loads(result.stdout)
+
+
+def contents() -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in DIRECTORY.rglob("*") if path.is_file()}
+
+
+def handshake(client: str, server: str, host: str) -> None:
+    """Perform a mutual TLS handshake with strict verification on both sides. Raises SSLError."""
+    pipes, sides = (ssl.MemoryBIO(), ssl.MemoryBIO()), []
+    for name, purpose, ends in (
+        (client, ssl.Purpose.SERVER_AUTH, pipes),
+        (server, ssl.Purpose.CLIENT_AUTH, pipes[::-1]),
+    ):
+        context = ssl.create_default_context(purpose, cafile=DIRECTORY / name / "ca.pem")
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        context.load_cert_chain(DIRECTORY / name / "node.pem", DIRECTORY / name / "node.key")
+        sides.append(context.wrap_bio(*ends, server_side=bool(sides), server_hostname=None if sides else host))
+    for side in sides * 3:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    assert all(side.getpeercert() for side in sides)
+
+
+def test_certificates_pass_strict_verification_for_their_hosts() -> None:
+    cluster(*INIT, "--san", "horae.example.com")
+    for name, host in HOSTS.items():
+        handshake("w1", name, host)
+        handshake("n1", name, "horae.example.com")
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake("n1", "n2", HOSTS["n1"])
+
+
+def test_node_directories_are_valid_private_and_relocatable(tmp_path: Path) -> None:
+    cluster(*INIT)
+    for path in (DIRECTORY, *DIRECTORY.rglob("*")):
+        assert stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() else 0o600), path
+    for private in ("ca.key", "admin.token"):
+        assert sum((DIRECTORY / private).read_bytes().strip() in data for data in contents().values()) == 1
+    moved = (DIRECTORY / "n2").rename(tmp_path / "moved")
+    n2, n3, w1 = settings(moved), settings(DIRECTORY / "n3"), settings(DIRECTORY / "w1")
+    assert (n2["data_dir"], n2["raft_tls_key"]) == (str(moved / "data"), str(moved / "node.key"))
+    assert (n2["http"], n2["advertise_http"], n2["bootstrap"]) == ("0.0.0.0:443", "node2.example.com:443", True)
+    assert n3["raft"] == "[fd00::3]:7101"
+    assert (w1["http"], w1["worker"], w1["bootstrap"]) == ("10.0.0.1:8102", True, False)
+    assert w1["peers"] == {"n1": "10.0.0.1:7101", "n2": "node2.example.com:7000", "n3": "[fd00::3]:7101"}
+
+
+def test_nothing_is_overwritten() -> None:
+    cluster(*INIT)
+    before, contexts = contents(), read_contexts(contexts_path())
+    cluster(*INIT, "--name", "other", exit_code=1)
+    cluster(*INIT, "--dir", "other", exit_code=2)
+    cluster("init-node", "n1=10.0.0.9", exit_code=2)
+    cluster("init-node", "n1=10.0.0.9", "--replaces", "n1", exit_code=1)
+    assert (contents(), read_contexts(contexts_path())) == (before, contexts)
+    assert "horae context use other" in cluster(*INIT, "--dir", "other", "--name", "other")
+    assert read_contexts(contexts_path()).current == "horae"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "10.0.0.1",
+        "../n1=a",
+        "secret=a",
+        "n1=a n1=b",
+        "n1=0.0.0.0",
+        "n1=fd00::1",
+        "n1=10.0.0.256",
+        "n1=bücher.example",
+        "n1=a:70000",
+        "n1=a:1:1",
+        "n1=a:8101 n2=a:8101",
+        "n1=a n2=a --data-dir /var/lib/horae",
+        "n1=a --san *",
+        "n1=a --name /",
+        " ".join(f"n{number}=a" for number in range(10)),
+    ],
+)
+def test_invalid_arguments_write_nothing(arguments: str, tmp_path: Path) -> None:
+    cluster("init", *arguments.split(), exit_code=2)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_added_node_joins_without_bootstrap() -> None:
+    cluster(*INIT)
+    assert "horae cluster add n4 --raft 10.0.0.4:7101" in cluster("init-node", "n4=10.0.0.4", "--replaces", "n3")
+    n4 = settings(DIRECTORY / "n4")
+    assert (list(n4["peers"]), n4["bootstrap"], n4.get("first_token_digest")) == (["n1", "n2", "n4"], False, None)
+    assert (DIRECTORY / "n4" / "secret").read_bytes() == (DIRECTORY / "secret").read_bytes()
+    handshake("n1", "n4", "10.0.0.4")
+
+
+def test_renewal_replaces_only_the_certificate_and_key() -> None:
+    cluster("renew-certs", exit_code=1)
+    cluster(*INIT)
+    before = contents()
+    cluster("renew-certs", "n9", exit_code=2)
+    cluster("renew-certs", "n2")
+    changed = {path for path, data in contents().items() if data != before[path]}
+    assert changed == {DIRECTORY / "n2" / "node.pem", DIRECTORY / "n2" / "node.key"}
+    handshake("n1", "n2", HOSTS["n2"])
+    (DIRECTORY / "ca.key").write_bytes((DIRECTORY / "n1" / "node.key").read_bytes())
+    assert "does not match" in cluster("renew-certs", exit_code=1)
