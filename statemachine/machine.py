@@ -18,6 +18,7 @@ from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
+from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
 from statemachine.cluster.upgrades import raise_version
@@ -38,7 +39,7 @@ from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFa
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.async_completion import complete, detach, heartbeat
-from statemachine.runs.attempts import finish, start, withdraw
+from statemachine.runs.attempts import abandon, finish, start, withdraw
 from statemachine.runs.cancel import cancel_run
 from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
@@ -96,6 +97,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Start: start,
     c.Finish: finish,
     c.Withdraw: withdraw,
+    c.Abandon: abandon,
     c.Detach: detach,
     c.Heartbeat: heartbeat,
     c.Complete: complete,
@@ -106,6 +108,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.RenewSession: renew_session,
     c.SuspectSession: suspect_session,
     c.ExpireSession: expire_session,
+    c.ExpireLeases: expire_leases,
     c.AssignBuckets: assign_buckets,
     c.PauseCluster: pause_cluster,
     c.ResumeCluster: resume_cluster,

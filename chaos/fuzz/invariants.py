@@ -6,7 +6,7 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from statemachine.model.records import FINAL_STATES, JobStats, Run, RunState
+from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import (
@@ -104,10 +104,13 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
 def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that session and queue counters match a recount and stay within capacity."""
     claims = Counter((run.node, run.session, run.ahead) for run in runs.values() if is_held(run))
+    leased = Counter((run.node, run.session, run.ahead) for run in runs.values() if run.attempt_lease is not None)
     for value in driver.table("sessions").values():
         session = decode_session(value)
-        assert session.held_due == claims[session.node, session.incarnation, False] <= session.slots
-        assert session.held_ahead == claims[session.node, session.incarnation, True] <= session.ahead
+        due, ahead = (session.node, session.incarnation, False), (session.node, session.incarnation, True)
+        # A session adopts started attempts even if it has less capacity than the previous one.
+        assert session.held_due == claims[due] <= session.slots + leased[due]
+        assert session.held_ahead == claims[ahead] <= session.ahead + leased[ahead]
     with driver.read_view() as view:
         depth, counters = view.queue_depth(), view.counters()
     waiting = Counter(run.priority for run in runs.values() if run.state is RunState.QUEUED and not run.parked)
@@ -128,11 +131,12 @@ def check_usage(driver: Driver, runs: dict[str, Run]) -> None:
     held = Counter(run.team for run in [*claimed, *(run for run in runs.values() if run.lease is not None)])
     ahead = Counter(run.team for run in claimed if run.ahead)
     kinds = Counter((run.node, run.session, run.ahead, kind_of_lane(run.lane)) for run in claimed)
+    leased = Counter((run.node, run.session, run.ahead, kind_of_lane(run.lane)) for run in claimed if run.attempt_lease)
     for session in map(decode_session, driver.table("sessions").values()):
         for kind, most in session.kind_slots.items():
             mine = session.node, session.incarnation
-            assert session.kinds_due.get(kind, 0) == kinds[*mine, False, kind] <= most
-            assert session.kinds_ahead.get(kind, 0) == kinds[*mine, True, kind] <= most
+            assert session.kinds_due.get(kind, 0) == kinds[*mine, False, kind] <= most + leased[*mine, False, kind]
+            assert session.kinds_ahead.get(kind, 0) == kinds[*mine, True, kind] <= most + leased[*mine, True, kind]
     with driver.read_view() as view:
         uses = {key.decode(): view.team_use(key.decode()) for key in driver.table("team_use")}
     counted = {name: (use.jobs, use.held, use.held_ahead) for name, use in uses.items()}
@@ -191,7 +195,9 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
         for session in map(decode_session, driver.table("sessions").values())
         if session.live
     }
-    holding = {(run.node, run.session) for run in runs.values() if is_held(run)}
+    holding = {(run.node, run.session) for run in runs.values() if is_held(run) and run.session != DISCONNECTED}
+    assert all(is_held(run) for run in runs.values() if run.attempt_lease is not None)
+    assert all(run.attempt_lease is not None for run in runs.values() if is_held(run) and run.session == DISCONNECTED)
     ended = {split_session_key(key) for key in driver.table("ended_sessions")}
     assert holding - live <= ended and not ended & live
 

@@ -1,7 +1,7 @@
 """Open, renew and end node sessions, and revoke the claims of ended ones.
 
 A session ends by ExpireSession or when its node opens a newer one. It then stays in `ended_sessions` until all its
-claims are revoked, so a new leader can finish the work.
+claims are revoked, so a new leader can finish the work. Started attempts stay with the node instead (leases.py).
 """
 
 from __future__ import annotations
@@ -15,10 +15,14 @@ from statemachine.access.grants import require_tokens, requires_tokens
 from statemachine.access.tokens import create_token
 from statemachine.cluster.digests import record_report
 from statemachine.cluster.upgrades import set_first_version
+from statemachine.cluster.leases import adopt
+from statemachine.cluster.leases import claimed_run_ids
+from statemachine.cluster.leases import claimed_runs
+from statemachine.cluster.leases import keep_with_node
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
-from statemachine.model.records import Session
+from statemachine.model.records import DISCONNECTED, Session
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     CreateToken,
@@ -38,21 +42,22 @@ from statemachine.store.keys import session_prefix
 
 
 def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
-    """Open a session, and end the node's previous one if it is still live."""
+    """Open a session, end the node's previous one if it is still live, and adopt its started attempts."""
     node_state = ctx.nodes.get(command.node)
-    if node_state is not None:
-        if command.incarnation <= node_state.session.incarnation:
-            return PlainReply(
-                code="stale_incarnation", detail=f"latest incarnation is {node_state.session.incarnation}"
-            )
-        if node_state.session.live:
-            _end(ctx, node_state)
+    latest = DISCONNECTED if node_state is None else node_state.session.incarnation
+    if command.incarnation <= latest:
+        return PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
+    if node_state is not None and node_state.session.live:
+        _end(ctx, node_state)
     if command.requires_tokens:
         if command.first_token is not None and not requires_tokens(ctx.transaction, ctx.tables):
             create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))
         require_tokens(ctx.transaction, ctx.tables)
     set_first_version(ctx, command.version_min)
     ctx.add_session(_session_of(ctx, command))
+    # Adopt in this apply, or dispatch would give the slots of these attempts to other runs.
+    adopt(ctx, command.node, DISCONNECTED)
+    adopt(ctx, command.node, latest)
     _announce(ctx, command, 0)
     return SessionReply()
 
@@ -84,6 +89,7 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
     )
     node_state.wall_ms = command.now_ms
     ctx.invalidate_clock()
+    adopt(ctx, command.node, DISCONNECTED)
     _run_maintenance(ctx)
     _announce(ctx, command, command.renewal)
     return SessionReply()
@@ -136,32 +142,20 @@ def _end(ctx: ApplyContext, node_state: NodeState) -> None:
 
 
 def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
-    """Revoke one batch of an ended session's claims. Return whether more remain."""
+    """Revoke or move one batch of an ended session's claims. Return whether more remain."""
     prefix = session_prefix(node, incarnation)
     if ctx.transaction.get(prefix, db=ctx.tables.ended_sessions) is None:
         return False
-    run_ids = _claimed_run_ids(ctx, prefix)
-    for run_id in ctx.each(run_ids[:REAP_SLICE_MAX]):
-        if ctx.is_quarantined(run_id):
-            ctx.transaction.delete(prefix + run_id.encode(), db=ctx.tables.claims)
-            abort_run(ctx, run_id)
-            continue
-        run = ctx.run(run_id)
-        assert run is not None, "a claim must have its run"
-        revoke_claim(ctx, run)
+    run_ids = claimed_run_ids(ctx, prefix)
+    for run in claimed_runs(ctx, prefix, run_ids):
+        if run.attempt_lease is None:
+            revoke_claim(ctx, run)
+        else:
+            keep_with_node(ctx, run)
     if len(run_ids) > REAP_SLICE_MAX:
         return True
     ctx.transaction.delete(prefix, db=ctx.tables.ended_sessions)
     return False
-
-
-def _claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
-    """Return the run ids of up to one batch of claims, plus one to show that more remain."""
-    cursor = ctx.transaction.cursor(db=ctx.tables.claims)
-    if not cursor.set_range(prefix):
-        return []
-    rows = islice(cursor, REAP_SLICE_MAX + 1)
-    return [key[len(prefix) :].decode() for key, _ in rows if key.startswith(prefix)]
 
 
 def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int) -> None:

@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
+from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.limits import (
     REPAIR_AFTER_MS,
     REPAIR_HELD_AFTER_MS,
     REPAIR_STOPPED_AFTER_MS,
     REPAIR_UNFIRED_AFTER_MS,
 )
-from statemachine.model.records import BucketOwner, Job, Run, Session
+from statemachine.model.records import DISCONNECTED, BucketOwner, Job, Run, Session
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.indexes import RUN_ID_AT, rows_of
 from statemachine.runs.lifecycle import deadline_ms, timer_ms
@@ -117,12 +118,13 @@ def _orphaned_stop(inspector: Inspector, run: Run) -> Defect | None:
 
 def _overdue_claim(inspector: Inspector, run: Run) -> Defect | None:
     assert run.node is not None
-    if not inspector.is_live(run.node, run.session):
+    if run.session != DISCONNECTED and not inspector.is_live(run.node, run.session):
         return Defect.CLAIM if _is_orphaned(inspector, run) else None
     job = _definition_of(inspector, run)
     started_ms = run.started_ms if run.started_ms is not None and run.started_ms <= inspector.clock_ms else 0
     since_ms = max(run.claimed_ms or 0, run.release_ms, started_ms)
-    timeout_ms = 0 if job is None else round(job.timeout_s * 1000)
+    unknown_s = 0 if run.attempt_lease is None else TIMEOUT_S_MAX  # A long attempt can outlive its job version.
+    timeout_ms = round((unknown_s if job is None else job.timeout_s) * 1000)
     return Defect.CLAIM if inspector.is_past(since_ms + timeout_ms, REPAIR_HELD_AFTER_MS) else None
 
 
@@ -130,7 +132,7 @@ def _is_orphaned(inspector: Inspector, run: Run) -> bool:
     """Return whether the run's session is gone and is not listed in `ended_sessions`."""
     assert run.node is not None and run.session is not None
     is_to_be_reaped = inspector.has("ended_sessions", session_prefix(run.node, run.session))
-    return not inspector.is_live(run.node, run.session) and not is_to_be_reaped
+    return run.session != DISCONNECTED and not inspector.is_live(run.node, run.session) and not is_to_be_reaped
 
 
 def _definition_of(inspector: Inspector, run: Run) -> Job | None:

@@ -321,4 +321,5 @@ def claim_event(run: Run) -> RunClaimed:
         retries=run.retries,
         losses=run.losses,
         has_started=run.has_started,
+        attempt_lease=run.attempt_lease,
     )

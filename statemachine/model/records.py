@@ -17,6 +17,8 @@ from statemachine.model.targets import TargetType
 
 FORMAT_VERSION = 3
 BUCKETS = 1024
+DISCONNECTED = 0
+"""The `Run.session` of a started attempt whose node has no session (cluster/leases.py). Incarnations start at 1."""
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -29,7 +31,7 @@ class RunState(StrEnum):
     SCHEDULED = "scheduled"  # Created ahead of time; the bucket owner proposes Release when it is due.
     QUEUED = "queued"  # Waiting to be dispatched to a session with capacity.
     CLAIMED = "claimed"  # Held by a session, whose node starts it at the release time.
-    RUNNING = "running"  # Started; moved on by Finish or by the end of the session.
+    RUNNING = "running"  # Started; moved on by Finish, Abandon or the end of its lease.
     RETRYING = "retrying"  # Failed with attempts left; the bucket owner proposes Release at retry_at.
     SUCCEEDED = "succeeded"
     DEAD = "dead"
@@ -149,6 +151,15 @@ class Lease(Record, frozen=True, kw_only=True):
     """Progress text from the last heartbeat."""
 
 
+class AttemptLease(Record, frozen=True, kw_only=True):
+    """The lease that keeps a started attempt with its node after the node's session has ended."""
+
+    length_ms: int
+    """The job's `lease_s`, counted from the node's last session renewal."""
+    host: str = ""
+    """Identifies the machine that runs the attempt, in case another machine takes over the node id."""
+
+
 class Run(Record, frozen=True, kw_only=True):
     """A run of a job or, in state `skipped`, a range of skipped ticks.
 
@@ -224,6 +235,8 @@ class Run(Record, frozen=True, kw_only=True):
     """True if a claim on the run, started or not, was revoked from a lost node."""
     budget_id: int | None = None
     """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
+    attempt_lease: AttemptLease | None = None
+    """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
 
     @property
     def has_started(self) -> bool:

@@ -37,6 +37,8 @@ class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
 
     code: ClassVar[int]
     """The type's number in stored keys: the next unused one, below 16. Never change or reuse a code."""
+    survives_restart: ClassVar[bool] = False
+    """True if attempts outlive the node process. Their start is committed first, so that they always have a lease."""
 
     def destination(self) -> str | None:
         """Return the name under which this target's timeouts are counted, such as its host, or None to count none."""
@@ -86,6 +88,7 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
     """A Docker container on a node."""
 
     code = 2
+    survives_restart = True
 
     image: Annotated[str, doc("Container image to run, with a tag or digest.", "Image", min_length=1, max_length=512)]
     command: Annotated[
@@ -122,6 +125,7 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     """A program on a node that allows commands."""
 
     code = 3
+    survives_restart = True
 
     argv: Annotated[
         tuple[str, ...],

@@ -8,8 +8,9 @@ queued      Ready to run. Indexed in `waiting`, from which every apply dispatche
             policy is in `parked` instead, and is promoted in the apply that ends the blocking run.
 claimed     Held by a session under a fencing token. Indexed in `claims`. The node reports Finish or Withdraw, or
             ExpireSession revokes the claim. If `stop` is set, whichever comes first ends the run.
-running     Like `claimed`, but the start was reported (short runs skip this) and it cannot be withdrawn. A detached
-            run has a lease instead of a session, is indexed in `timers`, and ends by Complete or lease expiry.
+running     Like `claimed`, but the start was reported (short runs skip this) and it cannot be withdrawn. It has an
+            attempt lease, so it outlasts its session until Abandon or ExpireLeases. A detached run has a lease
+            instead of a session, is indexed in `timers`, and ends by Complete or lease expiry.
 retrying    An attempt failed and retries remain. Indexed in `timers`; the bucket owner proposes Release.
 
 succeeded, dead, cancelled and skipped are terminal, with two exceptions: a new job version can re-arm a run that a job
@@ -39,7 +40,7 @@ class Transition(StrEnum):
     RETRY = "retry"  # a failure, timeout or expired lease with retries left
     EXHAUST = "exhaust"  # the same without retries, a lost attempt that is not redelivered, or a run timeout
     CANCEL = "cancel"  # CancelRun; for a held run, the holder's next report or the end of its session
-    LOSE = "lose"  # ExpireSession or Repair: the run is redelivered
+    LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon or Repair: the run is redelivered
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive of a dead run

@@ -42,7 +42,7 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
 )
-from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Job, KeyReport, Secret, Team, Token
+from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, DigestReport, Job, KeyReport, Secret, Team, Token
 from statemachine.protocol.events import (
     BucketsMoved,
     ClusterPaused,
@@ -367,12 +367,16 @@ class Start(Command, frozen=True, kw_only=True, tag="start"):
     """Report that an attempt has started or, with `intent`, ask for permission to start it.
 
     An intent leaves the run `claimed`. It is rejected if the job has changed (`stale_version`), the run is stopping
-    (`illegal_state`) or the holder's session has ended (`unknown_session`); the holder then withdraws the claim."""
+    (`illegal_state`) or the holder's session has ended (`unknown_session`); the holder then withdraws the claim.
+
+    With `lease`, the claim stays with the node when its session ends.
+    """
 
     run_id: RunId
     token: Count
     started_ms: TimeMs
     intent: bool = False
+    lease: AttemptLease | None = None
 
 
 class Finish(Command, frozen=True, kw_only=True, tag="finish"):
@@ -399,6 +403,17 @@ class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
     run_id: RunId
     token: Count
     reason: Reason | None = None
+
+
+AbandonCause = Literal["lease_expired", "session_replaced", "node_shutdown", "node_drained"]
+
+
+class Abandon(Command, frozen=True, kw_only=True, tag="abandon"):
+    """Report that a started attempt was killed or is gone, without a result. It is recorded as lost."""
+
+    run_id: RunId
+    token: Count
+    cause: AbandonCause
 
 
 class Detach(Command, frozen=True, kw_only=True, tag="detach"):
@@ -505,12 +520,25 @@ class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):
 class ExpireSession(Command, frozen=True, kw_only=True, tag="expire_session"):
     """End a session whose TTL has passed or whose node is leaving, and revoke up to REAP_SLICE_MAX claims.
 
-    Repeat while the reply has `remaining` set. Rejected if a renewal newer than `renewal` was applied.
+    Claims with an attempt lease stay with the node. Repeat while the reply has `remaining` set. Rejected if a renewal
+    newer than `renewal` was applied.
     """
 
     node: NodeId
     incarnation: Count
     renewal: Count
+
+
+class ExpireLeases(Command, frozen=True, kw_only=True, tag="expire_leases"):
+    """Revoke claims of a node without a session, because their attempt leases have run out.
+
+    Rejected with `renewed` unless `incarnation` and `renewal` are the node's latest, and that session has ended.
+    """
+
+    node: NodeId
+    incarnation: Count
+    renewal: Count
+    run_ids: Annotated[tuple[RunId, ...], Meta(max_length=REAP_SLICE_MAX)]
 
 
 class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
@@ -772,6 +800,7 @@ AnyCommand = (
     | Start
     | Finish
     | Withdraw
+    | Abandon
     | Detach
     | Heartbeat
     | Complete
@@ -782,6 +811,7 @@ AnyCommand = (
     | RenewSession
     | SuspectSession
     | ExpireSession
+    | ExpireLeases
     | AssignBuckets
     | RaiseVersion
     | PutTeam

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
-from statemachine.model.records import Run, RunKind, RunState
+from statemachine.model.records import AttemptLease, Run, RunKind, RunState
 
 EVENT_REASON_LENGTH_MAX = 200
 """Longer reasons are truncated in `RunChange`. The run keeps the full text."""
 
 
 class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="run_claimed"):
-    """Sent to the holder: start the run at `release_ms`."""
+    """Sent to the holder: start the run at `release_ms` or, with `attempt_lease`, take over its started attempt."""
 
     run_id: str
     job_id: str
@@ -32,6 +32,7 @@ class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     retries: int = 0
     losses: int = 0
     has_started: bool = False
+    attempt_lease: AttemptLease | None = None
 
 
 class StopRequested(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="stop_requested"):
@@ -55,7 +56,7 @@ class JobUpdated(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
 
 
 class SessionEnded(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="session_ended"):
-    """Sent to every node. The session's own node stops the attempts of that incarnation."""
+    """Sent to every node. The session's own node stops that incarnation's attempts that have no lease."""
 
     node: str
     incarnation: int

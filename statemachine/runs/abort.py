@@ -38,6 +38,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         finished_ms=ctx.now_ms,
         retry_at_ms=None,
         lease=None,
+        attempt_lease=None,
         stop=None,
         parked=False,
     )

@@ -1,4 +1,4 @@
-"""Apply attempt reports: Start, Finish and Withdraw.
+"""Apply attempt reports: Start, Finish, Withdraw and Abandon.
 
 Every report carries a fencing token. A report with a stale token, or for a revoked claim, is rejected as `fenced` and
 counted.
@@ -22,10 +22,11 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState, SkipReason
 from statemachine.model.transitions import Transition
-from statemachine.protocol.commands import Complete, Detach, Finish, PlainReply, Reply, Start, Withdraw
+from statemachine.protocol.commands import Abandon, Complete, Detach, Finish, PlainReply, Reply, Start, Withdraw
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.lifecycle import allows, change, reason_code, requeue, skip, with_attempt
+from statemachine.runs.losses import LossCause, lose_attempt
 from statemachine.runs.skips import SKIP_REASONS
 from statemachine.runs.supersede import definition_at, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
@@ -43,7 +44,8 @@ def start(ctx: ApplyContext, command: Start) -> Reply:
     if command.intent:
         return _commit_start(ctx, run, command)
     if run.state is RunState.CLAIMED:
-        change(ctx, run, Transition.START, started_ms=clamp_time(ctx, run, command.started_ms))
+        started_ms = clamp_time(ctx, run, command.started_ms)
+        change(ctx, run, Transition.START, started_ms=started_ms, attempt_lease=run.attempt_lease or command.lease)
     return OK
 
 
@@ -57,7 +59,7 @@ def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
     if is_superseded(ctx, run):
         return PlainReply(code="stale_version")
     if run.started_ms is None:
-        ctx.put_run(replace(run, started_ms=clamp_time(ctx, run, command.started_ms)))
+        ctx.put_run(replace(run, started_ms=clamp_time(ctx, run, command.started_ms), attempt_lease=command.lease))
     return OK
 
 
@@ -144,6 +146,17 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     return OK
 
 
+def abandon(ctx: ApplyContext, command: Abandon) -> Reply:
+    """Record the holder's attempt as lost, then redeliver or end the run."""
+    run = held_run(ctx, command, Transition.LOSE)
+    if isinstance(run, Reply):
+        return run
+    if run.lease is not None:
+        return PlainReply(code="leased")
+    lose_attempt(ctx, run, LossCause(command.cause))
+    return OK
+
+
 def _with_kept_definition(ctx: ApplyContext, run: Run) -> Run:
     """Switch a retry to the current job version if its own version is no longer stored, so that it can start."""
     job = ctx.job(run.job_id)
@@ -162,7 +175,7 @@ def _may_still_run(ctx: ApplyContext, run: Run, command: Withdraw) -> bool:
     return command.reason == SkipReason.DEADLINE and not missed_start_deadline_at(ctx, run, command.now_ms)
 
 
-def held_run(ctx: ApplyContext, command: Start | Finish | Withdraw | Detach, move: Transition) -> Run | Reply:
+def held_run(ctx: ApplyContext, command: Start | Finish | Withdraw | Abandon | Detach, move: Transition) -> Run | Reply:
     """Return the run if the token is current and its state allows the transition, or else an error reply."""
     run = ctx.run(command.run_id)
     if run is None:

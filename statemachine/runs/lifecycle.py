@@ -75,6 +75,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     assert state is not None, f"illegal transition {move} from state {run.state}"
     if run.lease is not None and state is not RunState.RUNNING:
         fields["lease"] = None
+    if run.attempt_lease is not None and move is not Transition.START:
+        fields["attempt_lease"] = None
     if state is RunState.QUEUED:
         fields |= waiting_fields(ctx, run)
     if run.parked and state is not RunState.QUEUED:
@@ -104,7 +106,7 @@ def attempt_policy(job: Job, first_attempt: int = 1) -> dict[str, Any]:
         "attempts_max": first_attempt + job.max_retries,
         "delivery": job.delivery,
         # `at_most_once` and `max_runs` both need to know for certain whether a lost attempt had started.
-        "commit_start": job.delivery == "at_most_once" or job.max_runs is not None,
+        "commit_start": job.delivery == "at_most_once" or job.max_runs is not None or job.target.survives_restart,
     }
 
 
@@ -114,6 +116,17 @@ def move_lane(ctx: ApplyContext, run: Run, lane: bytes) -> None:
     _leave(ctx, run)
     _enter(ctx, moved)
     ctx.put_run(moved)
+
+
+def move_claim(ctx: ApplyContext, run: Run, incarnation: int) -> Run:
+    """Move a claim to another session of the same node, with its fencing token and any stop request."""
+    moved = msgspec.structs.replace(run, session=incarnation)
+    _leave(ctx, run)
+    _enter(ctx, moved)
+    if moved.stop is not None:
+        ctx.transaction.put(claim_key(moved), U64.pack(moved.token), db=ctx.tables.stops)
+    ctx.put_run(moved)
+    return moved
 
 
 def skip(ctx: ApplyContext, run: Run, reason: str) -> Run:

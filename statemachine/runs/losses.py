@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.model.limits import LOSSES_MAX
-from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
+from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Run, RunState
 from statemachine.model.transitions import Transition
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.lifecycle import change, requeue, with_attempt
@@ -21,6 +21,8 @@ class LossCause(StrEnum):
     SESSION_EXPIRED = "session_expired"
     SESSION_REPLACED = "session_replaced"
     NODE_SHUTDOWN = "node_shutdown"
+    NODE_DRAINED = "node_drained"
+    LEASE_EXPIRED = "lease_expired"
     CLAIM_OVERDUE = "claim_overdue"
 
 
@@ -28,14 +30,18 @@ _EXPLANATIONS = {
     LossCause.SESSION_EXPIRED: "stopped renewing its session (crash, stall or network partition)",
     LossCause.SESSION_REPLACED: "restarted, or reconnected after its lease lapsed",
     LossCause.NODE_SHUTDOWN: "was shut down before the attempt finished",
+    LossCause.NODE_DRAINED: "reached its drain deadline before the attempt finished",
+    LossCause.LEASE_EXPIRED: "was down or out of contact for longer than lease_s, or lost track of the attempt",
     LossCause.CLAIM_OVERDUE: "never reported a result, so its claim was revoked",
 }
+_PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED)
+"""Causes that do not count towards LOSSES_MAX."""
 
 
 def revoke_claim(ctx: ApplyContext, run: Run) -> None:
     """Revoke the claim on a held run, then queue the run for redelivery or end it."""
     if _may_have_started(ctx, run):
-        _lose_attempt(ctx, run)
+        lose_attempt(ctx, run, _cause(ctx, run))
     elif _must_stop(run):
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     else:
@@ -56,9 +62,9 @@ def _must_stop(run: Run) -> bool:
     return run.stop is not None
 
 
-def _lose_attempt(ctx: ApplyContext, run: Run) -> None:
-    cause = _cause(ctx, run)
-    losses = run.losses + (cause is not LossCause.NODE_SHUTDOWN)
+def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> None:
+    """Record a held run's attempt as lost, then queue the run for redelivery or end it."""
+    losses = run.losses + (cause not in _PLANNED)
     attempts = with_attempt(run, _lost_attempt(ctx, run, cause))
     final: dict[str, Any] = {"attempts": attempts, "losses": losses, "finished_ms": ctx.now_ms}
     if _must_stop(run):
@@ -73,6 +79,8 @@ def _lose_attempt(ctx: ApplyContext, run: Run) -> None:
 
 
 def _cause(ctx: ApplyContext, run: Run) -> LossCause:
+    if run.session == DISCONNECTED:
+        return LossCause.NODE_SHUTDOWN if ctx.nodes[run.node or ""].session.draining else LossCause.LEASE_EXPIRED
     node_state = ctx.holder_of(run)
     if node_state is None:
         return LossCause.SESSION_REPLACED

@@ -34,10 +34,11 @@ class Guarantees:
         self.tokens: dict[str, int] = defaultdict(int)
 
     def watch(self, driver: Driver, sent: list[c.Command], outcome: Outcome) -> None:
-        for _, claim in outcome.sent(ev.RunClaimed):
+        claims = [claim for _, claim in outcome.sent(ev.RunClaimed) if claim.attempt_lease is None]  # not adoptions
+        for claim in claims:
             assert claim.token > self.tokens[claim.run_id], "the token increases with every claim"
             self.tokens[claim.run_id] = claim.token
-        for team in {driver.run(claim.run_id).team for _, claim in outcome.sent(ev.RunClaimed)}:
+        for team in {driver.run(claim.run_id).team for claim in claims}:
             self.within_quota(driver, team)
         for command, reply in zip(sent, outcome.replies, strict=True):
             if isinstance(command, c.Fire):

@@ -71,12 +71,12 @@ MUTANTS: dict[str, Mutant] = {
     "token-reused": Mutant("statemachine.dispatch.dispatcher:claim", "run.token + 1", "max(run.token, 1)"),
     "lease-never-lapses": Mutant("node.base.config:ClusterSettings.kill_s", "self.session_ttl_s *", "1e6 *", LEASES),
     # Delivery
-    "loss-consumes-retry": Mutant("statemachine.runs.losses:_lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
+    "loss-consumes-retry": Mutant("statemachine.runs.losses:lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
     "lost-last-attempt-is-dead": Mutant(
-        "statemachine.runs.losses:_lose_attempt", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
+        "statemachine.runs.losses:lose_attempt", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
     ),
     "at-most-once-redelivered": Mutant(
-        "statemachine.runs.losses:_lose_attempt", 'run.delivery == "at_most_once" or ', ""
+        "statemachine.runs.losses:lose_attempt", 'run.delivery == "at_most_once" or ', ""
     ),
     "at-most-once-start-not-committed": Mutant(
         "statemachine.runs.lifecycle:attempt_policy", 'job.delivery == "at_most_once" or ', ""
@@ -97,7 +97,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
-        "statemachine.runs.losses:_lose_attempt", "redelivered=True", "retries=run.retries + 1"
+        "statemachine.runs.losses:lose_attempt", "redelivered=True", "retries=run.retries + 1"
     ),
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES

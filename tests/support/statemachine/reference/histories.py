@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
+from typing import Any, get_args
 
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import AttemptOutcome, Calendar, Job, Run, RunState, Team
-from statemachine.model.targets import HttpTarget, NoopTarget
+from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Run, RunState, Team
+from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import bucket_of
 from tests.support.statemachine.reference.model import HELD, Model
@@ -45,6 +45,7 @@ class Numbers:
         return self.below(8) == 7
 
 
+TARGETS = (NoopTarget(), HttpTarget(url="http://a/"), HttpTarget(url="http://a/x"), CommandTarget(argv=("true",)))
 NOTIFIES = (
     None,
     Notify(on=("dead", "failed", "recovered", "late", "skipped"), url="http://a", late_s=2),
@@ -64,7 +65,7 @@ def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         job_id=job_id,
         name=numbers.pick((job_id, job_id, "a", "b")),
         team=TEAMS[JOBS.index(job_id) % 2],
-        target=numbers.pick((NoopTarget(), HttpTarget(url="http://a/"), HttpTarget(url="http://a/x"))),
+        target=numbers.pick(TARGETS),
         run_on=numbers.pick(({}, {}, {}, {"zone": "eu"}, {"zone": "eu", "disk": "ssd"})),
         priority=numbers.pick((5, 9)),
         max_retries=numbers.below(3),
@@ -277,7 +278,13 @@ def release(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 def start(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     run_id, token = _target(model, numbers, *HELD)
-    return c.Start(now_ms=now_ms, run_id=run_id, token=token, started_ms=now_ms, intent=not numbers.below(2))
+    intent, lease = not numbers.below(2), None if numbers.rarely() else AttemptLease(length_ms=60 * SECOND)
+    return c.Start(now_ms=now_ms, run_id=run_id, token=token, started_ms=now_ms, intent=intent, lease=lease)
+
+
+def abandon(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(model, numbers, *HELD)
+    return c.Abandon(now_ms=now_ms, run_id=run_id, token=token, cause=numbers.pick(get_args(c.AbandonCause)))
 
 
 def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
@@ -437,6 +444,19 @@ def expire_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
+def expire_leases(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    node = numbers.pick([name for name in NODES if model.claims(name, 0)] or NODES)
+    incarnation, renewal = _session_numbers(model, node)
+    held = sorted(run_id for run_id, run in model.runs.items() if run.state in HELD)
+    return c.ExpireLeases(
+        now_ms=now_ms,
+        node=node,
+        incarnation=incarnation + numbers.rarely(),
+        renewal=max(0, renewal - numbers.rarely()),
+        run_ids=tuple(run_id for run_id in held if numbers.below(4)),
+    )
+
+
 def _session_numbers(model: Model, node: str) -> tuple[int, int]:
     session = model.sessions.get(node)
     return (0, 0) if session is None else (session.incarnation, session.renewal)
@@ -480,6 +500,8 @@ GENERATORS: tuple[Callable[[Model, Numbers, int], c.Command], ...] = (
     release,
     release,
     start,
+    start,
+    abandon,
     finish,
     finish,
     finish,
@@ -501,6 +523,7 @@ GENERATORS: tuple[Callable[[Model, Numbers, int], c.Command], ...] = (
     prune_runs,
     suspect_session,
     expire_session,
+    expire_leases,
     assign_buckets,
 )
 

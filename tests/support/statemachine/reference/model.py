@@ -27,7 +27,7 @@ from statemachine.model.records import (
     Session,
     Team,
 )
-from statemachine.model.targets import HttpTarget
+from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory
@@ -239,9 +239,12 @@ class Model:
             state=RunState.SCHEDULED,
             attempts_max=1 + job.max_retries,
             delivery=job.delivery,
-            commit_start=job.delivery == "at_most_once" or job.max_runs is not None,
+            commit_start=self.commits_start(job),
             created_ms=self.now_ms,
         )
+
+    def commits_start(self, job: Job) -> bool:
+        return job.delivery == "at_most_once" or job.max_runs is not None or isinstance(job.target, CommandTarget)
 
     def skip(self, run: Run, reason: str) -> None:
         self.set(run, state=RunState.SKIPPED, reason=reason, finished_ms=self.now_ms)
@@ -265,6 +268,8 @@ class Model:
     def set(self, run: Run, **fields: Any) -> Run:
         if fields.get("state", RunState.RUNNING) is not RunState.RUNNING:
             fields["lease"] = None
+        if fields.get("state", run.state) not in HELD or fields.get("lease") is not None:
+            fields["attempt_lease"] = None
         if fields.get("state", RunState.QUEUED) is not RunState.QUEUED:
             fields["parked"] = False
         if fields.get("state") in FINAL and run.budget_id is not None and not run.attempts:
@@ -311,6 +316,8 @@ class Model:
         return Need(kind, slow, placement=(nodes, tags))
 
     def host_of(self, job: Job) -> str:
+        if isinstance(job.target, CommandTarget):
+            return job.target.argv[0]
         return job.target.url.split("/")[2] if isinstance(job.target, HttpTarget) else ""
 
     def score(self, job: Job, points: int) -> None:
@@ -762,7 +769,8 @@ class Model:
         if command.intent:
             return self.commit_start(run, command)
         if run.state is RunState.CLAIMED:
-            self.set(run, state=RunState.RUNNING, started_ms=self.clamp_time(run, command.started_ms))
+            started_ms, lease = self.clamp_time(run, command.started_ms), run.attempt_lease or command.lease
+            self.set(run, state=RunState.RUNNING, started_ms=started_ms, attempt_lease=lease)
         return c.PlainReply()
 
     def commit_start(self, run: Run, command: c.Start) -> c.Reply:
@@ -773,7 +781,8 @@ class Model:
             return c.PlainReply(code="illegal_state", detail="stopping")
         if job is None or (job.version != run.job_version and not run.retries):
             return c.PlainReply(code="stale_version")
-        self.set(run, started_ms=run.started_ms or self.clamp_time(run, command.started_ms))
+        if run.started_ms is None:
+            self.set(run, started_ms=self.clamp_time(run, command.started_ms), attempt_lease=command.lease)
         return c.PlainReply()
 
     def finish(self, command: c.Finish) -> c.Reply:
@@ -873,21 +882,31 @@ class Model:
     def requeue(self, run: Run, **fields: Any) -> None:
         self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.has_started else None, **FREE, **fields)
 
-    def revoke_claim(self, run: Run) -> None:
+    def abandon(self, command: c.Abandon) -> c.Reply:
+        run = self.held(command.run_id, command.token, *HELD)
+        if isinstance(run, c.Reply):
+            return run
+        if run.lease is not None:
+            return c.PlainReply(code="leased")
+        self.revoke_claim(run, command.cause)
+        return c.PlainReply()
+
+    def revoke_claim(self, run: Run, cause: str | None = None) -> None:
         if run.stop == "run_timeout" and run.state is RunState.CLAIMED and not run.has_started:
             run = self.set(run, stop=None)
-        if run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms):
+        if cause is None and run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms):
             if run.stop is not None:
                 self.end_stopped(run, finished_ms=self.now_ms)
             else:
                 self.requeue(run, redelivered=True)
             return
         session = self.sessions[run.node or ""]
-        cause = "node_shutdown" if session.draining else "session_expired"
-        cause = cause if session.incarnation == run.session else "session_replaced"
+        if cause is None and session.incarnation != run.session:
+            cause = "session_replaced"
+        cause = cause or ("node_shutdown" if session.draining else "session_expired")
         known_ms = run.started_ms if run.state is RunState.RUNNING or run.delivery == "at_most_once" else None
         lost = self.end_attempt(run, AttemptOutcome.LOST, known_ms, self.now_ms, detail=cause)
-        run = self.set(lost, started_ms=run.started_ms, losses=run.losses + (cause != "node_shutdown"))
+        run = self.set(lost, started_ms=run.started_ms, losses=run.losses + (cause not in ("node_shutdown", "node_drained")))
         if run.stop is not None:
             self.end_stopped(run)
         elif run.delivery == "at_most_once" or run.losses == 10:
@@ -901,9 +920,9 @@ class Model:
 
     def open_session(self, command: c.OpenSession) -> c.Reply:
         before = self.sessions.get(command.node)
-        if before is not None and command.incarnation <= before.incarnation:
-            detail = f"latest incarnation is {before.incarnation}"
-            return c.PlainReply(code="stale_incarnation", detail=detail)
+        latest = 0 if before is None else before.incarnation
+        if command.incarnation <= latest:
+            return c.PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
         if before is not None and before.live:
             self.end(before)
         self.sessions[command.node] = Session(
@@ -923,6 +942,9 @@ class Model:
             takes_buckets=command.takes_buckets,
             down=command.down,
         )
+        for run in self.claims(command.node, 0) + self.claims(command.node, latest):
+            if run.attempt_lease is not None:
+                self.keep_with_node(run)
         self.renewed(command, 0)
         return c.SessionReply()
 
@@ -964,9 +986,29 @@ class Model:
             self.counts["sessions_expired"] += not session.draining
             self.end(session)
         for run in self.claims(command.node, command.incarnation):
-            self.revoke_claim(run)
+            if run.attempt_lease is None:
+                self.revoke_claim(run)
+            elif command.incarnation:
+                self.keep_with_node(run)
         self.ended.discard((command.node, command.incarnation))
         return c.SessionReply()
+
+    def keep_with_node(self, run: Run) -> None:
+        session = self.sessions[run.node or ""]
+        run = self.set(run, session=session.incarnation if session.live else 0)
+        if session.live:
+            self.announce_claim(run)
+
+    def expire_leases(self, command: c.ExpireLeases) -> c.Reply:
+        session = self.sessions.get(command.node)
+        if session is None:
+            return c.PlainReply(code="unknown_session")
+        if session.live or session.incarnation != command.incarnation or session.renewal != command.renewal:
+            return c.PlainReply(code="renewed")
+        for run_id in command.run_ids:
+            if (run := self.runs[run_id]) in self.claims(command.node, 0):
+                self.revoke_claim(run, "node_shutdown" if session.draining else "lease_expired")
+        return c.PlainReply()
 
     def end(self, session: Session) -> None:
         self.sessions[session.node] = replace(session, live=False)
@@ -1104,7 +1146,7 @@ class Model:
             attempt=run.attempt + 1,
             attempts_max=run.attempt + 1 + job.max_retries,
             delivery=job.delivery,
-            commit_start=job.delivery == "at_most_once" or job.max_runs is not None,
+            commit_start=self.commits_start(job),
             retries=run.retries + 1,
             losses=0,
             release_ms=max(run.release_ms, self.now_ms),
@@ -1390,13 +1432,13 @@ class Model:
             ahead=run.release_ms > self.now_ms,
             claimed_ms=self.now_ms,
         )
-        fields: dict[str, Any] = {
-            name: getattr(run, name) for name in ev.RunClaimed.__struct_fields__ if name != "session"
-        }
+        self.announce_claim(run)
+
+    def announce_claim(self, run: Run) -> None:
+        fields: dict[str, Any] = {name: getattr(run, name) for name in ev.RunClaimed.__struct_fields__}
         if run.has_started:
             fields["start_by_ms"] = None
-        event = ev.RunClaimed(session=incarnation, **fields)
-        self.events.append((node, event))
+        self.events.append((run.node or "", ev.RunClaimed(**fields)))
 
     def fitting(self, run: Run) -> list[Session]:
         kind, tags = self.need_of(run).kind, self.definition_of(run).run_on.items()

@@ -1,0 +1,77 @@
+"""Attempt leases: keep started attempts with their node when its session ends.
+
+Such a claim moves to the node's next session under the same fencing token. While the node has no session, it is filed
+under the incarnation DISCONNECTED, and the leader revokes it once its lease has run out. Any session renewal of a node
+therefore renews all its attempt leases. See "Attempt leases" in DESIGN.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from statemachine.dispatch.dispatcher import claim_event
+from statemachine.model.records import DISCONNECTED, Run
+from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireLeases, PlainReply, Reply
+from statemachine.runs.abort import abort_run
+from statemachine.runs.lifecycle import move_claim
+from statemachine.runs.losses import revoke_claim
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import session_prefix
+
+
+def keep_with_node(ctx: ApplyContext, run: Run) -> None:
+    """Move a leased claim to its node's live session, or file it as disconnected if there is none."""
+    assert run.node is not None
+    session = ctx.nodes[run.node].session
+    moved = move_claim(ctx, run, session.incarnation if session.live else DISCONNECTED)
+    if session.live:
+        ctx.emit(run.node, claim_event(moved))
+
+
+def adopt(ctx: ApplyContext, node: str, incarnation: int) -> None:
+    """Move the leased claims in one batch of an earlier incarnation's claims to the node's live session."""
+    prefix = session_prefix(node, incarnation)
+    for run in claimed_runs(ctx, prefix, claimed_run_ids(ctx, prefix)):
+        if run.attempt_lease is not None:
+            keep_with_node(ctx, run)
+
+
+def expire_leases(ctx: ApplyContext, command: ExpireLeases) -> Reply:
+    """Revoke claims of a disconnected node, unless it has had a newer session or renewal than the proposer saw."""
+    node_state = ctx.nodes.get(command.node)
+    if node_state is None:
+        return PlainReply(code="unknown_session")
+    session = node_state.session
+    if session.live or (session.incarnation, session.renewal) != (command.incarnation, command.renewal):
+        return PlainReply(code="renewed")
+    prefix = session_prefix(command.node, DISCONNECTED)
+    run_ids = [
+        run_id
+        for run_id in dict.fromkeys(command.run_ids)
+        if ctx.transaction.get(prefix + run_id.encode(), db=ctx.tables.claims) is not None
+    ]
+    for run in claimed_runs(ctx, prefix, run_ids):
+        revoke_claim(ctx, run)
+    return PlainReply()
+
+
+def claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
+    """Return the run ids of up to one batch of claims, plus one to show that more remain."""
+    cursor = ctx.transaction.cursor(db=ctx.tables.claims)
+    if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
+        return []
+    keys = islice(cursor.iternext(keys=True, values=False), REAP_SLICE_MAX + 1)
+    return [key[len(prefix) :].decode() for key in keys if key.startswith(prefix)]
+
+
+def claimed_runs(ctx: ApplyContext, prefix: bytes, run_ids: Sequence[str]) -> Iterator[Run]:
+    """Yield the runs of one batch of claims. Runs of quarantined jobs are aborted instead."""
+    for run_id in ctx.each(run_ids[:REAP_SLICE_MAX]):
+        if ctx.is_quarantined(run_id):
+            ctx.transaction.delete(prefix + run_id.encode(), db=ctx.tables.claims)
+            abort_run(ctx, run_id)
+            continue
+        run = ctx.run(run_id)
+        assert run is not None, "a claim must have its run"
+        yield run
