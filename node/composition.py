@@ -142,7 +142,7 @@ def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metr
         cluster=Cluster(
             deps,
             skews=runtime.skews,
-            set_draining=runtime.set_draining,
+            set_draining=runtime.worker.set_draining,
             not_ready=runtime.not_ready,
             metrics_text=metrics.text,
         ),

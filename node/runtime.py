@@ -24,7 +24,6 @@ from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews
 from node.session.divergence import watch_replica
 from node.session.key_check import KeyCheck
-from node.session.lease import SetDraining
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
 from node.telemetry.loop_lag import LoopLag
@@ -115,6 +114,7 @@ class Runtime:
             running=lambda: len(self.worker.attempts),
             kinds=executors.keys(),
             down=lambda: TARGET_TYPES if self._key_check.outdated() else self.reaper.unavailable.keys(),
+            flush_reports=lambda: self.worker.flush_reports(),
         )
         self.worker = Worker(
             config=config,
@@ -147,19 +147,24 @@ class Runtime:
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
 
-    def set_draining(self, on: bool) -> None:
-        """Stop or resume accepting claims and buckets, without shutting down."""
-        self.worker.on_session_event(SetDraining(on=on))
-
     def stop(self) -> None:
         """Ask `run` to drain and return. Idempotent."""
         self._stopping.set()
 
     async def run(self) -> None:
         """Run until `stop` is called, then drain. An exception from any loop propagates and must stop the node."""
+        try:
+            await self._run()
+        except (Exception, asyncio.CancelledError):  # Not `finally`: a coroutine that is being closed cannot await.
+            await self.worker.leave_attempts()
+            raise
+        await self.worker.leave_attempts()
+
+    async def _run(self) -> None:
         self._log.subscribe(self._config.node, self._on_events)
         self._log.subscribe(EVERY_NODE, self._on_events)
         self._log.on_status(self._on_status)
+        await self.worker.leases.find_survivors()
         await self.reaper.reap()
         async with asyncio.TaskGroup() as group:
             loops = [
@@ -298,7 +303,7 @@ class Runtime:
             )
 
     async def _prune_forever(self) -> None:
-        await self._logs.start()
+        await self._logs.start(continued=await self.worker.leases.wait_attached())
         while True:
             await supervise("run_logs", self._prune)
             await asyncio.sleep(PRUNE_EVERY_S)

@@ -63,7 +63,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 def test_unit_allows_time_to_drain_and_uses_sd_notify() -> None:
     settings = unit()
     config = NodeConfig(node="n1", http="", raft="")
-    assert float(settings["TimeoutStopSec"][0]) > config.drain_s + 2
+    assert float(settings["TimeoutStopSec"][0]) > config.shutdown_timeout_s + 10
     assert (settings["Type"], settings["NotifyAccess"], settings["KillMode"]) == (["notify"], ["main"], ["process"])
     # The watchdog must outlast a lease, so that losing a lease does not also kill the node.
     assert float(settings["WatchdogSec"][0]) > 2 * config.cluster.session_ttl_s

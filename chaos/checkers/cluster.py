@@ -13,11 +13,12 @@ from chaos.history.events import (
     SessionEnded,
     Violation,
 )
+from chaos.history.queries import leased_claims
 from node.interface import RunState
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 REASSIGN_S = 15.0
-"""Time to reassign a dead node's claims: an election, the full TTL that a new leader grants, and session expiry."""
+"""Time to reassign a dead node's claims: an election, and the full lease (10 s in all workloads) after it."""
 KILL_NOTICE_S = 0.1
 """Time for a target to notice that its caller killed the attempt."""
 RESUME_KILL_S = 1.0
@@ -50,19 +51,20 @@ def ended_sessions_start_nothing(history: History) -> Iterator[Violation]:
 def ended_sessions_kill_attempts(history: History) -> Iterator[Violation]:
     """Check that a node has killed its attempts by the time its session ends, or on resuming if it was suspended.
 
-    Requests that a killed node had already sent are exempt.
+    Requests that a killed node had already sent are exempt. Attempts with their own lease are checked in leases.py.
     """
     session_ends, sessions = _session_ends(history), _sessions(history)
+    leased = leased_claims(history)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
     for call in history.calls:
         session = sessions.get((call.run_id, call.token))
         deadline_s = None if session is None else session_ends.get(session)
-        if deadline_s is None or call.at_s > deadline_s:
+        if deadline_s is None or call.at_s > deadline_s or (call.run_id, call.token) in leased:
             continue
         ended_s = ends.get((call.run_id, call.token, call.node), history.end_s)
         resumed_s = history.outage_end_s(call.node, deadline_s)
         limit_s = deadline_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
-        if ended_s > limit_s and not history.went_down(call.node, call.at_s, ended_s):
+        if ended_s > limit_s and (call.supervised or not history.went_down(call.node, call.at_s, ended_s)):
             message = f"{call.node} ran {call.run_id} until {ended_s:.3f}, but its session ended at {deadline_s:.3f}"
             yield Violation("lease-safety", message)
 

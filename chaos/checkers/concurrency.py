@@ -9,15 +9,18 @@ from typing import NamedTuple
 from chaos.checkers.cluster import KILL_NOTICE_S
 from chaos.history.events import (
     RESUME_GRACE_S,
+    Adopted,
     Claimed,
     Completed,
     Detached,
     Finished,
     History,
+    LeaseExpired,
     QuotaSet,
     Redriven,
     SessionEnded,
     SessionOpened,
+    Started,
     TargetCall,
     Truth,
     Violation,
@@ -28,6 +31,8 @@ from node.interface import Job, Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
 HELD = (RunState.CLAIMED, RunState.RUNNING)
+_LEASED = -1
+"""Replaces the session of a claim that has an attempt lease."""
 
 
 def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
@@ -77,7 +82,8 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
             and other.at_s <= outage.until_s + RESUME_GRACE_S
             for outage in history.outages
         )
-        if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILL_NOTICE_S and not had_outage:
+        is_exempt = had_outage and not other.supervised
+        if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILL_NOTICE_S and not is_exempt:
             message = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
             yield Violation("concurrency-limits", message)
 
@@ -167,6 +173,9 @@ def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
                 capacity[node, incarnation] = offered
             case SessionEnded(node=node, incarnation=incarnation):
                 capacity.pop((node, incarnation), None)
+            case Adopted(run_id=run_id, node=node, session=session):
+                holder[run_id] = (node, session)
+                held[node, session].add(run_id)
             case Claimed(run_id=run_id, node=node, session=session):
                 holder[run_id] = (node, session)
                 held[node, session].add(run_id)
@@ -184,7 +193,7 @@ def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
 def teams_stay_within_quota(history: History) -> Iterator[Violation]:
     """Check that no claim exceeds its team's quota, at any log index.
 
-    Existing claims may outlast a lowered quota. A session's claims count until the session ends.
+    Existing claims may outlast a lowered quota. A claim counts until its session ends, or its lease if it has one.
     """
     teams = {job.job_id: job.team for state in history.states for job in state.jobs.values()}
     quotas: dict[str, int | None] = {}
@@ -232,6 +241,10 @@ def _release(entry: Truth, held: Mapping[str, dict[str, tuple[str, int]]]) -> No
         match entry:
             case Finished() | Withdrawn() | Detached() | Completed() if entry.code == "ok":
                 runs.pop(entry.run_id, None)
+            case Started(leased=True) if entry.run_id in runs:
+                runs[entry.run_id] = (runs[entry.run_id][0], _LEASED)
+            case LeaseExpired() if runs.get(entry.run_id) == (entry.node, _LEASED):
+                del runs[entry.run_id]
             case SessionEnded(node=node, incarnation=incarnation):
                 for run_id in [run_id for run_id, holder in runs.items() if holder == (node, incarnation)]:
                     del runs[run_id]

@@ -15,6 +15,7 @@ from chaos.checkers import (
     delivery,
     isolation,
     job_end,
+    leases,
     notifications,
     operations,
     reads,
@@ -40,6 +41,7 @@ from chaos.history.events import (
     Truth,
     Violation,
 )
+from chaos.history.queries import leased_claims
 from node.interface import RunState
 
 Checker = Callable[[History], Iterator[Violation]]
@@ -99,6 +101,14 @@ def _operations(*kinds: str) -> Count:
 def _requests(*kinds: str) -> Count:
     """Count the operations of these kinds, whatever their result."""
     return lambda history: sum(op.kind in kinds for op in history.operations)
+
+
+def _leased(history: History) -> int:
+    return len(leased_claims(history))
+
+
+def _commands(history: History) -> int:
+    return sum(call.supervised for call in history.calls)
 
 
 def _tagged(history: History) -> int:
@@ -215,6 +225,8 @@ CHECKS: tuple[Check, ...] = (
     Check("effective-changes", job_end.failing_jobs_auto_pause, _entries(JobAutoChanged), "automatic job changes"),
     Check("lease-safety", cluster.ended_sessions_start_nothing, _entries(SessionEnded), "ended sessions"),
     Check("lease-safety", cluster.ended_sessions_kill_attempts, _entries(SessionEnded), "ended sessions"),
+    Check("lease-safety", leases.lost_leases_kill_attempts, _leased, "attempt leases"),
+    Check("at-least-once", leases.commands_survive, _commands, "commands"),
     Check("linearizable-reads", reads.job_names_are_linearizable, _operations("read", "list"), "reads"),
     Check("linearizable-reads", reads.listed_names_are_unique, _operations("list"), "lists"),
     Check("linearizable-reads", reads.read_indexes_are_monotonic, _operations("read", "list", "read_run"), "reads"),

@@ -220,11 +220,32 @@ class Claimed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Started:
-    """The start of an attempt was committed."""
+    """The start of an attempt was committed. If `leased`, the attempt may outlast its session."""
 
     index: int
     run_id: str
     token: int
+    leased: bool = False
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Adopted:
+    """A node's new session took over a started attempt."""
+
+    index: int
+    run_id: str
+    node: str
+    session: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LeaseExpired:
+    """The leader revoked a started attempt from a node that had no session."""
+
+    index: int
+    at_s: float
+    run_id: str
+    node: str
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -340,7 +361,7 @@ class BucketsAssigned:
 Truth = (
     Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
     | Detached | Completed | Redriven | Pruned | BackfillStepped | BackfillCancelled
-    | SessionOpened | SessionEnded | BucketsAssigned
+    | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned
 )  # fmt: skip
 """An event in the applied Raft log."""
 
@@ -361,6 +382,8 @@ class TargetCall:
     """The args that the target received, as JSON."""
     due_at: str | None = None
     """The due time that the target received."""
+    supervised: bool = False
+    """True for a command, which keeps running when its node is down or suspended."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -368,6 +391,7 @@ class TargetCallEnd:
     """The end of a target call. None is recorded if the calling node died.
 
     `outcome` is "succeeded", "failed", "timed_out", or "killed" if the caller disconnected before the response.
+    A command is "lost" if its supervisor killed it or its machine rebooted.
     """
 
     at_s: float
@@ -527,7 +551,7 @@ class History:
     """Tags by node name."""
     caught_up_s: float | None = None
     """Time at which every node had applied all entries from before healing, or None if that never happened."""
-    recorded_targets: Sequence[str] = field(default=("http", "noop"))
+    recorded_targets: Sequence[str] = field(default=("http", "noop", "command"))
     """Target types whose calls are recorded."""
     preemptive_pauses: bool = False
     """True if a node can be suspended between a check and the next step, as a real process can."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.history.events import Claimed, FinalState, History, Redriven, TargetCall
+from chaos.history.events import Claimed, FinalState, History, Redriven, Started, TargetCall
 from node.interface import Job, JobRequest, Run
 
 _EMPTY = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
@@ -16,6 +16,11 @@ def latest_state(history: History) -> FinalState:
 def redriven_runs(history: History) -> set[str]:
     """Return the IDs of the redriven runs. Their final records do not show their state before the redrive."""
     return {entry.run_id for entry in history.truth if isinstance(entry, Redriven)}
+
+
+def leased_claims(history: History) -> set[tuple[str, int]]:
+    """Return (run ID, token) of the claims that got an attempt lease."""
+    return {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Started) and entry.leased}
 
 
 def runs_of(state: FinalState, job_id: str) -> list[Run]:

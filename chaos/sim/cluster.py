@@ -182,10 +182,10 @@ class SimulatedCluster:
         return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
-        owner, *editors = (self._client(number) for number in range(1 + EDITOR_CLIENTS))
-        self.clients += [owner, *editors]
+        owner, *editors, commander = (self._client(number) for number in range(2 + EDITOR_CLIENTS))
+        self.clients += [owner, *editors, commander]
         changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(editors))
-        return [run_long_job(owner), *changes]
+        return [run_long_job(owner), run_long_job(commander, as_command=True), *changes]
 
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
         rng = random.Random(f"hostile {self.seed}")
@@ -207,7 +207,7 @@ class SimulatedCluster:
 
     def _client(self, number: int) -> Client:
         rng = random.Random(f"client {self.seed} {number}")
-        return Client(f"c{number}", tuple(self.nodes), self._call_node, self.loop.time, rng, self.plan.epoch_ms)
+        return Client(f"c{number}", tuple(self.nodes), self._call_node, self.loop.time, rng, self.plan.epoch_ms, commands=True)
 
     async def _call_node(self, node: str, call: Call) -> Any:
         return await self.nodes[node].call(call)

@@ -39,7 +39,7 @@ class RecordingTarget:
         self._now = now
         self._trace_event = trace_event
 
-    def called(self, node: str, assignment: Assignment) -> None:
+    def called(self, node: str, assignment: Assignment, *, supervised: bool = False) -> None:
         self._trace_event("effect", node, assignment.run_id, assignment.fence_token)
         self.calls.append(
             TargetCall(
@@ -51,6 +51,7 @@ class RecordingTarget:
                 token=assignment.fence_token,
                 args=assignment.args.decode(),
                 due_at=assignment.due_at,
+                supervised=supervised,
             )
         )
 

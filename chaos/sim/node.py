@@ -18,6 +18,7 @@ from chaos.sim.network import NO_PROCESS, Network
 from chaos.sim.plan import Plan
 from chaos.sim.raft_process import CrashPoint, RaftProcess
 from chaos.sim.receiver import RecordingReceiver, ScriptedReceiver
+from chaos.sim.supervisor import ScriptedCommands, Supervisor
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.truth.recorder import TruthLog
 from chaos.workload.requests import Call, NodeUnreachable
@@ -43,6 +44,7 @@ RESTART_S = 0.2
 """Restart delay after the faults are healed."""
 START_RETRY_S = 1.0
 """Delay before retrying a failed start."""
+SHUTDOWN_TIMEOUT_S = 5.0
 STROBE_S = 0.05
 """Interval between the jumps of a strobing clock."""
 
@@ -125,6 +127,8 @@ class SimulatedNode:
             offset_s=rng.uniform(-plan.clock_offset_s, plan.clock_offset_s),
             booted_s=rng.uniform(0.0, 1e6),
         )
+        commands_rng = random.Random(f"commands {sim.seed} {name}")
+        self.supervisor = Supervisor(name, sim.loop, self.clock.boottime, sim.recorder, commands_rng)
         self.raft: RaftProcess | None = None
         self.process = Process(name)
         self.node: Node | None = None
@@ -235,7 +239,11 @@ class SimulatedNode:
         dependencies = NodeDependencies(
             log=log,
             reader=reader,
-            executors={"http": http, "noop": ScriptedNoop(self.name, self._sim.recorder)},
+            executors={
+                "http": http,
+                "command": ScriptedCommands(self.supervisor),
+                "noop": ScriptedNoop(self.name, self._sim.recorder),
+            },
             logs=RunLogs(SimulatedLogFolder(self.machine), node=self.name),
             sender=ScriptedReceiver(self.name, self._sim.receiver, self._rng("receiver")),
             clock=self.clock,
@@ -259,6 +267,7 @@ class SimulatedNode:
             ahead=plan.ahead,
             tags=self.tags,
             takes_buckets=not self.is_worker,
+            shutdown_timeout_s=SHUTDOWN_TIMEOUT_S,
         )
 
     def consists_of(self, process: Process) -> bool:
@@ -297,6 +306,7 @@ class SimulatedNode:
     def replace_disk(self) -> None:
         """Kill the node and wipe its disk. It restarts under the same ID."""
         self.crash("disk wiped")
+        self.supervisor.reboot()
         self.machine.wipe()
 
     def damage_disk(self, how: str) -> None:

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from typing import Any, cast
 
 from chaos.history.events import (
+    Adopted,
     BackfillCancelled,
     BackfillStepped,
     BucketsAssigned,
@@ -23,6 +24,7 @@ from chaos.history.events import (
     Finished,
     Fired,
     JobAutoChanged,
+    LeaseExpired,
     QuotaSet,
     Redriven,
     SessionEnded,
@@ -172,8 +174,10 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
         return [QuotaSet(index=index, team=command.team.team, max_concurrent=command.team.max_concurrent)]
     if isinstance(command, c.PutJob) and reply.code == "ok":
         return [_defined(index, command.job)]
-    if isinstance(command, c.Finish):
-        outcome = command.outcome.value
+    if isinstance(command, c.ExpireLeases) and reply.code == "ok":
+        return [LeaseExpired(index=index, at_s=at_s, run_id=run_id, node=command.node) for run_id in command.run_ids]
+    if isinstance(command, c.Finish | c.Abandon):
+        outcome = command.outcome.value if isinstance(command, c.Finish) else "lost"
         return [
             Finished(
                 index=index,
@@ -185,7 +189,7 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
             )
         ]
     if isinstance(command, c.Start) and reply.code == "ok":
-        return [Started(index=index, run_id=command.run_id, token=command.token)]
+        return [Started(index=index, run_id=command.run_id, token=command.token, leased=command.lease is not None)]
     if isinstance(command, c.Withdraw):
         return [Withdrawn(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
     if isinstance(command, c.AssignBuckets) and isinstance(reply, c.AssignReply):
@@ -280,6 +284,8 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
             return [JobAutoChanged(index=index, at_s=at_s, job_id=job_id, version=version)]
         case ev.JobDeleted(job_id=job_id) if job_id not in commanded:
             return [JobAutoChanged(index=index, at_s=at_s, job_id=job_id, version=None)]
+        case ev.RunClaimed() as claim if claim.attempt_lease is not None:
+            return [Adopted(index=index, run_id=claim.run_id, node=event.topic, session=claim.session)]
         case ev.RunClaimed() as claim:
             return [
                 Claimed(

@@ -9,8 +9,8 @@ from typing import Any
 
 import msgspec
 
-from chaos.workload.policies import PolicyJobGenerator
-from node.interface import HttpTarget, JobRequest, NoopTarget, Notify, TeamRequest
+from chaos.workload.policies import LEASE_S, PolicyJobGenerator
+from node.interface import CommandTarget, HttpTarget, JobRequest, NoopTarget, Notify, TeamRequest
 
 PERIODS_S = (1, 2, 3, 5)
 LATER = "later"
@@ -18,6 +18,8 @@ LATER = "later"
 SCRIPTS = ("quick", "quick", "slow", "hang", "failing", "deadly", LATER, LATER)
 ATTEMPT_S = 4.0
 """Attempt timeout."""
+COMMANDS_S = {"slow": "2.5", "hang": "3600", "failing": "0.5"}
+"""Duration of the command that replaces a script in every other job."""
 WITH_HEARTBEATS = 0.4
 """Fraction of asynchronous jobs that require heartbeats."""
 HEARTBEAT_S = 5.0
@@ -93,7 +95,8 @@ INVALID_CHANGES: tuple[Mapping[str, Any], ...] = (
 class JobGenerator:
     """Generator of one client's job definitions. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
-    def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
+    def __init__(self, client: str, rng: random.Random, epoch_ms: int, *, commands: bool = False) -> None:
+        self._commands = commands
         self._client = client
         self._dice = rng
         self._epoch_ms = epoch_ms
@@ -105,6 +108,7 @@ class JobGenerator:
             name=f"{self._client}-{serial}",
             target=HttpTarget(url="http://sink.example/quick"),
             timeout_s=ATTEMPT_S,
+            lease_s=LEASE_S,
             max_retries=self._dice.choice([0, 1]),
             backoff_base_s=1.0,
             schedule=f"@every {STEADY_S}s",
@@ -122,6 +126,7 @@ class JobGenerator:
             name=self._name(serial),
             target=NoopTarget() if noop else HttpTarget(url=f"http://sink.example/{script}"),
             timeout_s=ATTEMPT_S,
+            lease_s=LEASE_S,
             max_retries=self._dice.choice([0, 2]),
             backoff_base_s=1.0,
             delivery="at_most_once" if self._dice.random() < AT_MOST_ONCE else "at_least_once",
@@ -139,6 +144,8 @@ class JobGenerator:
             keep_days=self._dice.choice(KEEP_DAYS),
             **self._times(now_s),
         )
+        if self._commands and script in COMMANDS_S and serial % 2:
+            return msgspec.structs.replace(definition, target=CommandTarget(argv=("sleep", COMMANDS_S[script])))
         return self._maybe_with_heartbeats(definition)
 
     def _maybe_with_heartbeats(self, definition: JobRequest) -> JobRequest:
@@ -156,6 +163,7 @@ class JobGenerator:
             team=LIMITED_TEAM,
             target=HttpTarget(url="http://sink.example/slow"),
             timeout_s=ATTEMPT_S,
+            lease_s=LEASE_S,
             max_retries=1,
             backoff_base_s=1.0,
             schedule=f"@every {self._dice.choice(LIMITED_PERIODS_S)}s",

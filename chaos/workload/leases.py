@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import asyncio
 
+from msgspec.structs import replace
+
 from chaos.workload.hostile import STALL
+from chaos.workload.policies import LEASE_S
 from chaos.workload.workload import Client
-from node.interface import HttpTarget, JobRequest
+from node.interface import CommandTarget, HttpTarget, JobRequest
 
 LONG_ATTEMPT_S = 15.0
-"""Attempt duration. It exceeds the session TTL plus an election, so a partitioned node must kill the attempt."""
+"""Attempt duration. It exceeds the attempt lease plus an election, so a partitioned node must kill the attempt."""
 CHANGE_EVERY_S = 1.3
 """Interval between job changes. It lets the next tick be claimed, and is not a multiple of the tick interval."""
 EDITOR_CLIENTS = 4
 """Number of clients that change jobs. Several are needed, because a call to the isolated node blocks its client."""
 
 
-async def run_long_job(client: Client) -> None:
+async def run_long_job(client: Client, *, as_command: bool = False) -> None:
     """Create a job whose attempts hang until their timeout. Pause it when the faults end, so that the run settles."""
-    await client.create(_definition("long", STALL))
+    job = _definition("long", STALL)
+    await client.create(replace(job, name="command", target=CommandTarget(argv=("sleep", "3600"))) if as_command else job)
     while not client.stopping:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
         await asyncio.sleep(CHANGE_EVERY_S)
     await client.pause()
@@ -40,5 +44,5 @@ async def keep_changing(client: Client, name: str) -> None:
 def _definition(name: str, script: str) -> JobRequest:
     target = HttpTarget(url=f"http://sink.example/{script}")
     return JobRequest(
-        name=name, schedule="@every 1s", target=target, timeout_s=LONG_ATTEMPT_S, max_retries=0, backoff_base_s=1.0
+        name=name, schedule="@every 1s", target=target, timeout_s=LONG_ATTEMPT_S, lease_s=LEASE_S, max_retries=0, backoff_base_s=1.0
     )

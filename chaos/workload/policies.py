@@ -13,8 +13,10 @@ from node.interface import HttpTarget, JobRequest, NoopTarget, Target
 ATTEMPT_S = 4.0
 ALWAYS_FAILS = "broken"
 """Script of a target that always fails."""
+LEASE_S = 10.0
+"""The `lease_s` of the jobs in all workloads: short, so that many faults outlast it."""
 LASTING, LASTING_S = "lasting", 7.0
-"""Script and duration of a target that outlasts a lease."""
+"""Script and duration of a target that outlasts a session."""
 RUNS_MAX = (1, 2, 5)
 FAILURES_MAX = (1, 2, 3)
 STARTS_IN_S, ENDS_IN_S = (1.0, 10.0), (4.0, 25.0)
@@ -43,6 +45,7 @@ class PolicyJobGenerator:
         )
         usual: dict[str, Any] = {"target": self._target(), "max_retries": 1, "timeout_s": ATTEMPT_S}
         return JobRequest(
+            lease_s=LEASE_S,
             name=f"{self._client}-{serial}",
             backoff_base_s=1.0,
             args={"of": serial},

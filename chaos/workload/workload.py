@@ -43,7 +43,10 @@ RUNS_READ_MAX = 5
 
 
 class Client:
-    """A sequential client. `epoch_ms` is the Unix time at which `now()` was 0."""
+    """A sequential client. `epoch_ms` is the Unix time at which `now()` was 0.
+
+    With `commands`, some of its jobs have command targets, which only the simulator records.
+    """
 
     def __init__(
         self,
@@ -53,9 +56,11 @@ class Client:
         now: Callable[[], float],
         rng: random.Random,
         epoch_ms: int,
+        *,
+        commands: bool = False,
     ) -> None:
         self._dice = rng
-        self._generator = JobGenerator(name, rng, epoch_ms)
+        self._generator = JobGenerator(name, rng, epoch_ms, commands=commands)
         self.stopping = False
         self._state = ClientState()
         self._requests = Requests(name, nodes, send, now, rng)

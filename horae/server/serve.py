@@ -19,7 +19,9 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from hashlib import blake2b
 from importlib.metadata import version
+from pathlib import Path
 
 import uvloop
 
@@ -243,12 +245,21 @@ def _compose(
         tzdata=pin_tzdata(),
     )
     return compose(
-        replace(settings.node_config(), keys=keys),
+        replace(settings.node_config(), keys=keys, host=_host_id(settings)),
         dependencies,
         identity,
         version=version("horae"),
         allow_link_local=settings.allow_link_local,
     )
+
+
+def _host_id(settings: ServeSettings) -> str:
+    """Return an ID of this machine and data directory that stays the same across restarts and reboots."""
+    machine = b""
+    with contextlib.suppress(OSError):
+        machine = Path("/etc/machine-id").read_bytes()
+    place = os.fsencode(f"{socket.gethostname()}:{settings.data_dir.resolve()}")
+    return blake2b(machine + place, digest_size=8).hexdigest()
 
 
 def _logs(settings: ServeSettings) -> RunLogs:

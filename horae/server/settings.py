@@ -27,6 +27,7 @@ from node.base.config import (
     NODE_ID,
     REQUESTS_PER_S_DEFAULT,
     RUNS_KEEP_DAYS_DEFAULT,
+    SHUTDOWN_TIMEOUT_S_DEFAULT,
     SLOTS_DEFAULT,
     ConfigError,
     NodeConfig,
@@ -101,6 +102,8 @@ class ServeSettings:
     allow_commands: bool = False
     docker_socket: str | None = None
     allow_host_network: bool = False
+    shutdown_timeout: float = SHUTDOWN_TIMEOUT_S_DEFAULT
+    stop_attempts_on_exit: bool = False
     requests_per_s: int = REQUESTS_PER_S_DEFAULT
     access_log: bool = False
     log_level: str = "info"
@@ -122,6 +125,8 @@ class ServeSettings:
             tags=self.tags,
             takes_buckets=not self.worker,
             runs_keep_days=self.keep_days,
+            shutdown_timeout_s=self.shutdown_timeout,
+            stop_attempts_on_exit=self.stop_attempts_on_exit,
         )
 
     @property

@@ -485,9 +485,12 @@ class Client:
         """Transfer leadership to a node (default: the most up-to-date one) and return the new `leader`."""
         return await self._json("POST", "/v1/cluster:transfer", body=_without_none(to=to))
 
-    async def drain(self, *, node: str | None = None, undo: bool = False) -> Json:
-        """Drain a node (default: the one that receives the request), or undo the drain, and return the node."""
-        return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo})
+    async def drain(self, *, node: str | None = None, undo: bool = False, deadline_s: float | None = None) -> Json:
+        """Drain a node (default: the one that receives the request), or undo the drain, and return the node.
+
+        After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
+        """
+        return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo, "deadline_s": deadline_s})
 
     async def pause_cluster(self, *, reason: str | None = None) -> Json:
         """Pause all jobs. `effective` in the result is true once no attempt can start."""

@@ -31,6 +31,7 @@ route = Routes(tag="cluster")
 
 ADDRESS_LENGTH_MAX = 259
 """The longest host name, plus a colon and a port."""
+DEADLINE_S_MAX = 366 * 86_400
 NODE = replace(parameters.text("node", "The member's node ID."), required=True)
 MEMBERS = {200: Response("The members after the change.", MembersResponse)}
 
@@ -46,6 +47,10 @@ class DrainBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     node: Annotated[str | None, doc("Node ID. Defaults to the node that receives the request.")] = None
     undo: Annotated[bool, doc("Return the node to service.")] = False
+    deadline_s: Annotated[
+        Annotated[float, msgspec.Meta(ge=0, le=DEADLINE_S_MAX)] | None,
+        doc("Seconds after which the remaining attempts are stopped and redelivered. Defaults to no deadline."),
+    ] = None
 
 
 class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -105,11 +110,12 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
     """Drain a node, or return it to service.
 
     Use this before maintenance. A draining node claims no runs, owns no buckets and gives up leadership. Its running
-    attempts finish normally, and it keeps voting and serving the API. Restarting the node ends the drain.
+    attempts continue until they finish or `deadline_s` passes, and it keeps voting and serving the API. The drain is
+    complete when the node's `claims` is 0. Restarting the node ends the drain.
     """
     peers = request.app[PEERS]
     if body.node is None or body.node == peers.node or FORWARDED_HEADER in request.headers:
-        return json_response(render.node(await api.cluster.drain(undo=body.undo)))
+        return json_response(render.node(await api.cluster.drain(undo=body.undo, deadline_s=body.deadline_s)))
     address = api.cluster.node_addresses().get(body.node)
     if address is None:
         raise NotFound.of("live node", repr(shorten(body.node)))

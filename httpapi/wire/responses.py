@@ -416,6 +416,9 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     connection_error: Annotated[str | None, doc("Why the responding node cannot connect to this member.")]
     buckets: Annotated[int, doc("Number of buckets (groups of jobs) that the node schedules.")]
     running: Annotated[int, doc("Attempts in progress.")]
+    claims: Annotated[
+        int, doc("Runs that the node holds, started or not. A node that is down holds started attempts for `lease_s`.")
+    ]
     slots: Annotated[int, doc("Maximum number of attempts in progress.")]
     kind_slots: Annotated[dict[str, int], doc("Slot limits by target type.")]
     tags: Annotated[dict[str, str], doc("Tags that a job's `run_on` is matched against.")]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from node.base.keyring import KeyStore
 from node.base.names import label_error
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, DAY_S, FIRE_AHEAD_MAX_MS, TAGS_MAX
 from statemachine.model.records import Token
 
 SLOTS_DEFAULT = 256
@@ -24,8 +24,8 @@ RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history. That is 50 GB per day at maximum throughput, so large clusters should keep less."""
 REQUESTS_PER_S_DEFAULT = 500
 """API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
-DRAIN_RESERVED_S = 3.0
-"""Seconds of `drain_s` reserved for announcing the drain, moving the buckets and ending the session, 1 s each."""
+SHUTDOWN_TIMEOUT_S_DEFAULT = 20.0
+"""With the other shutdown steps, this fits in the 30 s after which Kubernetes sends SIGKILL."""
 COVER_MS = 2_500
 """Ticks up to this far beyond the look-ahead are fired along with a due tick of the same job. A job that runs every
 second then needs one Fire item every few seconds instead of one per tick.
@@ -47,15 +47,15 @@ class ClusterSettings:
     """Settings that must be identical on all nodes."""
 
     session_ttl_s: float = 6.0
-    """Time without a renewal after which the leader expires a session. A killed node's runs restart within 10 s (TTL +
-    election + poll), and a pause of a few seconds is harmless.
+    """Time without a renewal after which the leader expires a session. A killed node's unstarted runs move within 10 s
+    (TTL + election + poll), and a pause of a few seconds is harmless.
     """
     renew_every_s: float = 1.5
     """Renewal interval. Four renewals per TTL tolerate two consecutive losses."""
     fence_fraction: float = 0.7
     """Fraction of the TTL, counted from sending the last acknowledged renewal, after which no attempt starts."""
     kill_fraction: float = 0.9
-    """Fraction of the TTL by which all running attempts have been killed."""
+    """Fraction of the TTL by which the running attempts that have no lease of their own have been killed."""
     kill_time_s: float = 0.3
     """Time allowed for killing attempts. Killing starts this much earlier."""
     drift_fraction: float = 0.01
@@ -78,6 +78,10 @@ class ClusterSettings:
     @property
     def kill_s(self) -> float:
         return self.session_ttl_s * self.kill_fraction - self.kill_time_s
+
+    def lease_kill_s(self, lease_s: float) -> float:
+        """Return the time after a renewal at which an attempt with this lease is killed."""
+        return lease_s * (1 - self.drift_fraction) - self.kill_time_s
 
     def errors(self) -> list[str]:
         """Return a message for each violated constraint."""
@@ -171,12 +175,12 @@ class NodeConfig:
     """Release commands in flight."""
     finishes_waiting_max: int = 100_000
     """Unacknowledged reports at which the node stops starting attempts."""
-    drain_s: float = 8.0
-    """Time from SIGTERM until the session has ended. Leadership transfer and API shutdown follow, and all of it must
-    fit in the 10 s after which service managers typically send SIGKILL.
-    """
-    drain_attempts_s: float = 5.0
-    """Time that running attempts get to finish during shutdown before they are killed and their runs requeued."""
+    shutdown_timeout_s: float = SHUTDOWN_TIMEOUT_S_DEFAULT
+    """Time that HTTP calls get to finish during shutdown before they are killed and their runs requeued."""
+    stop_attempts_on_exit: bool = False
+    """Stop commands and containers at shutdown, instead of leaving them running for the next start."""
+    host: str = ""
+    """Identifies the machine and data directory across restarts (see `AttemptLease.host`)."""
     runs_keep_days: float = RUNS_KEEP_DAYS_DEFAULT
     """Days of run history, unless the job or team overrides it. The leader's value applies."""
     logs_keep_days: int = 7
@@ -228,10 +232,7 @@ class NodeConfig:
                 self.step_every_s + self.late_result_grace_s < self.cluster.kill_time_s,
                 "step_every_s: must be below kill_time_s - late_result_grace_s, or attempts are killed too late",
             ),
-            (
-                self.drain_attempts_s + DRAIN_RESERVED_S <= self.drain_s,
-                f"drain_attempts_s: must leave {DRAIN_RESERVED_S:g} s of drain_s for the other shutdown steps",
-            ),
+            (0 <= self.shutdown_timeout_s <= DAY_S, f"shutdown_timeout: must be 0 to {DAY_S} seconds"),
         )
 
 

@@ -101,6 +101,10 @@ class CoordinatorView(Protocol):
         """Return (node, incarnation) of each ended session that still holds claims."""
         ...
 
+    def claims_of(self, node: str, incarnation: int) -> Iterable[tuple[str, int]]: ...
+
+    def run(self, run_id: str) -> Run | None: ...
+
 
 class RepairView(Protocol):
     """State read by the repair scan."""
@@ -204,6 +208,8 @@ class ClaimsView(Protocol):
 
 class DefinitionView(Protocol):
     """State read to build an attempt."""
+
+    def job(self, job_id: str) -> Job | None: ...
 
     def job_version(self, job_id: str, version: int) -> Job | None:
         """Return a version of a job, even if the job was updated or deleted since."""

@@ -29,6 +29,8 @@ class NodeView:
     cluster_version_min: int | None = None
     cluster_version_max: int | None = None
     """The cluster versions that the node's release supports. None if it never had a session."""
+    claims: int = 0
+    """Runs that the node holds, started or not. A node that is down holds its started attempts for their lease."""
     draining: bool = False
     """True if the node takes no new claims or buckets, because it is drained or shutting down."""
     disk_low: bool = False

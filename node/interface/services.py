@@ -301,9 +301,10 @@ class ClusterService(Protocol):
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
         """Check a bounded number of jobs for those that no live node can run. Raise Malformed or Unavailable."""
 
-    async def drain(self, *, undo: bool = False) -> NodeView:
+    async def drain(self, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
         """Drain this node, or with `undo` return it to service. Wait a few seconds for its buckets to move.
 
+        After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
         Raise Conflict if no other node can take the buckets. A restart ends the drain.
         """
 

@@ -4,6 +4,9 @@ Every command is a compare-and-set, so two nodes that both believe they are the 
 
 A session expires when this node has not seen its renewal number increase for a TTL. That is only meaningful while this
 node is watching, so a new or stalled leader first grants every session a full TTL.
+
+The started attempts of an expired session stay with its node until this node has not seen a renewal for their lease.
+A stall does not restart that time, because the holder kills them by its own clock either way.
 """
 
 from __future__ import annotations
@@ -15,8 +18,8 @@ from node.base.config import ClusterSettings
 from node.base.views import CoordinatorView
 from node.leader.rebalance import plan_moves
 from statemachine.model.clock import is_clock_skewed
-from statemachine.model.records import Session
-from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
+from statemachine.model.records import DISCONNECTED, Session
+from statemachine.protocol.commands import REAP_SLICE_MAX, AssignBuckets, ExpireLeases, ExpireSession, SuspectSession
 
 ActionKey = tuple[str, str, int]
 """Identity of a proposal: (action, node, incarnation). At most one proposal per key is in flight."""
@@ -26,6 +29,10 @@ BALANCE_CHECK_EVERY_S = 2.0
 """Interval for rechecking balanced buckets, in case a move event was lost. Reading all buckets on every step would be
 most of an idle leader's CPU time.
 """
+LEASE_CHECK_EVERY_S = 2.0
+"""Longest interval between reads of a disconnected node's claims."""
+
+LeaderCommand = ExpireSession | ExpireLeases | SuspectSession | AssignBuckets
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,7 +47,7 @@ class Action:
     """A command to propose, and the key under which to report its completion."""
 
     key: ActionKey
-    command: ExpireSession | SuspectSession | AssignBuckets
+    command: LeaderCommand
 
 
 @dataclass(slots=True)
@@ -56,6 +63,10 @@ class Coordinator:
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
         self._last_renewals: dict[str, _LastRenewal] = {}
+        self._first_seen: dict[str, _LastRenewal] = {}
+        """Like `_last_renewals`, but including ended sessions and never reset."""
+        self._lease_check_s: dict[str, float] = {}
+        """Time at which each disconnected node's claims are read next."""
         self._skewed_since_s: dict[str, float] = {}
         """Time at which this leader first saw each node's clock skewed."""
         self._last_step_s: float | None = None
@@ -81,20 +92,19 @@ class Coordinator:
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
             self._last_renewals.clear()
         self._last_step_s = now_s
-        live = [session for session in view.sessions() if session.live]
-        self._observe_renewals(now_s, live)
+        sessions = view.sessions()
+        live = [session for session in sessions if session.live]
+        _observe_renewals(self._last_renewals, now_s, live)
+        _observe_renewals(self._first_seen, now_s, sessions)
         self._compare_clocks(now_s, live, view.clock_ms())
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
         actions += self._expire_ended(now_ms, view)
+        for session in sessions:
+            if not session.live and now_s >= self._lease_check_s.get(session.node, now_s):
+                actions += self._expire_leases(now_s, now_ms, session, view)
         actions += self._assign(now_s, now_ms, live, view)
         return [action for action in actions if self._may_propose(action.key, now_s)]
-
-    def _observe_renewals(self, now_s: float, live: Sequence[Session]) -> None:
-        for session in live:
-            seen = self._last_renewals.get(session.node)
-            if seen is None or (seen.incarnation, seen.renewal) != (session.incarnation, session.renewal):
-                self._last_renewals[session.node] = _LastRenewal(session.incarnation, session.renewal, now_s)
 
     def _compare_clocks(self, now_s: float, live: Sequence[Session], clock_ms: int | None) -> None:
         skewed = [session.node for session in live if is_clock_skewed(session.wall_ms, clock_ms)]
@@ -131,6 +141,20 @@ class Coordinator:
             for node, incarnation in view.ended_sessions()
         ]
 
+    def _expire_leases(self, now_s: float, now_ms: int, session: Session, view: CoordinatorView) -> list[Action]:
+        """Revoke the claims of a node without a session whose attempt leases have run out."""
+        node, seen_s = session.node, self._first_seen[session.node].seen_s
+        runs = (view.run(run_id) for run_id, _ in view.claims_of(node, DISCONNECTED))
+        ends_s = {run.run_id: seen_s + run.attempt_lease.length_ms / 1000 for run in runs if run and run.attempt_lease}
+        self._lease_check_s[node] = min([now_s + LEASE_CHECK_EVERY_S, *ends_s.values()])
+        run_ids = tuple(run_id for run_id, end_s in ends_s.items() if end_s <= now_s)[:REAP_SLICE_MAX]
+        if not run_ids:
+            return []
+        command = ExpireLeases(
+            now_ms=now_ms, node=node, incarnation=session.incarnation, renewal=session.renewal, run_ids=run_ids
+        )
+        return [Action(key=("expire_leases", node, session.incarnation), command=command)]
+
     def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: CoordinatorView) -> list[Action]:
         eligible = [session.node for session in live if session.takes_buckets and not session.draining]
         nodes = [node for node in eligible if self._is_healthy(now_s, node)]
@@ -156,6 +180,13 @@ class Coordinator:
             return False
         self._proposed[key] = now_s
         return True
+
+
+def _observe_renewals(last: dict[str, _LastRenewal], now_s: float, sessions: Sequence[Session]) -> None:
+    for session in sessions:
+        seen = last.get(session.node)
+        if seen is None or (seen.incarnation, seen.renewal) != (session.incarnation, session.renewal):
+            last[session.node] = _LastRenewal(session.incarnation, session.renewal, now_s)
 
 
 def _suspect(now_ms: int, session: Session) -> Action:

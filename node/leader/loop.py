@@ -11,7 +11,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
-from node.leader.coordinator import Action, ActionDone, Coordinator
+from node.leader.coordinator import Action, ActionDone, Coordinator, LeaderCommand
 from node.leader.repair import Repairer, RepairFinished
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
@@ -23,7 +23,7 @@ from statemachine.protocol.commands import (
     AnyReply,
     AssignBuckets,
     Command,
-    ExpireSession,
+    ExpireLeases,
     RaiseVersion,
     Repair,
     RepairReply,
@@ -82,8 +82,9 @@ class LeaderLoop:
             return
         done, self._done = self._done, []
         finished, self._finished_repairs = self._finished_repairs, []
-        now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
         with self._source.view() as view:
+            # After opening the view, so that no renewal in it counts from before it was sent.
+            now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
             actions = self._coordinator.step(now_s, now_ms, view, done)
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
@@ -147,15 +148,17 @@ class LeaderLoop:
         return decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
 
 
-def _describe(command: ExpireSession | SuspectSession | AssignBuckets) -> str:
+def _describe(command: LeaderCommand) -> str:
     if isinstance(command, AssignBuckets):
         return f"reassign {len(command.moves)} buckets"
     if isinstance(command, SuspectSession):
         return f"mark node {command.node} as suspect"
+    if isinstance(command, ExpireLeases):
+        return f"expire {len(command.run_ids)} attempt leases of node {command.node}"
     return f"expire session {command.incarnation} of node {command.node}"
 
 
-def _log_result(command: ExpireSession | SuspectSession | AssignBuckets, code: str) -> None:
+def _log_result(command: LeaderCommand, code: str) -> None:
     if code != "ok":
         logger.info("request to %s was rejected: %s", _describe(command), code)
     elif isinstance(command, AssignBuckets):
@@ -163,5 +166,7 @@ def _log_result(command: ExpireSession | SuspectSession | AssignBuckets, code: s
         logger.info("reassigned %d buckets to %s", len(command.moves), nodes)
     elif isinstance(command, SuspectSession):
         logger.info("marked node %s as suspect: its session renewal is overdue", command.node)
+    elif isinstance(command, ExpireLeases):
+        logger.warning("%d attempts are lost: node %s did not return within lease_s", len(command.run_ids), command.node)
     else:
         logger.info("expired session %d of node %s", command.incarnation, command.node)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence, Set
 from dataclasses import dataclass
 from typing import Any
 
@@ -172,17 +172,20 @@ class RunLogs:
 
     # --- maintenance
 
-    async def start(self) -> None:
-        """Recover the live logs of a crashed process and measure the disk usage."""
-        for run_id, attempt in await asyncio.to_thread(self._recover):
+    async def start(self, continued: Set[tuple[str, int]] = frozenset()) -> None:
+        """Recover the live logs of the previous process and measure the disk usage.
+
+        `continued` holds (run ID, attempt) of re-attached attempts. Their executor replays their whole output.
+        """
+        for run_id, attempt in await asyncio.to_thread(self._recover, continued):
             self._on_stored(run_id, attempt)
 
-    def _recover(self) -> list[tuple[str, int]]:
+    def _recover(self, continued: Set[tuple[str, int]]) -> list[tuple[str, int]]:
         recovered = []
         for run_id, attempt, files in self._folder.recoverable():
             try:
                 log = files.recover()
-                if log.total_bytes:
+                if log.total_bytes and (run_id, attempt) not in continued:
                     self._folder.write(run_id, attempt, log)
                     recovered.append((run_id, attempt))
                 files.remove()

@@ -52,7 +52,7 @@ class Cluster(BaseService):
         deps: Dependencies,
         *,
         skews: ClockSkews,
-        set_draining: Callable[[bool], None],
+        set_draining: Callable[[bool, float | None], None],
         not_ready: Callable[[], str | None],
         metrics_text: Callable[[], tuple[bytes, str]],
     ) -> None:
@@ -119,7 +119,7 @@ class Cluster(BaseService):
             async for chunk in chunks:
                 yield chunk
 
-    async def drain(self, *, undo: bool = False) -> NodeView:
+    async def drain(self, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
         await self._proposer.audit("undrain" if undo else "drain", self._node)
         with await self._reads.open() as (view, _):
             eligible = {
@@ -129,7 +129,7 @@ class Cluster(BaseService):
             }
         if not undo and not eligible - {self._node}:
             raise Conflict(f"Node {self._node} cannot be drained: no other node can take its buckets.")
-        self._set_draining(not undo)
+        self._set_draining(not undo, deadline_s)
         if not await self._wait(ANNOUNCE_TIMEOUT_S, lambda view: _is_draining(view.session(self._node)) != undo):
             raise OutcomeUnknown("The change was not recorded in time and may still apply. Check the cluster status.")
         if not undo:
@@ -229,6 +229,7 @@ class Cluster(BaseService):
                 connection_error=status.peer_errors.get(node),
                 buckets=buckets[node],
                 running=session.running,
+                claims=session.held_due + session.held_ahead + view.disconnected_claims(node),
                 slots=session.slots,
                 kind_slots=session.kind_slots,
                 tags=session.tags,

@@ -57,6 +57,7 @@ from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
+    DISCONNECTED,
     Job,
     Run,
     RunState,
@@ -378,7 +379,7 @@ def _job_view(view: ReadView, job: Job) -> JobView:
 
 
 def _is_unstarted(run: Run) -> bool:
-    return run.state is RunState.CLAIMED
+    return run.state is RunState.CLAIMED and run.session != DISCONNECTED
 
 
 def _is_affected(run: Run, version: int) -> bool:

@@ -27,6 +27,8 @@ class Opened:
     opening: int
     incarnation: int
     code: str
+    sent_s: float | None = None
+    """When the command was first proposed, if that was later than the Open action."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -91,7 +93,7 @@ class Renew:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class KillAll:
-    """Action: kill every attempt and drop every claim of this incarnation, because another node may take them over."""
+    """Action: drop this incarnation's claims and kill its attempts, except those that have their own lease."""
 
     incarnation: int
     reason: str
@@ -109,6 +111,8 @@ class SessionKeeper:
         """The current incarnation, or None without a session."""
         self.renewal = 0
         """Number of the last renewal sent."""
+        self.acknowledged_s = float("-inf")
+        """First send of the last acknowledged open or renewal, of this session or an earlier one."""
         self.shutting_down = False
         self._draining = False
         self._opening = 0
@@ -116,11 +120,10 @@ class SessionKeeper:
         self._open_not_before_s = float("-inf")
         self._sent_s: dict[int, float] = {}
         self._last_sent_s = float("-inf")
-        self._lease_from_s = float("-inf")
 
     def may_start(self, now_s: float) -> bool:
         """Return whether the lease allows an attempt to start at `now_s`."""
-        return self.incarnation is not None and now_s < self._lease_from_s + self._settings.fence_s
+        return self.incarnation is not None and now_s < self.acknowledged_s + self._settings.fence_s
 
     def next_step_s(self, now_s: float) -> float:
         """Return the time at which `step` is next needed. Directly after a step, it is later than `now_s`."""
@@ -128,7 +131,7 @@ class SessionKeeper:
             return float("inf")  # No further session is opened.
         if self.incarnation is None:
             return self._open_not_before_s if self._opening_sent_s is None else now_s + OPEN_RETRY_S
-        kill_at_s = self._lease_from_s + self._settings.kill_s
+        kill_at_s = self.acknowledged_s + self._settings.kill_s
         if len(self._sent_s) >= RENEWALS_IN_FLIGHT_MAX:
             return kill_at_s
         return min(self._last_sent_s + self._settings.renew_every_s, kill_at_s)
@@ -142,7 +145,7 @@ class SessionKeeper:
         before = (self.shutting_down, self._draining)
         for event in events:
             actions.extend(self._handle(now_s, event))
-        if self.incarnation is not None and now_s >= self._lease_from_s + self._settings.kill_s:
+        if self.incarnation is not None and now_s >= self.acknowledged_s + self._settings.kill_s:
             actions.extend(self._lapse(now_s, "no renewal was acknowledged in time"))
         actions.extend(self._maybe_renew(now_s, at_once=(self.shutting_down, self._draining) != before))
         actions.extend(self._maybe_open(now_s))
@@ -176,7 +179,9 @@ class SessionKeeper:
             self.incarnation = event.incarnation
             self.renewal = 0
             self._sent_s.clear()
-            self._lease_from_s = self._last_sent_s = self._opening_sent_s
+            self.acknowledged_s = self._opening_sent_s if event.sent_s is None else event.sent_s
+            # A new session is not draining until a renewal says so.
+            self._last_sent_s = float("-inf") if self._draining else self.acknowledged_s
         else:
             self._open_not_before_s = now_s + OPEN_RETRY_S
         self._opening_sent_s = None
@@ -185,7 +190,7 @@ class SessionKeeper:
         sent_s = self._sent_s.pop(event.renewal, None)
         if event.code == "ok":
             if sent_s is not None:
-                self._lease_from_s = max(self._lease_from_s, sent_s)
+                self.acknowledged_s = max(self.acknowledged_s, sent_s)
             return []
         if event.code == "renewed":
             return []
@@ -198,7 +203,6 @@ class SessionKeeper:
         killed = KillAll(incarnation=self.incarnation, reason=reason)
         self.incarnation = None
         self._sent_s.clear()
-        self._lease_from_s = float("-inf")
         return [killed]
 
     def _maybe_renew(self, now_s: float, *, at_once: bool) -> list[SessionAction]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Awaitable, Callable, Collection, Coroutine
 from typing import Any
 
 from node.base.clock import Clock
@@ -29,7 +29,8 @@ class SessionClient:
 
     `version`, `tzdata` and the number of `running` attempts are published to the cluster. `kinds` are the target types
     that this node supports, and `down` those that are currently unavailable. `skews` is given the cluster clock before
-    the session is reported open, and so before any attempt starts.
+    the session is reported open, and so before any attempt starts. `flush_reports` is awaited before a session opens,
+    because that revokes the previous session's claims, and their results would then be rejected.
     """
 
     def __init__(
@@ -45,6 +46,7 @@ class SessionClient:
         running: Callable[[], int],
         kinds: Collection[str],
         down: Callable[[], Collection[str]],
+        flush_reports: Callable[[], Awaitable[object]],
     ) -> None:
         self._config = config
         self._log = log
@@ -55,6 +57,7 @@ class SessionClient:
         self._tzdata = tzdata
         self._running = running
         self._down = down
+        self._flush_reports = flush_reports
         # Offer no slots for unsupported target types, so that such runs wait for another node.
         self._kind_slots = dict(config.kind_slots) | {kind: 0 for kind in TARGET_TYPES if kind not in kinds}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -74,14 +77,15 @@ class SessionClient:
     async def _open(self, action: Open, notify: Notify) -> None:
         try:
             await self._log.read_index(timeout_s=self._config.propose_timeout_s)
-            incarnation = self._last_incarnation() + 1
+            await self._flush_reports()
+            incarnation, sent_s = self._last_incarnation() + 1, self._clock.boottime()
             reply = await self._propose(self._open_command(incarnation))
         except LogError as error:
             logger.warning("failed to open a session: %s", error)
             notify(OpenFailed(opening=action.opening))
         else:
             self._observe_cluster_clock()
-            notify(Opened(opening=action.opening, incarnation=incarnation, code=reply.code))
+            notify(Opened(opening=action.opening, incarnation=incarnation, code=reply.code, sent_s=sent_s))
 
     def _last_incarnation(self) -> int:
         with self._source.view() as view:

@@ -38,6 +38,8 @@ class StateGauges:
     """Hosts, images and programs that time out often and are limited to a share of the slots."""
     team_claims: Mapping[str, int] = field(default_factory=dict)
     """Claimed and running runs, for each team that has settings (capped)."""
+    attempts_disconnected: int = 0
+    """Started attempts whose node has no session."""
     due_not_queued: int = 0
     """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
@@ -185,6 +187,7 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_runs_unplaceable", "Queued runs that no live node can run.", gauges.unplaceable),
         ("horae_cluster_version", "The cluster version, which decides what features are on.", gauges.cluster_version),
         ("horae_cluster_version_max", "Newest cluster version that this node supports.", VERSION_MAX),
+        ("horae_attempts_disconnected", "Started attempts whose node is down.", gauges.attempts_disconnected),
         ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
         ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),

@@ -36,6 +36,7 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int], keys: KeyS
             lmdb_used_bytes=space.used_bytes,
             lmdb_map_bytes=space.map_bytes,
             unplaceable=unplaceable(view),
+            attempts_disconnected=sum(view.disconnected_claims(session.node) for session in view.sessions()),
             slow_targets=len(view.slow_targets()),
             team_claims=_team_claims(view),
             keys=keys.report(),

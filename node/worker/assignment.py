@@ -55,6 +55,8 @@ class ClaimedAttempt:
     """Credential for asynchronous completion."""
     weight: int = 1
     """The team's weight when the claim became due."""
+    drift_fraction: float = 0.0
+    """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
 
     @property
     def key(self) -> ClaimKey:
@@ -82,13 +84,16 @@ class ClaimedAttempt:
             callback_url=f"{self.api_url}/v1/runs/{self.claim.run_id}",
             completion_token=self.completion_token,
             is_last_attempt=self.claim.attempt >= self.claim.attempts_max,
+            lease_s=job.lease_s * (1 - self.drift_fraction),
+            kill_grace_s=job.kill_grace_s,
         )
 
 
 class AttemptBuilder:
     """Builder of attempts from claims. Caches job definitions and evicts the oldest first."""
 
-    def __init__(self, api_url: str, *, keys: KeyStore | None = None) -> None:
+    def __init__(self, api_url: str, *, keys: KeyStore | None = None, drift_fraction: float = 0.0) -> None:
+        self._drift_fraction = drift_fraction
         self._api_url = api_url
         self._keys = keys or KeyStore()
         self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
@@ -99,6 +104,8 @@ class AttemptBuilder:
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
+        if definition.job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
+            claim = msgspec.structs.replace(claim, commit_start=True)
         args = _args_override(view, claim) or definition.job.args
         team = None if definition.kind == "noop" else view.team(definition.job.team)
         return ClaimedAttempt(
@@ -108,7 +115,15 @@ class AttemptBuilder:
             api_url=self._api_url,
             completion_token=self._completion_token(definition, claim),
             weight=1 if team is None else team.weight,
+            drift_fraction=self._drift_fraction,
         )
+
+    def build_started(self, view: DefinitionView, claim: RunClaimed, kind: str) -> ClaimedAttempt:
+        """Return a started attempt for attaching. If it outlived its job version, the latest sets its retry delay."""
+        job = view.job_version(claim.job_id, claim.job_version) or view.job(claim.job_id)
+        assert job is not None, "a job's record outlives its runs"
+        definition = Definition(job=job, target={"type": kind})
+        return ClaimedAttempt(claim=claim, definition=definition, args=job.args, api_url=self._api_url)
 
     def _completion_token(self, definition: Definition, claim: RunClaimed) -> str | None:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""

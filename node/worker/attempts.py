@@ -2,8 +2,8 @@
 
 Instant attempts (noop) run inline. Every other attempt gets a task and a slot, or waits in the backlog.
 
-An attempt killed with its session is not reported, because its run is requeued when the session ends. An attempt
-stopped on request is reported as cancelled. An attempt that finished is always reported under its own fencing token,
+An attempt that this node kills is lost, and its run is redelivered. An attempt stopped on request is reported as
+cancelled. An attempt that finished is always reported under its own fencing token,
 even after a pause, so that the state machine can reject and count stale results.
 
 A claim with `commit_start` takes its slot and stays pending until its start is committed. A pending attempt has not
@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
-from typing import Protocol
+from typing import Any, Protocol
 
 from executor import describe_missing
-from executor.base.interface import Executor, InstantExecutor, Outcome, OutcomeKind
+from executor.base.interface import DurableExecutor, Executor, InstantExecutor, Outcome, OutcomeKind
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
 from node.base.clock import Clock
@@ -33,7 +33,7 @@ from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptSpan, AttemptTracer
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Job
-from statemachine.protocol.commands import Start
+from statemachine.protocol.commands import AbandonCause
 from statemachine.protocol.events import RunClaimed
 
 INSTANT_SLICE_MAX = 256
@@ -59,7 +59,7 @@ class AttemptSink(Protocol):
         """Fail an attempt that raised an unexpected error."""
         ...
 
-    def still_running(self, team: str, start: Start) -> None:
+    def still_running(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         """Report the start of an attempt that is still running after `start_report_after_s`."""
         ...
 
@@ -75,6 +75,10 @@ class AttemptSink(Protocol):
         self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
         """Report an attempt that finished or was stopped."""
+        ...
+
+    def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
+        """Report an attempt that was killed without a result."""
         ...
 
 
@@ -112,6 +116,7 @@ class Attempts:
         self._instant_executors = {
             kind: executor for kind, executor in executors.items() if isinstance(executor, InstantExecutor)
         }
+        self._durable = {kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)}
         self._sink = sink
         self._may_start = may_start
         self._tracer = tracer
@@ -125,6 +130,7 @@ class Attempts:
         self._isolated: ClaimKey | None = None
         self._awaiting_isolation = Backlog(self._slots)
         self._stopping: set[ClaimKey] = set()
+        self._killed: dict[ClaimKey, AbandonCause] = {}
         self._unreported: deque[tuple[float, ClaimKey]] = deque()
         self._start_by_ms: int | None = None
         """Earliest start deadline among waiting attempts. Can be too early, because removing an attempt keeps it."""
@@ -232,12 +238,10 @@ class Attempts:
             self.drop_pending(attempt.key)
         return instant + pending + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
 
-    def kill(self, session: int) -> int:
-        """Kill the session's attempts without reporting them. Return how many were killed."""
-        running = [entry for entry in self._running.values() if entry.attempt.key not in self._stopping]
-        victims = [entry for entry in running if entry.attempt.claim.session == session]
-        for victim in victims:
-            victim.task.cancel()
+    def kill(self, cause: AbandonCause, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True) -> int:
+        """Stop the matching running attempts, which are then lost. Return how many were not already stopping."""
+        victims = [key for key, running in self._running.items() if matches(running.attempt) and self._cancel(key)]
+        self._killed.update(dict.fromkeys(victims, cause))
         return len(victims)
 
     def stop(self, keys: Set[ClaimKey]) -> list[ClaimedAttempt]:
@@ -245,16 +249,40 @@ class Attempts:
 
         Running attempts are reported as cancelled once they exit. A repeated call does not interrupt their cleanup.
         """
-        for key in (keys & self._running.keys()) - self._stopping:
+        for key in keys & self._running.keys():
+            self._cancel(key)
             self._stopping.add(key)
-            self._running[key].task.cancel()
         return self.remove_waiting(lambda attempt: attempt.key in keys)
 
-    async def wait_idle(self, timeout_s: float) -> bool:
-        """Wait for the running attempts to finish. Return False on timeout."""
-        if self._running:
-            await asyncio.wait([running.task for running in self._running.values()], timeout=timeout_s)
-        return not self._running
+    def _cancel(self, key: ClaimKey) -> bool:
+        """Cancel an attempt's task, unless that was done before: a second cancellation cuts its grace period short."""
+        if key in self._stopping or key in self._killed:
+            return False
+        running = self._running[key]
+        if running.attempt.claim.attempt_lease is None:
+            running.task.cancel()
+        else:  # A task that was just created must reach its executor first, or nothing would signal the attempt.
+            asyncio.get_running_loop().call_soon(running.task.cancel)
+        return True
+
+    def is_durable(self, attempt: ClaimedAttempt) -> bool:
+        """Return whether the attempt can outlive this process."""
+        return attempt.definition.kind in self._durable
+
+    async def wait_idle(
+        self, timeout_s: float, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True
+    ) -> bool:
+        """Wait for the matching running attempts to finish. Return False on timeout."""
+        tasks = [running.task for running in self._running.values() if matches(running.attempt)]
+        if tasks:
+            await asyncio.wait(tasks, timeout=timeout_s)
+        return all(task.done() for task in tasks)
+
+    def attach(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        """Follow an attempt that an earlier start of this node left. It takes a slot even if none is free."""
+        log, span = self._sink.open_log(attempt), self._start_span(attempt, started_ms)
+        outcome = self._durable[attempt.definition.kind].attach(attempt.assignment(started_ms), log)
+        self._follow(attempt, outcome, log, started_ms, span)
 
     def _guarded(self, step: Callable[..., None], attempt: ClaimedAttempt, *arguments: object) -> None:
         """Run one step of an attempt. An unexpected error fails only that attempt, not the node."""
@@ -280,7 +308,17 @@ class Attempts:
         log = self._sink.open_log(attempt)
         span = self._start_span(attempt, started_ms)
         traceparent = None if span is None else span.traceparent
-        task = asyncio.get_running_loop().create_task(self._outcome(attempt, started_ms, log, traceparent))
+        self._follow(attempt, self._outcome(attempt, started_ms, log, traceparent), log, started_ms, span)
+
+    def _follow(
+        self,
+        attempt: ClaimedAttempt,
+        outcome: Coroutine[Any, Any, Outcome],
+        log: LiveLog,
+        started_ms: int,
+        span: AttemptSpan | None,
+    ) -> None:
+        task = asyncio.get_running_loop().create_task(outcome)
         # Use a callback, because a task cancelled before its first step never runs its own cleanup.
         task.add_done_callback(lambda _: self._guarded(self._on_done, attempt, task, log, started_ms, span))
         self._running[attempt.key] = Running(attempt=attempt, task=task, started_ms=started_ms)
@@ -302,17 +340,27 @@ class Attempts:
             self._slots.count(attempt, -1)
         was_stopped = attempt.key in self._stopping
         self._stopping.discard(attempt.key)
+        cause = self._killed.pop(attempt.key, None)
+        if task.cancelled() and cause is None and not was_stopped and self.is_durable(attempt):
+            return  # The process is exiting. Its next start continues the attempt and its log.
         log_bytes = self._sink.close_log(log)
         finished_ms = self._clock.wall_ms()
         if span is not None and not task.cancelled() and task.exception() is not None:
             span.end(INTERNAL_ERROR, finished_ms)
         outcome = None if task.cancelled() else task.result()
+        if outcome is not None and self.is_durable(attempt):
+            finished_ms = outcome.finished_ms or finished_ms
+            if outcome.kind in (OutcomeKind.LOST, OutcomeKind.CANCELLED):  # An earlier start may have stopped it.
+                cause = "lease_expired" if outcome.kind is OutcomeKind.LOST else "node_shutdown"
+                outcome = None
         if was_stopped and outcome is None:
             outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
         if span is not None:
             span.end(outcome, finished_ms)
         if outcome is not None:
             self._sink.ended(attempt, outcome, started_ms, finished_ms, log_bytes)
+        elif cause is not None:
+            self._sink.lost(attempt.claim, cause)
 
     async def _outcome(
         self, attempt: ClaimedAttempt, started_ms: int, output: LiveLog, traceparent: str | None
@@ -328,6 +376,9 @@ class Attempts:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
         assignment = replace(attempt.assignment(started_ms), target=resolved.target, traceparent=traceparent)
         CURRENT_TEAM.set(attempt.definition.job.team)
+        if self.is_durable(attempt):  # It masks its own output, because the secrets may change before an attach.
+            outcome = await executor.run(replace(assignment, secret_values=resolved.values), output)
+            return await resolved.mask_outcome(outcome)
         with resolved.masking(output) as sink:
             return await resolved.mask_outcome(await executor.run(assignment, sink))
 
@@ -336,13 +387,4 @@ class Attempts:
         while self._unreported and self._unreported[0][0] <= now_s:
             running = self._running.get(self._unreported.popleft()[1])
             if running is not None:
-                claim = running.attempt.claim
-                self._sink.still_running(
-                    claim.team,
-                    Start(
-                        now_ms=self._clock.wall_ms(),
-                        run_id=claim.run_id,
-                        token=claim.token,
-                        started_ms=running.started_ms,
-                    ),
-                )
+                self._sink.still_running(running.attempt, running.started_ms)

@@ -1,7 +1,7 @@
 """Kill orphaned processes and containers, at start-up and then periodically.
 
-The first pass runs before the node opens its session. A new session requeues the previous session's runs, so their
-processes must be gone by then.
+The first pass runs before the node opens its session. A new session requeues the runs whose attempts did not survive,
+so their processes must be gone by then.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from raftlog.base.interface import Lane, Log
 from raftlog.ipc.fair_queue import FairQueue
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, Withdraw
+from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, Start, Withdraw
 
 RETRY_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
@@ -30,7 +30,7 @@ URGENT_STARTS_MAX = 64
 
 logger = logging.getLogger(__name__)
 
-Report = Finish | Start | Withdraw | Detach
+Report = Finish | Start | Withdraw | Abandon | Detach
 OnResponse = Callable[[Report, AnyReply], None]
 
 

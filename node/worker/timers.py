@@ -69,7 +69,11 @@ class SessionLost:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ShuttingDown:
-    """Event: the node is shutting down. Unstarted claims, including any that arrive later, are withdrawn."""
+    """Event: the node is shutting down or past its drain deadline. Unstarted claims are withdrawn until `on` is False,
+    including any that arrive later.
+    """
+
+    on: bool = True
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -102,6 +106,8 @@ class Due:
     superseded: Sequence[RunClaimed] = ()
     stopped: Sequence[RunClaimed] = ()
     returned: Sequence[RunClaimed] = ()
+    adopted: Sequence[RunClaimed] = ()
+    """Claims that an earlier session has started. They must not start again."""
 
 
 @dataclass(slots=True)
@@ -123,6 +129,7 @@ class ReleaseTimers:
         self._due_ms = 0
         """The latest release time in `_due`."""
         self._done: dict[ClaimKey, int] = {}
+        self._adopted: list[RunClaimed] = []
         self._shutting_down = False
         self._reconciled_index = 0
 
@@ -158,7 +165,8 @@ class ReleaseTimers:
         superseded = self._withhold(lambda claim: claim.job_version < versions.get(claim.job_id, 0)) if versions else ()
         returns_all = self._shutting_down or Paused() in events
         returned = self._withhold(lambda claim: True) if returns_all else ()
-        return Due(start=self._pop_due(now_ms), superseded=superseded, stopped=stopped, returned=returned)
+        start, adopted, self._adopted = self._pop_due(now_ms), self._adopted, []
+        return Due(start=start, superseded=superseded, stopped=stopped, returned=returned, adopted=adopted)
 
     def _handle(self, event: TimerEvent) -> None:
         match event:
@@ -173,7 +181,7 @@ class ReleaseTimers:
                 self._clear()
                 self.session = None
             case ShuttingDown():
-                self._shutting_down = True
+                self._shutting_down = event.on
             case Reconciled():
                 self._reconcile(event)
             case _:
@@ -183,8 +191,11 @@ class ReleaseTimers:
         key = ClaimKey(claim.run_id, claim.token)
         if claim.session != self.session or key in self._held or key in self._done:
             return
-        self._held[key] = _Held(index, claim)
-        heapq.heappush(self._heap, (claim.release_ms, -claim.priority, key))
+        self._held[key] = _Held(index, claim, started=claim.attempt_lease is not None)
+        if claim.attempt_lease is None:
+            heapq.heappush(self._heap, (claim.release_ms, -claim.priority, key))
+        else:
+            self._adopted.append(claim)
 
     def _withhold(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
         """Mark the matching unstarted claims so that they never start, and return them for withdrawal."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
 
 from executor.base.interface import Executor, Outcome
@@ -20,11 +21,12 @@ from node.base.views import StateSource
 from node.base.wakeup import Wakeup
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
-from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, Shutdown
+from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, SetDraining, Shutdown
 from node.session.lease_client import SessionClient
 from node.telemetry.metrics import Metrics
 from node.worker.assignment import AttemptBuilder, ClaimedAttempt
 from node.worker.attempts import Attempts
+from node.worker.leases import AttemptLeases
 from node.worker.outcomes import internal_error_report, report_of
 from node.worker.reconciliation import Reconciliation
 from node.worker.reporter import Report, Reporter
@@ -45,18 +47,21 @@ from node.worker.timers import (
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.model.records import Job, Session, SkipReason
-from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, Withdraw
+from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Detach, Finish, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
+from statemachine.store.keys import kind_of_lane
 
 DRAIN_ACK_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the cluster to acknowledge the drain."""
 BUCKETS_MOVED_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the leader to move this node's buckets."""
 BUCKETS_MOVED_POLL_S = 0.02
-SESSION_END_S = 1.0
-"""Time reserved at shutdown for ending the session."""
-SHUTDOWN_STEP_MIN_S = 0.1
-"""Minimum timeout of a shutdown step when earlier steps used up the time."""
+HAND_OVER_AFTER_S = 3.0
+"""Time that commands and containers get to finish at shutdown, so that short ones do not depend on a restart."""
+SHUTDOWN_STEP_S = 1.0
+"""Time allowed at shutdown for each of: killed attempts to exit, reports to commit, and the session to end."""
+FLUSH_REPORTS_S = 1.0
+"""Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
 
 logger = logging.getLogger(__name__)
 
@@ -89,7 +94,8 @@ class Worker:
         self._session_client = session_client
         self._keeper = SessionKeeper(config.cluster)
         self._timers = ReleaseTimers()
-        self._builder = AttemptBuilder(config.api_url, keys=config.keys)
+        self._builder = AttemptBuilder(config.api_url, keys=config.keys, drift_fraction=config.cluster.drift_fraction)
+        self.leases = AttemptLeases(config, executors)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
             slots=config.slots,
@@ -110,6 +116,7 @@ class Worker:
             config=config, source=source, clock=clock, timers=self._timers, notify=self._on_reconciled
         )
         self._ending_session = False
+        self._drain_by_s: float | None = None
 
     # Events
 
@@ -142,6 +149,13 @@ class Worker:
         self._withdraw([attempt.claim for attempt in self.attempts.remove_waiting(lambda attempt: True)], None)
         self._wakeup.wake()
 
+    def set_draining(self, on: bool, deadline_s: float | None = None) -> None:
+        """Stop or resume accepting claims. After `deadline_s` seconds, the remaining claims go to other nodes."""
+        self._drain_by_s = self._clock.monotonic() + deadline_s if on and deadline_s is not None else None
+        if not self._keeper.shutting_down:
+            self._timer_events.append(ShuttingDown(on=False))
+        self.on_session_event(SetDraining(on=on))
+
     def on_session_event(self, event: SessionEvent) -> None:
         self._session_events.append(event)
         self._wakeup.wake()
@@ -161,6 +175,8 @@ class Worker:
         self.reconciliation.wake()
 
     def _on_reconciled(self, event: Reconciled) -> None:
+        with self._source.view() as view:
+            self.leases.drop_unclaimed(view)
         self._timer_events.append(event)
         self._timer_events.extend(Stopped(key=key) for key in event.stopped)
         self._wakeup.wake()
@@ -175,13 +191,17 @@ class Worker:
     def step(self) -> float:
         """Renew, start and report once. Return the seconds until the next step."""
         now_s = self._clock.boottime()
+        self._kill_expired(now_s)
         self._act(self._keeper.step(now_s, _pop_all(self._session_events)))
+        self.leases.renew(self._keeper.acknowledged_s)
         self._follow_session()
+        self._enforce_drain_deadline()
         events = _pop_all(self._timer_events)
         self._withdraw_superseded(events)
-        self._stop_attempts(events)
         # While fenced, pass time 0: the timers still process events, but no claim becomes due.
         due = self._timers.step(self._clock.wall_ms() if self._may_start_and_report() else 0, events)
+        self._adopt(due.adopted, now_s)
+        self._stop_attempts(events)
         self._withdraw(due.superseded, SkipReason.SUPERSEDED)
         self._withdraw(due.stopped, None)
         self._withdraw(due.returned, None)
@@ -219,8 +239,50 @@ class Worker:
         # Withdraw the unstarted claims, so that those with a committed start are not counted as lost attempts. This
         # works only if the withdrawal arrives before the session ends.
         self._withdraw([attempt.claim for attempt in unstarted if attempt.claim.commit_start], None)
-        # Delay the kill so that results that arrived during a process pause are still read and reported.
-        asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, action.incarnation)
+        self._kill_soon(
+            "session_replaced",
+            lambda attempt: attempt.claim.session == action.incarnation and not self.leases.is_granted(attempt.key),
+        )
+
+    def _kill_expired(self, now_s: float) -> None:
+        if expired := self.leases.pop_expired(now_s):
+            logger.warning("the leases of %d attempts expired: no renewal was acknowledged for lease_s", len(expired))
+            self._kill_soon("lease_expired", lambda attempt: attempt.key in expired)
+
+    def _kill_soon(self, cause: AbandonCause, matches: Callable[[ClaimedAttempt], bool]) -> None:
+        """Kill after a short delay, so that results that arrived during a process pause are still read and reported."""
+        asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, cause, matches)
+
+    def _enforce_drain_deadline(self) -> None:
+        if self._drain_by_s is not None and self._clock.monotonic() >= self._drain_by_s:
+            self._drain_by_s = None
+            self._withdraw_unstarted()
+            if stopped := self.attempts.kill("node_drained"):
+                logger.warning("drain deadline reached: stopping %d attempts; their runs are requeued", stopped)
+
+    def _withdraw_unstarted(self) -> None:
+        self._timer_events.append(ShuttingDown())
+        self._withdraw([attempt.claim for attempt in self.attempts.remove_waiting(lambda attempt: True)], None)
+
+    def _adopt(self, claims: Sequence[RunClaimed], now_s: float) -> None:
+        """Attach to the attempts that earlier starts of this node left running, and give up those that are gone."""
+        for claim in claims:
+            try:
+                self._adopt_one(claim, now_s)
+            except Exception as error:
+                self.crashed(claim, error)
+        for claim in self.leases.pop_missing(now_s):
+            self.lost(claim, "session_replaced")
+
+    def _adopt_one(self, claim: RunClaimed, now_s: float) -> None:
+        with self._source.view() as view:
+            run = view.run(claim.run_id)
+            survivor = self.leases.adopt(claim, None if run is None else kind_of_lane(run.lane), now_s)
+            if survivor is None:
+                return
+            attempt = self._builder.build_started(view, claim, survivor.kind)
+        logger.info("re-attached to attempt %d of run %s", claim.attempt, claim.run_id, extra=attempt.log_fields)
+        self.attempts.attach(attempt, survivor.attempt.started_ms)
 
     def _follow_session(self) -> None:
         """Reconcile when a session opens, because it may have received claims before this node saw the response."""
@@ -283,10 +345,15 @@ class Worker:
 
     def commit_start(self, attempt: ClaimedAttempt) -> None:
         now_ms, claim = self._clock.wall_ms(), attempt.claim
-        intent = Start(now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True)
-        self._reporter.request_start(intent, claim.team, lambda _, reply: self._on_start_decided(attempt, reply))
+        # An HTTP call gets its lease only if it turns out to be long, so that short ones fail over with the session.
+        lease = self.leases.request(attempt) if self.attempts.is_durable(attempt) else None
+        intent = Start(
+            now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True, lease=lease
+        )
+        self._reporter.request_start(intent, claim.team, partial(self._on_start_decided, attempt))
 
-    def _on_start_decided(self, attempt: ClaimedAttempt, reply: AnyReply) -> None:
+    def _on_start_decided(self, attempt: ClaimedAttempt, intent: Report, reply: AnyReply) -> None:
+        self._on_response(intent, reply)
         if reply.code == "ok":
             self.attempts.grant_start(attempt.key)
         elif self.attempts.drop_pending(attempt.key):
@@ -305,8 +372,18 @@ class Worker:
         self._reporter.report(internal_error_report(claim, self._clock.wall_ms()), self._on_response, claim.team)
         self._wakeup.wake()
 
-    def still_running(self, team: str, start: Start) -> None:
-        self._reporter.report(start, self._on_response, team)
+    def still_running(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        claim, now_ms = attempt.claim, self._clock.wall_ms()
+        lease = claim.attempt_lease or self.leases.request(attempt)
+        start = Start(now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=started_ms, lease=lease)
+        self._reporter.report(start, self._on_response, claim.team)
+
+    def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
+        if cause == "session_replaced" and not self.leases.is_tracked(ClaimKey(claim.run_id, claim.token)):
+            return  # The claim has no lease, so it ends with its session.
+        report = Abandon(now_ms=self._clock.wall_ms(), run_id=claim.run_id, token=claim.token, cause=cause)
+        self._reporter.report(report, self._on_response, claim.team)
+        self._wakeup.wake()
 
     def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
         return self._logs.open(attempt.claim.run_id, attempt.claim.attempt, attempt.definition.job.team)
@@ -336,31 +413,52 @@ class Worker:
         if reply.code != "ok":
             message, kind = "%s report for run %s was rejected: %s", type(report).__name__
             logger.debug(message, kind, report.run_id, reply.code, extra={"run_id": report.run_id})
-        if isinstance(report, Finish | Withdraw | Detach):
-            self._timer_events.append(Finished(key=ClaimKey(report.run_id, report.token)))
+        key = ClaimKey(report.run_id, report.token)
+        if not isinstance(report, Start):
+            self.leases.release(key)
+            self._timer_events.append(Finished(key=key))
+        elif report.lease is not None and reply.code == "ok":
+            self.leases.grant(key, report.lease)
+
+    async def flush_reports(self) -> None:
+        """Give pending reports a short time to commit."""
+        await self._reporter.wait_idle(FLUSH_REPORTS_S)
 
     # Shutdown
 
     async def drain(self) -> None:
-        """Stop accepting claims, let attempts finish, requeue the rest and end the session, within `drain_s`."""
-        deadline_s = self._clock.monotonic() + self._config.drain_s
+        """Stop accepting claims, let attempts finish, requeue the rest and end the session.
+
+        Commands and containers keep running, unless `stop_attempts_on_exit` is set. Call `leave_attempts` afterwards.
+        """
         self.on_session_event(Shutdown())
         await self._session_client.wait_draining(timeout_s=DRAIN_ACK_TIMEOUT_S)
         await self._wait_buckets_moved()
-        self._timer_events.append(ShuttingDown())
-        self._withdraw([attempt.claim for attempt in self.attempts.remove_waiting(lambda attempt: True)], None)
+        self._withdraw_unstarted()
         # Step now, so that the withdrawals are proposed before the session ends.
         self.step()
-        if not await self.attempts.wait_idle(self._config.drain_attempts_s) and self.session is not None:
-            logger.warning(
-                "killing %d attempts that did not finish before shutdown; their runs are requeued", len(self.attempts)
-            )
-            self.attempts.kill(self.session)
-        await self._reporter.wait_idle(max(deadline_s - self._clock.monotonic() - SESSION_END_S, SHUTDOWN_STEP_MIN_S))
+        timeout_s = self._config.shutdown_timeout_s
+        if not await self.attempts.wait_idle(min(timeout_s, HAND_OVER_AFTER_S)):
+            await self.attempts.wait_idle(max(timeout_s - HAND_OVER_AFTER_S, 0), self._ends_with_node)
+        if killed := self.attempts.kill("node_shutdown", self._ends_with_node):
+            logger.warning("killing %d attempts that did not finish before shutdown; their runs are requeued", killed)
+        await self.attempts.wait_idle(SHUTDOWN_STEP_S, self._ends_with_node)
+        await self._reporter.wait_idle(SHUTDOWN_STEP_S)
         if self._keeper.incarnation is not None:
             self._ending_session = True
-            left_s = max(deadline_s - self._clock.monotonic(), SHUTDOWN_STEP_MIN_S)
-            await self._session_client.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=left_s)
+            await self._session_client.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=SHUTDOWN_STEP_S)
+
+    def _ends_with_node(self, attempt: ClaimedAttempt) -> bool:
+        return self._config.stop_attempts_on_exit or not self.attempts.is_durable(attempt)
+
+    async def leave_attempts(self) -> None:
+        """Hand over or kill the commands and containers. Call on every exit, before their tasks are cancelled."""
+        if self._config.stop_attempts_on_exit:
+            self.leases.discard_all()
+            return
+        await self.leases.hand_over()
+        if self.attempts:
+            logger.info("leaving %d attempts running; restart the node within their lease_s", len(self.attempts))
 
     async def _wait_buckets_moved(self) -> None:
         """Wait until this node owns no buckets, unless no other node can take them."""

@@ -30,6 +30,7 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import (
     BUCKETS,
+    DISCONNECTED,
     AuditEntry,
     Backfill,
     BucketOwner,
@@ -339,6 +340,10 @@ class ReadView:
         prefix = session_prefix(node, incarnation)
         for key, value in self._scan_prefix(self._tables.claims, prefix):
             yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
+
+    def disconnected_claims(self, node: str) -> int:
+        """Count the started attempts that wait for the node's next session."""
+        return sum(1 for _ in self.claims_of(node, DISCONNECTED))
 
     def stops_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims that must be stopped."""

@@ -2,32 +2,83 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
-from horae.cli.support.api import call
+from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
+from horae.cli.support.options import parse_duration_s
 from horae.cli.support.output import Json, output_option, show
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client
+
+POLL_S = 0.25
 
 
 @click.command()
 @click.argument("node")
+@click.option("--wait", is_flag=True, help="Wait until the node holds no runs.")
+@click.option(
+    "--deadline",
+    "deadline_s",
+    metavar="DURATION",
+    callback=parse_duration_s,
+    help="Stop the remaining attempts after this time, such as 90s or 1h, and redeliver them. [default: never]",
+)
 @click.option("--undo", is_flag=True, help="Stop draining the node.")
 @server_option
 @output_option
-def drain(node: str, server: str, output: str | None, undo: bool) -> None:
+def drain(node: str, server: str, output: str | None, wait: bool, deadline_s: float | None, undo: bool) -> None:
     """Drain a node for maintenance.
 
-    NODE stops accepting new runs and gives up leadership. Attempts in progress finish normally, and the node keeps
-    voting and serving the API. Restarting the node ends the drain.
+    NODE stops accepting new runs and gives up leadership. Attempts in progress continue, and the node keeps voting and
+    serving the API. Restarting the node ends the drain.
+
+    The node enforces the deadline, even if this command is interrupted. A stopped attempt gets its job's kill_grace_s
+    to exit and uses no retry. An at_most_once run is not redelivered.
 
     \b
     Examples:
-      horae cluster drain n2
+      horae cluster drain n2 --wait --deadline 1h
       horae cluster drain n2 --undo
     """
+    if undo and (wait or deadline_s is not None):
+        raise click.UsageError("--undo cannot be used with --wait or --deadline.")
 
-    def as_text(result: Json) -> str:
-        state = "draining" if result["draining"] else "active"
-        return f"node {result['node']} is {state} and owns {result['buckets']} buckets"
+    async def work(client: Client) -> Json:
+        result = await client.drain(node=node, undo=undo, deadline_s=deadline_s)
+        return await _wait_drained(client, result) if wait else result
 
-    show(call(server, lambda client: client.drain(node=node, undo=undo)), output, as_text)
+    show(call(server, work), output, _as_text)
+
+
+async def _wait_drained(client: Client, node: Json) -> Json:
+    """Poll until the node holds no runs, also through an election. Raises CommandFailed if the drain ends first."""
+    import asyncio
+
+    from httpapi.client.client import NoQuorum
+
+    name, shown = node["node"], None
+    while node["claims"]:
+        if not node["draining"]:
+            raise CommandFailed(
+                f"Node {name} is no longer draining and holds {node['claims']} runs: it stopped, restarted or lost "
+                "contact with the cluster, or the drain was undone. Check `horae cluster status`."
+            )
+        if node["claims"] != shown:
+            shown = node["claims"]
+            click.echo(f"waiting for {shown} runs on node {name}", err=True)
+        await asyncio.sleep(POLL_S)
+        try:
+            nodes = (await client.cluster())["nodes"]
+        except NoQuorum:
+            continue
+        node = next((other for other in nodes if other["node"] == name), {**node, "draining": False})
+    return node
+
+
+def _as_text(node: Json) -> str:
+    state = "draining" if node["draining"] else "active"
+    return f"node {node['node']} is {state} and owns {node['buckets']} buckets and {node['claims']} runs"

@@ -14,6 +14,7 @@ from horae.server.settings import LOG_LEVELS
 SECRET_BYTES = 32
 HTTP_PORT = 8101
 RAFT_PORT = 7101
+SHUTDOWN_TIMEOUT_S = 2.0
 
 
 @click.command()
@@ -58,6 +59,8 @@ def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
         "raft": raft,
         "peers": {"n1": raft},
         "cluster_secret_file": ensure_secret(directory / "secret"),
+        "shutdown_timeout": SHUTDOWN_TIMEOUT_S,
+        "stop_attempts_on_exit": True,
         "bootstrap": not (directory / "n1").exists(),
     }
 

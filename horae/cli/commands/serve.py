@@ -19,7 +19,7 @@ from horae.server.settings import (
     RAFT_LOG_MIB_MAX,
     ServeSettings,
 )
-from node.base.config import AHEAD_DEFAULT, REQUESTS_PER_S_DEFAULT, RUNS_KEEP_DAYS_DEFAULT, SLOTS_DEFAULT, ConfigError
+from node.base.config import AHEAD_DEFAULT, REQUESTS_PER_S_DEFAULT, RUNS_KEEP_DAYS_DEFAULT, SHUTDOWN_TIMEOUT_S_DEFAULT, SLOTS_DEFAULT, ConfigError
 
 FILE = click.Path(dir_okay=False, path_type=Path)
 
@@ -182,6 +182,17 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="Maximum number of upcoming runs that this node may reserve (claim) before they are due.",
 )
 @setting(
+    "--shutdown-timeout",
+    type=click.FloatRange(0),
+    default=SHUTDOWN_TIMEOUT_S_DEFAULT,
+    help="Seconds that HTTP calls in progress get to finish at shutdown. The rest are redelivered.",
+)
+@setting(
+    "--stop-attempts-on-exit",
+    is_flag=True,
+    help="Stop commands and containers after --shutdown-timeout, instead of leaving them running for the next start.",
+)
+@setting(
     "--keep-days",
     type=click.FloatRange(0, 3650),
     default=RUNS_KEEP_DAYS_DEFAULT,
@@ -223,7 +234,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 def serve(print_config: bool, **options: Any) -> None:
     """Run a cluster node.
 
-    On SIGTERM, the node drains: it transfers leadership, finishes or releases its claimed runs, and exits.
+    On SIGTERM, the node releases its unstarted runs, waits for HTTP calls, transfers leadership and exits. Commands and
+    containers keep running, and the node re-attaches to them if it starts again within their lease_s.
 
     \b
     Example (three members, each with its own --node-id and addresses):

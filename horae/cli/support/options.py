@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 import click
 
 Command = TypeVar("Command", bound=Callable[..., Any])
+UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Command]:
@@ -15,6 +17,16 @@ def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Co
     name = names[0] if names else flag.removeprefix("--").replace("-", "_")
     attributes.setdefault("show_default", bool(attributes.get("default")))
     return click.option(flag, *names, envvar=f"HORAE_{name.upper()}", show_envvar=True, **attributes)
+
+
+def parse_duration_s(context: click.Context, parameter: click.Parameter, text: str | None) -> float | None:
+    """Convert an option such as 90s, 10m or 2h to seconds."""
+    if text is None:
+        return None
+    found = re.fullmatch(r"(\d+(?:\.\d+)?)([smh])", text)
+    if found is None or float(found[1]) <= 0:
+        raise click.BadParameter(f"{text!r}: expected a positive number with a unit, such as 90s or 10m")
+    return float(found[1]) * UNITS_S[found[2]]
 
 
 def parse_tags(option: str, texts: Iterable[str]) -> dict[str, str]:

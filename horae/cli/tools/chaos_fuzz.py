@@ -14,7 +14,7 @@ from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Finding
 from chaos.fuzz.runner import run_scenario, search, shrink_scenario
 from chaos.fuzz.scenario import parse_scenario
-from horae.cli.tools.chaos_live import parse_duration_s
+from horae.cli.support.options import parse_duration_s
 from node.base.clock import SystemClock
 
 PROGRESS_EVERY = 200

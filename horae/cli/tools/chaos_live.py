@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import secrets
 import shutil
 import signal
@@ -19,20 +18,13 @@ from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
 from chaos.live.plan import KINDS, WITHOUT_NAMESPACES
 from chaos.live.run import LivePlan, LiveRun, LiveVerdict
+from horae.cli.support.options import parse_duration_s
 from horae.cli.tools.chaos_report import PAGE, write_page
 from node.base.clock import SystemClock
 
 SHOWN_MAX = 20
 COULD_NOT_RUN = 2
 SEEDS = 2**31
-UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
-
-
-def parse_duration_s(context: click.Context, parameter: click.Parameter, text: str) -> float:
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)([smh])", text)
-    if found is None or float(found[1]) <= 0:
-        raise click.BadParameter(f"{text!r}: expected a number with a unit, such as 90s or 10m")
-    return float(found[1]) * UNITS_S[found[2]]
 
 
 def _nemeses(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[str, ...] | None:

@@ -82,7 +82,7 @@ def test_insecure_allows_a_public_listener() -> None:
 
 @pytest.mark.parametrize(
     "change",
-    [{"coordinator_every_s": 0.9}, {"step_every_s": 0.28}, {"drain_attempts_s": 5.1}, {"late_result_grace_s": 0.5}],
+    [{"coordinator_every_s": 0.9}, {"step_every_s": 0.28}, {"shutdown_timeout_s": -1}, {"late_result_grace_s": 0.5}],
 )
 def test_conflicting_node_timings_are_rejected(change: dict[str, float]) -> None:
     config = NodeConfig(node="n1", http="h", raft="r")

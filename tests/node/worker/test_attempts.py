@@ -138,14 +138,14 @@ async def test_start_is_reported_only_for_long_attempts(harness: Harness) -> Non
     harness.clock.now_s = 101.0
     harness.attempts.step()
     harness.attempts.step()
-    assert [(start.run_id, start.started_ms) for start in harness.sink.lasted] == [("long", 100_000)]
+    assert harness.sink.lasted == [("long", 100_000)]
 
 
 async def test_attempts_of_a_lapsed_session_are_killed_without_a_report(harness: Harness) -> None:
     harness.attempts.take([claimed("a"), claimed("b", session=2)])
     harness.attempts.step()
     await settle()
-    assert harness.attempts.kill(1) == 1
+    assert harness.attempts.kill("session_replaced", lambda attempt: attempt.claim.session == 1) == 1
     await settle()
     assert harness.gate.killed == ["a"]
     assert harness.sink.finished == []
@@ -156,7 +156,7 @@ async def test_attempts_of_a_lapsed_session_are_killed_without_a_report(harness:
 async def test_attempt_killed_before_its_first_step_is_cleaned_up(harness: Harness) -> None:
     harness.attempts.take([claimed("a")])
     harness.attempts.step()
-    harness.attempts.kill(1)
+    harness.attempts.kill("session_replaced", lambda attempt: attempt.claim.session == 1)
     await settle()
     assert len(harness.attempts) == 0
 
@@ -254,7 +254,7 @@ async def test_attempt_that_finishes_while_stopping_reports_its_own_outcome(harn
     await settle()
     attempts.stop({claimed("a").key})
     await settle()
-    assert attempts.kill(1) == 0, "it is already stopping"
+    assert attempts.kill("session_replaced", lambda attempt: attempt.claim.session == 1) == 0, "it is already stopping"
     assert sink.finished == []
     stubborn.cleaned_up.set()
     await settle()

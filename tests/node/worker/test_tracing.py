@@ -266,7 +266,7 @@ async def test_span_ends_for_every_kind_of_outcome() -> None:
     clock.now_s += 1
     await gate.let("a")
     await gate.let("broken")
-    attempts.kill(2)
+    attempts.kill("session_replaced", lambda attempt: attempt.claim.session == 2)
     attempts.stop({claimed("stopped").key})
     await settle()
     assert sorted(notes.ends) == [

@@ -15,7 +15,7 @@ from node.worker.assignment import ClaimedAttempt, Definition
 from node.worker.target_secrets import TargetSecrets
 from statemachine.model.records import Job
 from statemachine.model.targets import HttpTarget, Target
-from statemachine.protocol.commands import Start
+from statemachine.protocol.commands import AbandonCause
 from statemachine.protocol.events import RunClaimed
 from tests.support.node.fake_secrets import FakeSecrets
 
@@ -55,7 +55,8 @@ class RecordingSink:
 
     intents: list[str] = field(default_factory=list)
     began: list[str] = field(default_factory=list)
-    lasted: list[Start] = field(default_factory=list)
+    lasted: list[tuple[str, int]] = field(default_factory=list)
+    losses: list[tuple[str, AbandonCause]] = field(default_factory=list)
     finished: list[tuple[str, OutcomeKind]] = field(default_factory=list)
     outputs: list[tuple[str, bytes]] = field(default_factory=list)
     log_bytes: list[int | None] = field(default_factory=list)
@@ -69,8 +70,11 @@ class RecordingSink:
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         self.finished.append((claim.run_id, OutcomeKind.FAILED))
 
-    def still_running(self, team: str, start: Start) -> None:
-        self.lasted.append(start)
+    def still_running(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        self.lasted.append((attempt.claim.run_id, started_ms))
+
+    def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
+        self.losses.append((claim.run_id, cause))
 
     def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
         return LiveLog(attempt.claim.run_id, attempt.claim.attempt, LiveFiles(Path("/nowhere"), "x"))
