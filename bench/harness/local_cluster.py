@@ -24,8 +24,8 @@ from bench.harness.ports import PortBlock
 from node.base.clock import Clock, SystemClock
 
 START_TIMEOUT_S = 30.0
-STOP_TIMEOUT_S = 15.0
-"""Seconds to wait for a node to exit. It exceeds the node's drain timeout (10 s)."""
+STOP_TIMEOUT_S = 35.0
+"""Seconds to wait for a node to exit. It exceeds the longest shutdown with default settings (30 s)."""
 POLL_EVERY_S = 0.05
 PR_SET_PDEATHSIG = 1
 ENTRY = "from horae.cli.main import main; main()"

@@ -173,7 +173,7 @@ class LiveCluster:
                 *("-c", self._entry, "serve", "--data-dir", str(place.data_dir), "--node-id", name),
                 *("--http", place.http, "--raft", place.raft, "--peers", peers),
                 *("--cluster-secret-file", str(self.secret_file_of(name)), "--auth", "tokens", "--insecure"),
-                *("--raft-log-mib", str(RAFT_LOG_MIB)),
+                *("--raft-log-mib", str(RAFT_LOG_MIB), "--shutdown-timeout", "5", "--allow-commands"),
                 *(("--bootstrap",) if first else ()),
             )
 

@@ -54,7 +54,7 @@ from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseR
 from statemachine.queries.read_view import RunsPage
 
 CANCELLED_WITHIN_S = 3.0
-"""Time to wait for a cancelled run to stop. A worker kills the attempt within two seconds."""
+"""Time to wait for a cancelled run to stop. A command that uses its `kill_grace_s` can take longer."""
 CANCELLED_POLL_S = 0.02
 CANCELLED_POLL_GROWTH = 1.5
 REDRIVE_MAX = 1_000

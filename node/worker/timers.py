@@ -165,7 +165,7 @@ class ReleaseTimers:
         superseded = self._withhold(lambda claim: claim.job_version < versions.get(claim.job_id, 0)) if versions else ()
         returns_all = self._shutting_down or Paused() in events
         returned = self._withhold(lambda claim: True) if returns_all else ()
-        start, adopted, self._adopted = self._pop_due(now_ms), self._adopted, []
+        start, adopted, self._adopted = self._pop_due(now_ms), tuple(self._adopted), []
         return Due(start=start, superseded=superseded, stopped=stopped, returned=returned, adopted=adopted)
 
     def _handle(self, event: TimerEvent) -> None:

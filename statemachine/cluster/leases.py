@@ -61,8 +61,7 @@ def claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
     cursor = ctx.transaction.cursor(db=ctx.tables.claims)
     if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
         return []
-    keys = islice(cursor.iternext(keys=True, values=False), REAP_SLICE_MAX + 1)
-    return [key[len(prefix) :].decode() for key in keys if key.startswith(prefix)]
+    return [key[len(prefix) :].decode() for key, _ in islice(cursor, REAP_SLICE_MAX + 1) if key.startswith(prefix)]
 
 
 def claimed_runs(ctx: ApplyContext, prefix: bytes, run_ids: Sequence[str]) -> Iterator[Run]:

@@ -25,7 +25,7 @@ JOBS = 24
 
 
 async def create_jobs(api: Api, sink: Sink, team: str, **fields: Any) -> list[str]:
-    fields |= {"team": team, "schedule": "@every 1s", "max_retries": 0, "target": http_target(f"{sink.url}/{team}")}
+    fields |= {"lease_s": 10, "team": team, "schedule": "@every 1s", "max_retries": 0, "target": http_target(f"{sink.url}/{team}")}
     return [(await create(api, f"{team}-{number}", **fields))["job_id"] for number in range(JOBS)]
 
 
@@ -60,7 +60,7 @@ async def test_no_tick_is_lost_and_at_most_once_never_repeats(cluster: LocalClus
         assert any(run["fence_token"] > 1 for run in after_kill)
     lost = [(run["reason"], run["attempts"][0]) for run in most if run["state"] != "succeeded"]
     causes = {(reason, attempt["node"], attempt["detail"].partition(":")[0]) for reason, attempt in lost}
-    assert causes == {("lost", victim, "session_expired")}
+    assert causes and causes <= {("lost", victim, "session_expired"), ("lost", victim, "lease_expired")}
 
 
 async def test_changes_apply_to_redeliveries_waiting_behind_a_quota(

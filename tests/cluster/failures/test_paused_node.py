@@ -1,4 +1,4 @@
-"""A node paused for longer than its session loses its runs, and its late results are rejected."""
+"""A node paused for longer than its leases loses its runs, and its late results are rejected."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ async def test_paused_node_loses_its_runs_and_its_late_results_are_fenced(
     jobs = await spread(
         range(JOBS),
         lambda i: create(
-            api, f"held-{i}", run_at=api_time(due_s), timeout_s=120, target=http_target(f"{sink.url}/{i}")
+            api, f"held-{i}", run_at=api_time(due_s), timeout_s=120, lease_s=10, target=http_target(f"{sink.url}/{i}")
         ),
     )
     await sink.wait_count(JOBS, 30)
@@ -54,7 +54,7 @@ async def test_paused_node_loses_its_runs_and_its_late_results_are_fenced(
     cluster.pause(stopped)
     try:
         taken_over = JOBS + len(held)
-        await sink.wait_count(taken_over, 20)
+        await sink.wait_count(taken_over, 25)
         release.set()  # Respond to every first attempt. The paused node reads its responses only after it resumes.
         await sleep_until(due_s + STOPPED_S)
     finally:

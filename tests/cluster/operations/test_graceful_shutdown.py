@@ -1,9 +1,11 @@
-"""On SIGTERM, a node lets short attempts finish, releases its other runs, and exits within ten seconds."""
+"""On SIGTERM, a node lets HTTP calls finish within --shutdown-timeout, releases its other runs, and exits."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +26,12 @@ from tests.support.cluster.sink import RecordedRequest, Sink
 
 SHUTDOWN_S = 10.0
 JOBS = 24
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
+    async with LocalCluster(tmp_path, flags=("--shutdown-timeout", "5")) as started:
+        yield started
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])

@@ -14,7 +14,7 @@ from executor import describe_missing
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.registry import build_executors
-from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, RunState
+from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, Run, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.docker_engine import IMAGE, engine_request
@@ -41,18 +41,27 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 async def expire_session(node: LiveNode) -> None:
-    """Expire the node's session, as the leader does after missed renewals."""
+    """Expire the node's session, as the leader does after missed renewals, and wait for the next one."""
     with node.read_view() as view:
         session = view.session("n1")
     assert session is not None
     renewal = session.renewal + 10
     expired = ExpireSession(now_ms=node.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=renewal)
     node.log.apply([encode_command(expired)])
+    await node.wait_until(lambda: node.node.runtime.worker.session == session.incarnation + 1 or None)
+
+
+async def drain_now(node: LiveNode, run: Run) -> None:
+    """Drain the node until it has given up the run's first attempt."""
+    node.node.runtime.worker.set_draining(True, 0)
+    [attempt] = (await node.wait_for_run(run, RunState.QUEUED)).attempts
+    assert str(attempt.detail).startswith("node_drained")
+    node.node.runtime.worker.set_draining(False)
 
 
 def job_request(*argv: str, max_retries: int = 0) -> JobRequest:
     target = CommandTarget(argv=argv)
-    return JobRequest(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0)
+    return JobRequest(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0, kill_grace_s=0.2)
 
 
 async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
@@ -66,7 +75,7 @@ async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
     assert log.output == b"1 of 1\n"
 
 
-async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -> None:
+async def test_command_survives_its_session_but_not_a_drain_deadline(node: LiveNode, tmp_path: Path) -> None:
     """The run is then retried with a new fencing token."""
     pid_pipe = tmp_path / "told"
     os.mkfifo(pid_pipe)
@@ -75,6 +84,8 @@ async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -
     run = await node.service.jobs.run_now(created.job_id)
     pid = int(await asyncio.to_thread(pid_pipe.read_text))
     await expire_session(node)
+    os.kill(pid, 0)
+    await drain_now(node, run)
     run = await node.wait_for_run(run, RunState.SUCCEEDED)
     assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
     with pytest.raises(ProcessLookupError):
@@ -96,15 +107,16 @@ async def test_cancel_returns_only_after_the_process_is_gone(node: LiveNode, tmp
         os.kill(pid, 0)
 
 
-async def test_expired_lease_kills_the_container(tmp_path: Path, docker_socket: str) -> None:
+async def test_container_survives_its_session_but_not_a_drain_deadline(tmp_path: Path, docker_socket: str) -> None:
     owner = Owner.of(tmp_path, "n1")
     async with working_node(tmp_path, build_executors(docker_socket=docker_socket, owner=owner)) as node:
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
         target = ContainerTarget(image=IMAGE, command=("sh", "-c", line), network="none")
-        job = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0)
+        job = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0, kill_grace_s=0.2)
         run = await node.service.jobs.run_now((await node.service.jobs.create(job)).job_id)
         await until(docker_socket, f"horae-{run.run_id}-1-{owner.instance}", runs=True)
         await expire_session(node)
+        await drain_now(node, run)
         run = await node.wait_for_run(run, RunState.SUCCEEDED)
         assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
         await until(docker_socket, f"horae-{run.run_id}-1-{owner.instance}", runs=False)

@@ -59,6 +59,12 @@ class Cluster:
     def ended_sessions(self) -> list[tuple[str, int]]:
         return self.ended
 
+    def claims_of(self, node: str, incarnation: int) -> list[tuple[str, int]]:
+        return []
+
+    def run(self, run_id: str) -> None:
+        return None
+
     def renew(self, *names: str) -> None:
         for name in names:
             self.nodes[name] = msgspec.structs.replace(self.nodes[name], renewal=self.nodes[name].renewal + 1)

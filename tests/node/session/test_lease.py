@@ -150,8 +150,10 @@ def test_drain_and_undrain_are_announced_immediately_and_outlive_the_session() -
     assert keeper.step(0.4, [SetDraining(on=False)]) == [Renew(incarnation=1, renewal=2, draining=False)]
     keeper.step(0.5, [SetDraining(on=True)])
     keeper.step(1.0, [Ended(incarnation=1)])
-    opened(keeper, 5.0, incarnation=2)
-    assert keeper.step(7.0) == [Renew(incarnation=2, renewal=1, draining=True)]
+    [action] = keeper.step(5.0)
+    assert isinstance(action, Open)
+    response = Opened(opening=action.opening, incarnation=2, code="ok")
+    assert keeper.step(5.1, [response]) == [Renew(incarnation=2, renewal=1, draining=True)]
 
 
 def test_renewals_in_flight_are_bounded() -> None:

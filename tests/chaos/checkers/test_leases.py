@@ -1,0 +1,54 @@
+"""Tests of the checkers for attempt leases."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.cluster import ended_sessions_kill_attempts
+from chaos.checkers.leases import commands_survive, lost_leases_kill_attempts
+from chaos.history.events import Finished, History, LeaseExpired, Outage, SessionEnded, Started
+from node.interface import RunState
+from tests.support.chaos.histories import GOOD, claimed, run, state, target_call, target_call_end
+
+RUN_ID = run(2).run_id
+SESSION_ENDED = SessionEnded(index=4, at_s=9.0, node="n1", incarnation=1)
+EXPIRED = LeaseExpired(index=5, at_s=13.0, run_id=RUN_ID, node="n1")
+ABANDONED = Finished(index=5, at_s=13.0, run_id=RUN_ID, token=1, outcome="lost", code="ok")
+CLAIMED_AGAIN = claimed(2, 2, at_s=13.0, node="n2")
+DOWN = Outage(node="n1", from_s=3.0, until_s=30.0, kind="down")
+
+
+def history(*truth: Any, until_s: float, leased: bool = True, supervised: bool = False, **changes: Any) -> History:
+    """Return a history in which one attempt outlasts its session and is killed at `until_s`."""
+    return replace(
+        GOOD,
+        truth=[claimed(2), Started(index=3, run_id=RUN_ID, token=1, leased=leased), SESSION_ENDED, *truth],
+        calls=[target_call(2, supervised=supervised)],
+        call_ends=[target_call_end(2, at_s=until_s, outcome="killed")],
+        **changes,
+    )
+
+
+def test_only_an_attempt_with_a_lease_may_outlast_its_session() -> None:
+    assert not list(ended_sessions_kill_attempts(history(until_s=12.0)))
+    assert list(ended_sessions_kill_attempts(history(until_s=12.0, leased=False)))
+
+
+@pytest.mark.parametrize("given_up", [EXPIRED, ABANDONED, CLAIMED_AGAIN])
+def test_attempt_must_stop_before_it_is_given_up(given_up: Any) -> None:
+    assert not list(lost_leases_kill_attempts(history(given_up, until_s=12.9)))
+    assert list(lost_leases_kill_attempts(history(given_up, until_s=13.5)))
+
+
+def test_a_killed_node_is_no_excuse_for_a_command() -> None:
+    assert not list(lost_leases_kill_attempts(history(EXPIRED, until_s=20.0, outages=[DOWN])))
+    assert list(lost_leases_kill_attempts(history(EXPIRED, until_s=20.0, outages=[DOWN], supervised=True)))
+
+
+def test_command_is_killed_only_on_request() -> None:
+    killed = history(until_s=8.0, supervised=True)
+    assert list(commands_survive(killed))
+    assert not list(commands_survive(replace(killed, states=[state([run(2, RunState.CANCELLED)])])))
