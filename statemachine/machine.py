@@ -17,8 +17,8 @@ from statemachine.access.secrets import delete_secret, put_secret, reencrypt_sec
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.buckets import assign_buckets
-from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
 from statemachine.cluster.leases import expire_leases
+from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
 from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
 from statemachine.cluster.upgrades import raise_version

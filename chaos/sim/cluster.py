@@ -207,7 +207,9 @@ class SimulatedCluster:
 
     def _client(self, number: int) -> Client:
         rng = random.Random(f"client {self.seed} {number}")
-        return Client(f"c{number}", tuple(self.nodes), self._call_node, self.loop.time, rng, self.plan.epoch_ms, commands=True)
+        return Client(
+            f"c{number}", tuple(self.nodes), self._call_node, self.loop.time, rng, self.plan.epoch_ms, commands=True
+        )
 
     async def _call_node(self, node: str, call: Call) -> Any:
         return await self.nodes[node].call(call)

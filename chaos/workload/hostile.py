@@ -127,7 +127,9 @@ class HostileWorkload:
     def _definition(self, attack: str, number: int, script: str, **fields: Any) -> JobRequest:
         fields.setdefault("target", HttpTarget(url=f"{self._sink_url}/{script}"))
         name = f"{attack}-{number}"
-        return JobRequest(name=name, team=HOSTILE_TEAM, priority=9, timeout_s=STALL_TIMEOUT_S, lease_s=LEASE_S, **fields)
+        return JobRequest(
+            name=name, team=HOSTILE_TEAM, priority=9, timeout_s=STALL_TIMEOUT_S, lease_s=LEASE_S, **fields
+        )
 
     def _flood(self, now: Callable[[], float]) -> Iterator[JobRequest]:
         """Yield valid jobs: more hanging ones than there are slots, then many that no node can run."""

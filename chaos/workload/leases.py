@@ -26,7 +26,9 @@ EDITOR_CLIENTS = 4
 async def run_long_job(client: Client, *, as_command: bool = False) -> None:
     """Create a job whose attempts hang until their timeout. Pause it when the faults end, so that the run settles."""
     job = _definition("long", STALL)
-    await client.create(replace(job, name="command", target=CommandTarget(argv=("sleep", "3600"))) if as_command else job)
+    await client.create(
+        replace(job, name="command", target=CommandTarget(argv=("sleep", "3600"))) if as_command else job
+    )
     while not client.stopping:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
         await asyncio.sleep(CHANGE_EVERY_S)
     await client.pause()
@@ -44,5 +46,11 @@ async def keep_changing(client: Client, name: str) -> None:
 def _definition(name: str, script: str) -> JobRequest:
     target = HttpTarget(url=f"http://sink.example/{script}")
     return JobRequest(
-        name=name, schedule="@every 1s", target=target, timeout_s=LONG_ATTEMPT_S, lease_s=LEASE_S, max_retries=0, backoff_base_s=1.0
+        name=name,
+        schedule="@every 1s",
+        target=target,
+        timeout_s=LONG_ATTEMPT_S,
+        lease_s=LEASE_S,
+        max_retries=0,
+        backoff_base_s=1.0,
     )

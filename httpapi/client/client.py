@@ -490,7 +490,9 @@ class Client:
 
         After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
         """
-        return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo, "deadline_s": deadline_s})
+        return await self._json(
+            "POST", "/v1/cluster:drain", body={"node": node, "undo": undo, "deadline_s": deadline_s}
+        )
 
     async def pause_cluster(self, *, reason: str | None = None) -> Json:
         """Pause all jobs. `effective` in the result is true once no attempt can start."""

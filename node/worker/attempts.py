@@ -116,7 +116,9 @@ class Attempts:
         self._instant_executors = {
             kind: executor for kind, executor in executors.items() if isinstance(executor, InstantExecutor)
         }
-        self._durable = {kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)}
+        self._durable = {
+            kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)
+        }
         self._sink = sink
         self._may_start = may_start
         self._tracer = tracer

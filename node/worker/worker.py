@@ -47,7 +47,7 @@ from node.worker.timers import (
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.model.records import Job, Session, SkipReason
-from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Detach, Finish, Start, Withdraw
+from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane
 

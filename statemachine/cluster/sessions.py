@@ -7,18 +7,14 @@ claims are revoked, so a new leader can finish the work. Started attempts stay w
 from __future__ import annotations
 
 from functools import partial
-from itertools import islice
 
 import msgspec
 
 from statemachine.access.grants import require_tokens, requires_tokens
 from statemachine.access.tokens import create_token
 from statemachine.cluster.digests import record_report
+from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, keep_with_node
 from statemachine.cluster.upgrades import set_first_version
-from statemachine.cluster.leases import adopt
-from statemachine.cluster.leases import claimed_run_ids
-from statemachine.cluster.leases import claimed_runs
-from statemachine.cluster.leases import keep_with_node
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
@@ -35,7 +31,6 @@ from statemachine.protocol.commands import (
     SuspectSession,
 )
 from statemachine.protocol.events import SessionEnded, SessionRenewed
-from statemachine.runs.abort import abort_run
 from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, NodeState
 from statemachine.store.keys import session_prefix

@@ -42,7 +42,17 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
 )
-from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, DigestReport, Job, KeyReport, Secret, Team, Token
+from statemachine.model.records import (
+    AttemptLease,
+    AttemptOutcome,
+    Calendar,
+    DigestReport,
+    Job,
+    KeyReport,
+    Secret,
+    Team,
+    Token,
+)
 from statemachine.protocol.events import (
     BucketsMoved,
     ClusterPaused,

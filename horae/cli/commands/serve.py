@@ -19,7 +19,14 @@ from horae.server.settings import (
     RAFT_LOG_MIB_MAX,
     ServeSettings,
 )
-from node.base.config import AHEAD_DEFAULT, REQUESTS_PER_S_DEFAULT, RUNS_KEEP_DAYS_DEFAULT, SHUTDOWN_TIMEOUT_S_DEFAULT, SLOTS_DEFAULT, ConfigError
+from node.base.config import (
+    AHEAD_DEFAULT,
+    REQUESTS_PER_S_DEFAULT,
+    RUNS_KEEP_DAYS_DEFAULT,
+    SHUTDOWN_TIMEOUT_S_DEFAULT,
+    SLOTS_DEFAULT,
+    ConfigError,
+)
 
 FILE = click.Path(dir_okay=False, path_type=Path)
 

@@ -25,7 +25,13 @@ JOBS = 24
 
 
 async def create_jobs(api: Api, sink: Sink, team: str, **fields: Any) -> list[str]:
-    fields |= {"lease_s": 10, "team": team, "schedule": "@every 1s", "max_retries": 0, "target": http_target(f"{sink.url}/{team}")}
+    fields |= {
+        "lease_s": 10,
+        "team": team,
+        "schedule": "@every 1s",
+        "max_retries": 0,
+        "target": http_target(f"{sink.url}/{team}"),
+    }
     return [(await create(api, f"{team}-{number}", **fields))["job_id"] for number in range(JOBS)]
 
 

@@ -27,16 +27,16 @@ async def cluster(tmp_path: Path, docker_socket: str) -> AsyncIterator[LocalClus
         yield started
 
 
-async def test_killed_nodes_run_is_redelivered_and_its_container_is_removed_on_restart(
+async def test_killed_nodes_run_is_redelivered_after_its_container_is_killed(
     cluster: LocalCluster, api: Api, docker_socket: str
 ) -> None:
     """Cover the failures reported in dkron#316 and dkron#349.
 
-    kill -9 leaves the container running. Only its own node may remove it, when it restarts.
+    kill -9 leaves the container running, until the supervisor kills it at the end of its lease.
     """
     line = "[ $HORAE_FENCE_TOKEN -gt 1 ] && exit 0; echo up; exec sleep 600"
     target = {"type": "container", "image": IMAGE, "command": ["sh", "-c", line], "network": "none"}
-    job = await create(api, "held", schedule="@every 1h", target=target)
+    job = await create(api, "held", schedule="@every 1h", target=target, lease_s=10)
     await api.call("POST", f"/v1/jobs/{job['job_id']}:run", json={})
 
     async def poll() -> dict[str, Any] | None:
@@ -50,13 +50,7 @@ async def test_killed_nodes_run_is_redelivered_and_its_container_is_removed_on_r
     assert run["state"] == "succeeded"
     assert run["node"] != killed
     assert [one["outcome"] for one in run["attempts"]] == ["lost", "succeeded"]
-    left = await poll()
-    assert left is not None
-    assert left["Id"] == held["Id"]
-
-    cluster.start(killed)
-    await cluster.wait_ready(killed)
-    assert await poll() is None, "the node became ready before it removed the container"
+    assert await poll() is None, "the container outlived its lease"
 
 
 async def test_secret_reaches_its_container_and_does_not_leak(

@@ -16,8 +16,8 @@ from tests.support.cluster.sink import RecordedRequest, Sink
 JOBS = 16
 """Jobs of each kind: enough that the killed node holds some of them."""
 DEADLINE_S = 4.0
-FAILOVER_S = 8.0
-"""Maximum time until the killed node holds no runs: its session TTL, a renewal just before the kill, and slack."""
+FAILOVER_S = 12.0
+"""Maximum time until the killed node holds no runs: their lease, a renewal just before the kill, and slack."""
 SLACK_S = 3.0
 ROUNDING_S = 0.01
 """Tolerance for the difference of two timestamps in whole milliseconds."""
@@ -36,7 +36,8 @@ async def test_timeouts_and_start_deadlines_are_enforced_after_a_node_is_killed(
     async def create_jobs(kind: str, **fields: Any) -> list[Json]:
         target = http_target(f"{sink.url}/{kind}")
         return await spread(
-            range(JOBS), lambda number: create(api, f"{kind}-{number}", schedule="@every 1d", target=target, **fields)
+            range(JOBS),
+            lambda number: create(api, f"{kind}-{number}", schedule="@every 1d", target=target, lease_s=10, **fields),
         )
 
     by_attempt = await create_jobs("attempt", timeout_s=DEADLINE_S, max_retries=1, backoff_base_s=0.5)

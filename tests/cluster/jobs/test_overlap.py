@@ -47,7 +47,7 @@ async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     else:
         raise AssertionError("the leader does not hold a run of each policy")
     await cluster.kill(leader)
-    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 20)
+    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 25)
     gate.open.set()
     await sink.wait_count(len(sink.requests) + 2 * len(policies), timeout_s=15)
     await spread(list(policies), lambda job_id: api.call("POST", f"/v1/jobs/{job_id}:pause", json={}))
@@ -60,7 +60,14 @@ async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
 
 def job_fields(policy: str, sink: Sink) -> Json:
     target = http_target(f"{sink.url}/{policy}")
-    return {"schedule": "@every 1s", "overlap_policy": policy, "timeout_s": 60, "backoff_base_s": 0.5, "target": target}
+    return {
+        "schedule": "@every 1s",
+        "overlap_policy": policy,
+        "timeout_s": 60,
+        "lease_s": 10,
+        "backoff_base_s": 0.5,
+        "target": target,
+    }
 
 
 async def all_called(sink: Sink, job_ids: set[str]) -> bool:

@@ -46,7 +46,9 @@ async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
     cluster: LocalCluster, api: Api, target: StreamingTarget
 ) -> None:
     """After the killed node restarts, its part of the log is readable from every node."""
-    job = await create(api, "streams", schedule="@every 1h", target=http_target(target.url), backoff_base_s=1)
+    job = await create(
+        api, "streams", schedule="@every 1h", target=http_target(target.url), backoff_base_s=1, lease_s=10
+    )
     run = await api.call("POST", f"/v1/jobs/{job['job_id']}:run", json={})
 
     async def started() -> Json | None:

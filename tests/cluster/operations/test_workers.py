@@ -41,7 +41,9 @@ async def test_worker_executes_runs_and_its_failure_causes_no_election(
         return killed
 
     sink.respond = hang_until_killed
-    job = await create(api, "parallel", schedule="@every 1d", timeout_s=120, lease_s=10, target=http_target(f"{sink.url}/hang"))
+    job = await create(
+        api, "parallel", schedule="@every 1d", timeout_s=120, lease_s=10, target=http_target(f"{sink.url}/hang")
+    )
     for number in range(RUNS):
         await api.call("POST", f"/v1/jobs/{job['job_id']}:run", node=worker, json={"args": number})
     await until("all slots are taken", lambda: all_slots_used(api, job, len(cluster.places) * SLOTS), 30)

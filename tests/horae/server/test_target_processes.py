@@ -61,7 +61,9 @@ async def drain_now(node: LiveNode, run: Run) -> None:
 
 def job_request(*argv: str, max_retries: int = 0) -> JobRequest:
     target = CommandTarget(argv=argv)
-    return JobRequest(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0, kill_grace_s=0.2)
+    return JobRequest(
+        name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0, kill_grace_s=0.2
+    )
 
 
 async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
@@ -112,7 +114,9 @@ async def test_container_survives_its_session_but_not_a_drain_deadline(tmp_path:
     async with working_node(tmp_path, build_executors(docker_socket=docker_socket, owner=owner)) as node:
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
         target = ContainerTarget(image=IMAGE, command=("sh", "-c", line), network="none")
-        job = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0, kill_grace_s=0.2)
+        job = JobRequest(
+            name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0, kill_grace_s=0.2
+        )
         run = await node.service.jobs.run_now((await node.service.jobs.create(job)).job_id)
         await until(docker_socket, f"horae-{run.run_id}-1-{owner.instance}", runs=True)
         await expire_session(node)

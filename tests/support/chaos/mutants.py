@@ -73,14 +73,14 @@ MUTANTS: dict[str, Mutant] = {
     "attempt-lease-never-lapses": Mutant(
         "node.base.config:ClusterSettings.lease_kill_s", "lease_s * (", "1e6 * (", LEASES
     ),
-    "attempt-lease-expires-early": Mutant("node.leader.coordinator:Coordinator._expire_leases", "/ 1000", "/ 2000", LEASES),
+    "attempt-lease-expires-early": Mutant(
+        "node.leader.coordinator:Coordinator._expire_leases", "/ 1000", "/ 2000", LEASES
+    ),
     "attempt-lease-ignored": Mutant("statemachine.cluster.sessions:reap", "run.attempt_lease is None", "True", LEASES),
     "lost-session-kills-commands": Mutant(
         "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "False", LEASES
     ),
-    "survivors-ignored": Mutant(
-        "node.worker.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None"
-    ),
+    "survivors-ignored": Mutant("node.worker.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None"),
     # Delivery
     "loss-consumes-retry": Mutant("statemachine.runs.losses:lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
     "lost-last-attempt-is-dead": Mutant(

@@ -906,7 +906,9 @@ class Model:
         cause = cause or ("node_shutdown" if session.draining else "session_expired")
         known_ms = run.started_ms if run.state is RunState.RUNNING or run.delivery == "at_most_once" else None
         lost = self.end_attempt(run, AttemptOutcome.LOST, known_ms, self.now_ms, detail=cause)
-        run = self.set(lost, started_ms=run.started_ms, losses=run.losses + (cause not in ("node_shutdown", "node_drained")))
+        run = self.set(
+            lost, started_ms=run.started_ms, losses=run.losses + (cause not in ("node_shutdown", "node_drained"))
+        )
         if run.stop is not None:
             self.end_stopped(run)
         elif run.delivery == "at_most_once" or run.losses == 10:
