@@ -15,7 +15,7 @@ RUN_TIMEOUT = "run_timeout"
 def lost_leases_kill_attempts(history: History) -> Iterator[Violation]:
     """Check that an attempt with a lease has stopped by the time the cluster gives it up.
 
-    An HTTP call of a killed node is exempt, and a suspended node kills its calls on resuming. Commands have no exemption.
+    An HTTP call is exempt if its node was killed, or until its suspended node resumes. Commands never are.
     """
     given_up, leased = _given_up(history), leased_claims(history)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}

@@ -23,7 +23,7 @@ from chaos.live import sink
 from chaos.live.auth import log_in
 from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
-from chaos.live.http import open_session
+from chaos.live.http import NodeHttp, open_session
 from chaos.live.network import BridgedNetwork, Cut
 from chaos.live.node import LiveNode, before_exec
 from chaos.truth.replica_log import Replica, SharedLog
@@ -330,6 +330,11 @@ class LiveCluster:
                 return await response.json() if response.status == 200 else None
         except (aiohttp.ClientError, OSError, TimeoutError):
             return None
+
+    def http(self, name: str) -> NodeHttp:
+        """Return an administrator's client for a node."""
+        assert self._session is not None
+        return NodeHttp(self._session, self.nodes[name].place.url)
 
     async def admin_request(self, name: str, method: str, path: str, body: dict[str, str] | None = None) -> bool:
         """Send an administrative request to a node and return True if it succeeded."""

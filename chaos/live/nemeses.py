@@ -13,6 +13,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING
 
 from chaos.history.events import Fault
+from chaos.live.long_jobs import long_outage, long_restart
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
@@ -397,5 +398,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "transfer": transfer,
     "wipe": wipe,
     "members": members,
+    "long-restart": long_restart,
+    "long-outage": long_outage,
     "rotate-secret": rotate_secret,
 }

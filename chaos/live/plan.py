@@ -31,9 +31,11 @@ KINDS = (
     "transfer",
     "wipe",
     "members",
+    "long-restart",
+    "long-outage",
     "rotate-secret",
 )
-EXCLUSIVE = ("wipe", "rolling", "upgrade")
+EXCLUSIVE = ("long-restart", "long-outage", "wipe", "rolling", "upgrade")
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
 whether a rolling restart loses quorum.
 """
@@ -43,6 +45,8 @@ PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
 DOWNTIMES_S = (0.0, 0.0, 2.0, 8.0)
 CUTS_S = (0.5, 2.0, 5.0, 8.0, 15.0)
 """Partition durations, chosen around the heartbeat, election and connection timeouts and the session TTL."""
+OUTAGE_S = 20.0
+"""Time without a quorum that a command with default settings must survive."""
 OFFSETS_S = (1.0, 3.0, 30.0, 300.0, 3600.0)
 PERIODS_S = (0.2, 0.7, 2.0)
 GAPS_S = (0.3, 1.0, 3.0)
@@ -66,7 +70,7 @@ class PlannedFault:
     """The offset in seconds for `clock`; the period for `flap` and `transfer`."""
     variant: bool
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
-    drain. `transfer`: name a successor, which may be down, behind or already the leader.
+    drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
     """
 
 
@@ -82,7 +86,7 @@ def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list
         if not deck:
             deck = rng.sample(list(kinds), len(kinds))
         fault = _drawn(rng, len(planned), at_s, deck.pop())
-        if duration_s < SHORT_RUN_S and fault.lasts_s > LASTS_IN_SHORT_RUN_S:
+        if duration_s < SHORT_RUN_S and fault.lasts_s > LASTS_IN_SHORT_RUN_S and set(kinds) != {"long-outage"}:
             continue
         planned.append(fault)
         together = rng.random() < 0.4
@@ -110,8 +114,10 @@ def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFa
 def _lengths(kind: str) -> Sequence[float]:
     if kind == "kill":
         return DOWNTIMES_S
+    if kind == "long-outage":
+        return (OUTAGE_S,)
     if kind == "pause":
         return PAUSES_S
-    if kind in ("restart", "rolling", "rotate-secret", "upgrade", "wipe"):
+    if kind in ("restart", "long-restart", "rolling", "rotate-secret", "upgrade", "wipe"):
         return (0.0,)
     return CUTS_S
