@@ -21,6 +21,7 @@ from horae.cli.main import main
 from node.base.config import NodeConfig
 from tests.support.horae.commands import parse_command_line
 from tests.support.horae.processes import dev
+from tests.support.programs import program
 
 __all__ = ["dev"]
 
@@ -113,28 +114,22 @@ def expressions_of_dashboard() -> list[str]:
     return [target["expr"] for panel in panels for target in panel.get("targets", [])]
 
 
-def promtool() -> str:
-    found = shutil.which("promtool") or shutil.which("promtool", path=str(Path(sys.executable).parent))
-    if found is None:
-        pytest.skip("promtool is not installed (make test-tools)")
-    return found
-
-
 def test_alert_rules_are_valid_and_fire() -> None:
-    tool = promtool()
+    tool = program("promtool")
     assert "SUCCESS" in run(tool, "check", "rules", str(RULES))
     assert "SUCCESS" in run(tool, "test", "rules", "prometheus-rules.test.yml")
 
 
 def test_documented_scrape_config_is_valid(tmp_path: Path) -> None:
-    tool = promtool()
-    [shown] = re.findall(r"^```yaml\n(.*?)^```$", (DEPLOY / "README.md").read_text(), re.DOTALL | re.MULTILINE)
-    (tmp_path / "prometheus.yml").write_text(shown)
+    tool = program("promtool")
+    for name in ("prometheus.yml", RULES.name):
+        shutil.copy(DEPLOY / name, tmp_path)
+    (tmp_path / "horae.token").touch()
     assert "SUCCESS" in run(tool, "check", "config", str(tmp_path / "prometheus.yml"))
 
 
 def test_grafana_queries_are_valid(tmp_path: Path) -> None:
-    tool = promtool()
+    tool = program("promtool")
     queries = [item.replace("$__rate_interval", "1m").replace("$job", "horae") for item in expressions_of_dashboard()]
     rules = [{"record": f"panel:{number}", "expr": query} for number, query in enumerate(queries)]
     (tmp_path / "panels.yml").write_text(yaml.safe_dump({"groups": [{"name": "panels", "rules": rules}]}))

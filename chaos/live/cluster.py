@@ -10,7 +10,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +24,7 @@ from chaos.live.auth import log_in
 from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, open_session
-from chaos.live.network import BridgedNetwork, Cut
+from chaos.live.network import BridgedNetwork, Cut, name_of
 from chaos.live.node import LiveNode, before_exec
 from chaos.truth.replica_log import Replica, SharedLog
 
@@ -142,12 +142,12 @@ class LiveCluster:
 
     async def _places(self) -> dict[str, NodePlace]:
         if self._isolated:
-            self._network = BridgedNetwork((*self._names, SINK))
+            self._network = BridgedNetwork((*self._names, SINK), self.root / "hosts")
             self._stack.push_async_callback(self._network.close)
             await self._network.open()
             hosts = self._network.addresses
             http = {name: f"{hosts[name]}:{HTTP_PORT}" for name in self._names}
-            raft = {name: f"{hosts[name]}:{RAFT_PORT}" for name in self._names}
+            raft = {name: f"{name_of(name)}:{RAFT_PORT}" for name in self._names}
             self.node_of_peer = {hosts[name]: name for name in self._names}
             self.sink_url = f"http://{hosts[SINK]}:{SINK_PORT}"
         else:
@@ -171,7 +171,14 @@ class LiveCluster:
         def argv(first: bool) -> Sequence[str]:
             return (
                 *("-c", self._entry, "serve", "--data-dir", str(place.data_dir), "--node-id", name),
-                *("--http", place.http, "--raft", place.raft, "--peers", peers),
+                *(
+                    "--http",
+                    place.http,
+                    "--raft",
+                    f"0.0.0.0:{RAFT_PORT}" if self._isolated else place.raft,
+                    "--peers",
+                    peers,
+                ),
                 *("--cluster-secret-file", str(self.secret_file_of(name)), "--auth", "tokens", "--insecure"),
                 *("--raft-log-mib", str(RAFT_LOG_MIB), "--shutdown-timeout", "5", "--allow-commands"),
                 *(("--bootstrap",) if first else ()),
@@ -234,6 +241,11 @@ class LiveCluster:
     async def heal(self, cuts: Iterable[Cut]) -> None:
         assert self._network is not None
         await self._network.heal(cuts)
+
+    def moved(self, name: str) -> AbstractAsyncContextManager[str]:
+        """Return a context in which the node's Raft name has a new address, and the old address is dead."""
+        assert self._network is not None
+        return self._network.moved(name, RAFT_PORT)
 
     def set_clock(self, name: str, offset_s: float) -> None:
         """Set the wall clock offset of both processes of a node. It takes effect within a second."""

@@ -381,6 +381,20 @@ async def members(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
         await asyncio.sleep(RETRY_S)
 
 
+@asynccontextmanager
+async def readdress(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Change the address behind a node's name. It gets new log entries only if its peers resolve the name again."""
+    [node] = victims_of(cluster, planned, rng)[:1]
+    if not await cluster.wait_ready(READY_S):
+        yield "skipped: not all nodes were ready"
+        return
+    async with cluster.moved(node.name) as address:
+        await asyncio.sleep(RETRY_S)  # Let the entries that it has already received be applied.
+        if not await cluster.wait_applied(node.name, cluster.applied_max() + 1, REJOIN_S):
+            cluster.errors.append(f"{node.name} was not reached at its new address within {REJOIN_S:g} s")
+        yield f"{node.name} to {address}"
+
+
 NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], AbstractAsyncContextManager[str]]] = {
     "kill": kill,
     "pause": pause,
@@ -401,4 +415,5 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "long-restart": long_restart,
     "long-outage": long_outage,
     "rotate-secret": rotate_secret,
+    "readdress": readdress,
 }

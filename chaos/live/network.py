@@ -11,12 +11,17 @@ import ctypes
 import os
 import shutil
 import subprocess
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
 CLONE_NEWNET = 0x4000_0000
+CLONE_NEWNS = 0x2_0000
+MS_BIND, MS_REC, MS_SLAVE = 0x1000, 0x4000, 0x8_0000
+MOVED_OFFSET = 100
+"""Added to the last byte of a host's address to get its second address."""
 NAMESPACES = Path("/run/netns")
 NEEDED = ("ip", "iptables", "mount", "mkfs.ext4", "unshare")
 PREFIXES = tuple(f"10.{second}.{third}" for second in (201, 202, 203) for third in range(1, 250))
@@ -82,10 +87,19 @@ def missing_tools() -> list[str]:
     return missing
 
 
-class BridgedNetwork:
-    """The namespaces and their bridge. `close` also cleans up after a failed `open`."""
+def name_of(host: str) -> str:
+    """Return the name under which the other hosts resolve a host."""
+    return f"{host}.horae.test"
 
-    def __init__(self, hosts: Sequence[str]) -> None:
+
+class BridgedNetwork:
+    """The namespaces and their bridge. `close` also cleans up after a failed `open`.
+
+    Processes in the namespaces see `hosts_file` as /etc/hosts.
+    """
+
+    def __init__(self, hosts: Sequence[str], hosts_file: Path) -> None:
+        self._hosts_file = hosts_file
         self._hosts = tuple(hosts)
         self._tag = f"h{os.getpid()}"
         self.addresses: dict[str, str] = {}
@@ -101,6 +115,33 @@ class BridgedNetwork:
         for number, host in enumerate(self._hosts, 1):
             self.addresses[host] = f"{prefix}.{number}"
             await self._connect(host, f"{self._tag}v{number}", bridge)
+        self._publish(self.addresses)
+
+    def _publish(self, addresses: dict[str, str]) -> None:
+        lines = ["127.0.0.1 localhost", *(f"{address} {name_of(host)}" for host, address in addresses.items())]
+        self._hosts_file.write_text("\n".join(lines) + "\n")  # in place, because the file is bind-mounted
+
+    @asynccontextmanager
+    async def moved(self, host: str, port: int) -> AsyncIterator[str]:
+        """Point the host's name at a new address, and yield it.
+
+        The old address drops all traffic to and from `port`, so the host cannot reconnect by dialling its peers.
+        """
+        old, namespace = self.addresses[host], self.namespace(host)
+        prefix, _, last = old.rpartition(".")
+        new = f"{prefix}.{int(last) + MOVED_OFFSET}"
+        iptables = ("ip", "netns", "exec", namespace, "iptables", "-w")
+        rule = ("INPUT", "-d", old, "-p", "tcp", "-m", "multiport", "--ports", str(port), "-j", "DROP")
+        async with AsyncExitStack() as undo:
+            undo.push_async_callback(
+                command, "ip", "-n", namespace, "addr", "del", f"{new}/24", "dev", "eth0", check=False
+            )
+            await command("ip", "-n", namespace, "addr", "add", f"{new}/24", "dev", "eth0")
+            undo.push_async_callback(command, *iptables, "-D", *rule, check=False)
+            await command(*iptables, "-A", *rule)
+            undo.callback(self._publish, self.addresses)
+            self._publish(self.addresses | {host: new})
+            yield new
 
     async def _connect(self, host: str, veth: str, bridge: str) -> None:
         namespace = self.namespace(host)
@@ -124,6 +165,12 @@ class BridgedNetwork:
             if library.setns(descriptor, CLONE_NEWNET) != 0:
                 raise OSError(ctypes.get_errno(), f"cannot enter {path}")
             os.close(descriptor)
+            if (
+                library.unshare(CLONE_NEWNS)
+                or library.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_SLAVE), None)
+                or library.mount(bytes(self._hosts_file), b"/etc/hosts", None, ctypes.c_ulong(MS_BIND), None)
+            ):
+                raise OSError(ctypes.get_errno(), "cannot replace /etc/hosts")
 
         return enter
 

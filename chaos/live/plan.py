@@ -34,10 +34,11 @@ KINDS = (
     "long-restart",
     "long-outage",
     "rotate-secret",
+    "readdress",
 )
-EXCLUSIVE = ("long-restart", "long-outage", "wipe", "rolling", "upgrade")
+EXCLUSIVE = ("long-restart", "long-outage", "wipe", "rolling", "upgrade", "readdress")
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
-whether a rolling restart loses quorum.
+whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """
 
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)

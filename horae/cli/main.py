@@ -47,6 +47,7 @@ COMMANDS = {
     "completion": LazyCommand("horae.cli.commands.completion", "Print a shell completion script."),
     "context": LazyCommand("horae.cli.commands.context", "Manage saved cluster connections."),
     "cluster": LazyCommand("horae.cli.cluster.group", "Inspect and administer the cluster."),
+    "doctor": LazyCommand("horae.cli.doctor.command", "Check the cluster's health and suggest remedies."),
     "bench": LazyCommand("horae.cli.tools.bench", "Benchmark a temporary three-node cluster."),
     "chaos": LazyCommand("horae.cli.tools.chaos", "Run fault-injection tests on a temporary cluster."),
 }

@@ -249,6 +249,8 @@ class Client:
                 async for event in read_events(self._transport.stream(path, query=query, headers=headers)):
                     if event is None:
                         continue
+                    if event.name == "error":
+                        raise Refused(event.data)
                     last_id, left = event.id or last_id, RESUMES_MAX
                     yield _log_event(event)
                     if event.name == "end":

@@ -1,7 +1,7 @@
 // Event stream that reconnects automatically and resumes after the last event received.
 
 import { sleep } from "./clock.js";
-import { request } from "./api.js";
+import { Problem, request } from "./api.js";
 import { eventsOf } from "./sse.js";
 
 const IDLE_TIMEOUT_MS = 45000; // The node sends a heartbeat every 15 s.
@@ -53,6 +53,7 @@ export async function follow(path, { query = {}, signal, onEvent, onState }) {
       const response = await request("GET", path, { query, headers, signal: ended.signal });
       onState("live", null);
       for await (const event of eventsOf(response, resetIdleTimer)) {
+        if (event.name === "error") throw new Problem(event.data);
         wait = MIN_BACKOFF_MS;
         if (event.id !== null) lastId = event.id;
         if (onEvent(event) === "end") throw ENDED;

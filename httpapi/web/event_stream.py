@@ -14,8 +14,9 @@ from aiohttp import web
 
 from httpapi.web.respond import write_chunk
 from httpapi.web.time_slices import TimeSlices
+from httpapi.wire.problem import problem
 from httpapi.wire.sse import HEARTBEAT, Event, encoded
-from node.interface import SharedLimit
+from node.interface import HoraeError, SharedLimit
 
 STREAMS_MAX = 512
 """Concurrent streams on a node. Further requests get 429. Each log stream polls the state twice a second."""
@@ -35,7 +36,10 @@ class EventStreams:
         self._open: set[asyncio.Task[object]] = set()
 
     async def serve(self, request: web.Request, events: AsyncIterator[Event]) -> web.StreamResponse:
-        """Stream `events` until they end or the client disconnects. An early error from `events` is raised."""
+        """Stream `events` until they end or the client disconnects.
+
+        An early error from `events` is raised. A later one ends the stream with an `error` event.
+        """
         task = asyncio.current_task()
         assert task is not None, "a handler is a task"
         self._open.add(task)
@@ -61,8 +65,11 @@ async def _serve(request: web.Request, source: _EventSource) -> web.StreamRespon
         await response.prepare(request)
         with contextlib.suppress(ConnectionError):
             await write_chunk(request, response, first)
-            while not source.ended:
-                await write_chunk(request, response, await source.wait(HEARTBEAT_S))
+            try:
+                while not source.ended:
+                    await write_chunk(request, response, await source.wait(HEARTBEAT_S))
+            except HoraeError as error:  # too late for an error status
+                await write_chunk(request, response, encoded(Event(name="error", data=problem(error, write=False))))
     finally:
         await source.close()
     return response

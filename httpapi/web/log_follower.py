@@ -174,6 +174,8 @@ class LogFollower:
             async for event in read_events(chunks):
                 if event is not None and event.name == "log":
                     yield piece_of(event)
+                elif event is not None and event.name == "error":
+                    raise (NotFound if event.data.get("status") == 404 else PeerUnreachable)(event.data.get("detail"))
         except ValueError:
             raise PeerUnreachable(f"The log is on node {holder}, which sent an invalid response.") from None
 

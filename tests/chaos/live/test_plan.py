@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -112,7 +113,7 @@ async def test_flap_nemesis_removes_all_rules_when_interrupted(monkeypatch: pyte
         await asyncio.sleep(0)
 
     monkeypatch.setattr(live_network, "command", command)
-    network = live_network.BridgedNetwork(FIVE[:3])
+    network = live_network.BridgedNetwork(FIVE[:3], Path("unused"))
     network.addresses = dict(ADDRESSES)
     nodes = {name: SimpleNamespace(name=name) for name in FIVE[:3]}
     cluster = SimpleNamespace(nodes=nodes, leader=None, cut=network.cut, heal=network.heal)

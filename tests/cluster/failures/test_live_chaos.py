@@ -64,3 +64,12 @@ async def test_disabled_lease_check_violates_lease_safety(tmp_path: Path, monkey
     plan = LivePlan(seed=1, nodes=3, duration_s=40, nemeses=("pause",), isolated=False, entry=WITHOUT_LEASE_CHECK)
     verdict = await run_chaos(plan, tmp_path)
     assert "lease-safety" in {violation.guarantee for violation in verdict.violations}
+
+
+@pytest.mark.long
+async def test_peers_follow_a_name_whose_address_changes(tmp_path: Path) -> None:
+    if missing := missing_tools():
+        pytest.skip(f"network namespaces are unavailable: {missing}")
+    verdict = await run_chaos(LivePlan(seed=1, nodes=3, duration_s=25, nemeses=("readdress",), isolated=True), tmp_path)
+    assert verdict.violations == []
+    assert any(" to 10." in fault.description for fault in verdict.history.faults)

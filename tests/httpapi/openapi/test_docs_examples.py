@@ -62,9 +62,6 @@ def read_json(example: Example) -> None:
 
 def read_yaml(example: Example) -> None:
     for document in yaml.safe_load_all(example.text):
-        if "scrape_configs" in document:
-            assert example.page == "deploy/README.md"
-            continue
         read_desired(document, team=None, now_ms=NOW_MS)
 
 

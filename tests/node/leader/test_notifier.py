@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import dataclasses
 import hmac
 import logging
 from collections.abc import AsyncIterator, Mapping
@@ -104,9 +105,21 @@ async def test_dead_run_is_notified_once_and_leaves_the_outbox(idle: LiveNode) -
     data = body["data"]
     assert isinstance(data, dict)
     assert (data["job_name"], data["team"], data["reason"], data["consecutive_failures"]) == ("job A", "t", "failed", 1)
+    assert data["run_url"] is None
     assert headers["webhook-id"].startswith(str(data["run_id"]))
     assert abs(int(headers["webhook-timestamp"]) - idle.clock.wall_ms() / 1000) < 60
     assert outbox(idle) == []
+
+
+async def test_notification_links_to_the_run_under_the_public_url(idle: LiveNode) -> None:
+    receiver = Receiver()
+    loop = loop_of(idle, receiver)
+    loop._config = dataclasses.replace(loop._config, public_url="https://example.com/horae")
+    create_dead_runs(idle, "A")
+    await run_step(loop)
+    data = receiver.messages[0][1]["data"]
+    assert isinstance(data, dict)
+    assert data["run_url"] == f"https://example.com/horae/ui/runs/{data['run_id']}"
 
 
 async def test_failed_delivery_is_retried_with_the_same_id(idle: LiveNode) -> None:

@@ -145,7 +145,7 @@ async def test_full_write_queue_drops_and_reports_the_log(
     write_log(logs, RUN_ID, b"kept")
     lost = logs.open(RUN_ID, 2)
     lost.write(b"lost")
-    assert logs.close(lost) is None
+    assert logs.close(lost) == 4  # The size is still reported, so that readers learn of the loss.
     await logs.flush()
     assert [await logs.read(RUN_ID, attempt) for attempt in (1, 2)] == [TruncatedLog(head=b"kept"), None]
     assert "queue is full" in caplog.text and logs.stats.lost == 1

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
@@ -34,6 +34,7 @@ from node.runlogs.store import RunLogs
 from node.service import jobs as job_service
 from node.service import runs as run_service
 from node.service.core.base import Identity
+from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import LogStatus
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
@@ -71,13 +72,16 @@ class NodeLog:
         self.node = node
         self.leader = "n1"
         self.error: Exception | None = None
+        self.status_changes: dict[str, Any] = {}
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.shared, name)
 
     @property
     def status(self) -> LogStatus:
-        return replace(self.shared.status, node=self.node, leader=self.leader)
+        connected = dict.fromkeys(peer for peer in self.shared.members if peer != self.node)
+        status = replace(self.shared.status, node=self.node, leader=self.leader, peer_errors=connected)
+        return replace(status, **self.status_changes)
 
     async def propose(self, command: bytes, **options: Any) -> bytes:
         self._raise_injected()
@@ -169,6 +173,17 @@ class Backend:
     def fail_with(self, error: Exception | None) -> None:
         """Make every write and every linearizable read raise `error`. None restores normal operation."""
         self.log.error = error
+
+    def lose_quorum(self, reachable: Collection[str] = ()) -> None:
+        """Disconnect this node from all members except the `reachable` ones."""
+        self.log.error = NoQuorum()
+        errors = {peer: None if peer in reachable else "cannot connect" for peer in self.log.status.peer_errors}
+        self.log.status_changes |= {"quorum": False, "peer_errors": errors}
+
+    async def lose_log(self, run_id: str) -> None:
+        """Delete a run's logs from this node's disk."""
+        await self.logs.flush()
+        await self.logs.remove(run_id, self.run(run_id).attempt)
 
     # Replicated state
 

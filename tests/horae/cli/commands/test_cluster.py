@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -21,3 +23,23 @@ def test_transfer_moves_leadership(horae: Horae, server: Server) -> None:
     server.backend.log.leader = "n1"
     rejected = horae("cluster", "transfer", "n9", exit_code=1)
     assert "\n  to: " in rejected.stderr
+
+
+@pytest.mark.parametrize("flags", [(), ("--local",)])
+def test_status_without_a_quorum_does_not_call_unreachable_nodes_live(
+    horae: Horae, server: Server, flags: tuple[str, ...]
+) -> None:
+    for node in ("n2", "n3", "n4", "n5"):
+        server.backend.add_peer(node)
+    assert all(node["live"] for node in json.loads(horae("cluster", "status").stdout)["nodes"])
+    server.backend.lose_quorum(reachable=["n2"])
+    result = horae("cluster", "status", *flags, exit_code=3)
+    view = json.loads(result.stdout)
+    assert (view["quorum"], view["leader"], view["requires_tokens"]) == (False, None, False)
+    assert view["stale_s"] > 0
+    assert [(node["live"], node["reachable"]) for node in view["nodes"]] == [(True, True)] * 2 + [(None, False)] * 3
+    assert {node["role"] for node in view["nodes"]} == {"follower"}
+    assert "2 of 5 members (n1, n2)" in result.stderr
+    metrics = server.backend.service.cluster.metrics_text()[0].decode().splitlines()
+    assert {"horae_raft_quorum 0.0", 'horae_peer_reachable{peer="n2"} 1.0'} <= set(metrics)
+    assert 'horae_peer_reachable{peer="n3"} 0.0' in metrics

@@ -91,3 +91,17 @@ def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
     assert json.loads(horae("run", "list", job_id).stdout)["items"][0]["run_id"] == run_id
     horae("run", "list", "beat", exit_code=1)
     horae("run", "list", "9" * 26, exit_code=1)
+
+
+@pytest.mark.parametrize("flags", [(), ("-f",)])
+@pytest.mark.parametrize("first_event_s", [0.0, 30.0])
+def test_logs_fails_for_a_lost_log_but_not_for_an_empty_one(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...], first_event_s: float
+) -> None:
+    monkeypatch.setattr("httpapi.web.event_stream.FIRST_EVENT_S", first_event_s)
+    backend, job_id = server.backend, create(horae)["job_id"]
+    empty = backend.finish(backend.fire(job_id))
+    lost = backend.finish(backend.fire(job_id), b"output")
+    backend.lose_log(lost)
+    assert horae("run", "logs", *flags, empty).stdout == ""
+    assert "no longer on node n1" in horae("run", "logs", *flags, lost, exit_code=1).stderr

@@ -159,7 +159,7 @@ async def test_following_an_unknown_run_returns_404(api: TestClient, run_id: str
 
 @pytest.mark.usefixtures("late_headers")
 async def test_follow_error_names_a_node_whose_session_expired(pair: Pair) -> None:
-    run_id = pair.n2.finish(await pair.queued_run())
+    run_id = pair.n2.finish(await pair.queued_run(), b"output")
     pair.n2.expire_session()
     response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?follow=1")
     assert response.status == 502

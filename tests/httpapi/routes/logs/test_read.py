@@ -12,6 +12,7 @@ from aiohttp.test_utils import TestServer
 
 from httpapi.routes.logs import LOG_READS_MAX
 from node.interface import LogElsewhere, RunLog, shared_limit
+from statemachine.protocol.commands import Start
 from tests.support.httpapi.fixtures import Pair
 
 
@@ -73,7 +74,7 @@ async def test_forwarding_does_not_loop(pair: Pair) -> None:
 
 
 async def test_error_names_a_node_whose_session_expired(pair: Pair) -> None:
-    run_id = await run_on_n2(pair)
+    run_id = await run_on_n2(pair, b"output")
     pair.n2.expire_session()
     response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
     assert response.status == 502
@@ -81,7 +82,7 @@ async def test_error_names_a_node_whose_session_expired(pair: Pair) -> None:
 
 
 async def test_error_names_an_unreachable_node(pair: Pair) -> None:
-    run_id = await run_on_n2(pair)
+    run_id = await run_on_n2(pair, b"output")
     with socket.create_server(("127.0.0.1", 0)) as closed:
         pair.n2.open_session(f"127.0.0.1:{closed.getsockname()[1]}")
     response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
@@ -91,7 +92,7 @@ async def test_error_names_an_unreachable_node(pair: Pair) -> None:
 
 async def test_oversized_response_from_a_peer_returns_502(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.web.forwarding.PEER_BYTES_MAX", 1000)
-    run_id = await run_on_n2(pair)
+    run_id = await run_on_n2(pair, b"output")
     app = web.Application()
 
     async def flood(request: web.Request) -> web.Response:
@@ -123,3 +124,32 @@ async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
     assert (await next(reads)).status == 429
     disk.set()
     assert [(await read).status for read in reads] == [200] * share
+
+
+@pytest.mark.parametrize("query", ["", "?follow=1"])
+async def test_empty_log_needs_no_node(pair: Pair, query: str) -> None:
+    run_id = await run_on_n2(pair)
+    pair.n2.expire_session()
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log{query}")
+    assert response.status == 200
+    assert "incomplete" not in await response.text()
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_wiped_log_is_an_error_and_not_an_empty_log(pair: Pair, node: str) -> None:
+    run_id = await pair.queued_run()
+    pair.n2.finish(run_id, b"first", outcome="failed")
+    pair.n2.finish(run_id)
+    await pair.n2.lose_log(run_id)
+    lost = await pair.clients[node].get(f"/v1/runs/{run_id}/log?attempt=1")
+    assert (lost.status, (await lost.json())["type"]) == (404, "urn:horae:error:log-lost")
+    empty = await pair.clients[node].get(f"/v1/runs/{run_id}/log?attempt=2")
+    assert (empty.status, await empty.read()) == (200, b"")
+
+
+async def test_missing_log_of_a_lost_attempt_is_an_error(pair: Pair) -> None:
+    run_id = await pair.queued_run()
+    pair.n2.apply(Start(**pair.n2._attempt(pair.n2.claim(run_id)), started_ms=pair.n2.clock.now_ms))
+    pair.n2.expire_session()
+    response = await pair.clients["n2"].get(f"/v1/runs/{run_id}/log?attempt=1")
+    assert (response.status, (await response.json())["type"]) == (404, "urn:horae:error:log-lost")

@@ -1,0 +1,257 @@
+"""The checks of `horae doctor`. Each yields the problems that it finds in the collected facts, and does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from statistics import median_low
+from typing import Literal, NamedTuple
+
+from horae.cli.cluster.pause import describe_pause
+from horae.cli.cluster.status import describe_lost_quorum
+from horae.cli.support.output import Json
+
+Result = Literal["ok", "skipped", "warning", "error"]
+
+SKEW_WARNING_S = 0.5
+"""Matches the alert rule in deploy/."""
+SKEW_ERROR_S = 2.0
+"""Beyond this, a node stops using its own clock."""
+DISK_WARNING_BYTES = 1024**3
+"""Four times the reserve at which a node rejects writes."""
+CERTIFICATE_WARNING_S = 14 * 86_400
+PROBLEMS_SHOWN_MAX = 5
+RUNBOOKS = "docs/runbooks"
+
+
+@dataclass
+class Facts:
+    """Everything that was collected from the cluster."""
+
+    diagnostics: dict[str, Json] = field(default_factory=dict)
+    """The response to GET /v1/cluster/diagnostics, by server address."""
+    server_errors: dict[str, str] = field(default_factory=dict)
+    """The errors of the other server addresses, each with its remedy."""
+    was_refused: bool = False
+    """True if a server is up but rejected the request, for example for lack of a token."""
+    jobs: Json | None = None
+    """The sum of the pages of GET /v1/cluster/unrunnable-jobs."""
+    jobs_error: str = "This check needs a quorum."
+
+    @property
+    def reports(self) -> dict[str, Json]:
+        """Each responding node's report about itself."""
+        found = {node: report for item in self.diagnostics.values() for node, report in item["reports"].items()}
+        return dict(sorted(found.items()))
+
+    @property
+    def statuses(self) -> dict[str, Json]:
+        return {node: report["status"] for node, report in self.reports.items()}
+
+    @property
+    def status(self) -> Json:
+        """The most up-to-date view of the cluster."""
+        return max(self.statuses.values(), key=lambda status: (status["quorum"], status["applied_index"]))
+
+    @property
+    def has_quorum(self) -> bool:
+        return any(status["quorum"] for status in self.statuses.values())
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Finding:
+    """The result of one check."""
+
+    check: str
+    result: Result
+    detail: str
+    remedy: str | None = None
+
+
+class Note(NamedTuple):
+    """One observation of a check. Its "ok" or "skipped" note is shown only if there is no problem."""
+
+    result: Result
+    detail: str
+    remedy: str = ""
+
+
+def check_api(facts: Facts) -> Iterator[Note]:
+    for message, remedy in facts.server_errors.items():
+        yield Note("warning" if facts.reports else "error", message, remedy)
+    for item in facts.diagnostics.values():
+        for node, error in item["errors"].items():
+            remedy = "If the node is running, check its --advertise-http, its certificate and the firewall."
+            yield Note("warning", f"{item['node']} cannot call {node}: {error}", remedy)
+    yield Note("ok", f"Responses from {', '.join(facts.reports)}")
+
+
+def check_quorum(facts: Facts) -> Iterator[Note]:
+    if not facts.has_quorum:
+        remedy = f"Start or reconnect the missing members. If they are lost for good, see {RUNBOOKS}/diagnose.md."
+        yield Note("error", describe_lost_quorum(facts.status), remedy)
+        return
+    for status in facts.statuses.values():
+        if not status["quorum"]:
+            yield Note("error", describe_lost_quorum(status), "Restore that node's connections.")
+    if len(ids := {status["cluster_id"] for status in facts.statuses.values()} - {""}) > 1:
+        yield Note("error", f"The nodes belong to different clusters: {', '.join(sorted(ids))}", "Check --server.")
+    members = [node for node in facts.status["nodes"] if node["role"] in ("leader", "follower")]
+    up = sum(bool(node["reachable"]) for node in members)
+    spare = max(up - len(members) // 2 - 1, 0)
+    detail = f"{up} of {len(members)} members are connected, so {spare} more may fail"
+    if up < len(members) and not spare:
+        yield Note("warning", detail, "Restore the missing members before you restart another one.")
+    yield Note("ok", f"The leader is {facts.status['leader']}. {detail}")
+
+
+def check_nodes(facts: Facts) -> Iterator[Note]:
+    for node in facts.status["nodes"]:
+        name, report = node["node"], facts.reports.get(node["node"])
+        if report is not None and report["not_ready"] and facts.has_quorum:
+            yield Note("error", f"{name} is not ready: {report['not_ready']}", "Read its log.")
+        elif report is None and node["role"] != "worker" and not (node["live"] and node["reachable"]):
+            yield Note("error", f"{name} is down or unreachable", "Start it, or replace it (docs/members.md).")
+        elif report is None and node["live"] and node["reachable"] is False:
+            yield Note("warning", f"Worker {name} is unreachable", "Read its log.")
+        elif node["draining"]:
+            yield Note("warning", f"{name} is draining", f"Run `horae cluster drain {name} --undo` when it is done.")
+    yield Note("ok", f"Ready: {', '.join(node for node, report in facts.reports.items() if not report['not_ready'])}")
+
+
+def check_raft(facts: Facts) -> Iterator[Note]:
+    remedy = "If both nodes are running, check --peers, DNS, the firewall, the certificates and the cluster secret."
+    for name, status in facts.statuses.items():
+        for peer in status["nodes"]:
+            if peer["connection_error"]:
+                yield Note("warning", f"{name} to {peer['node']} ({peer['raft']}): {peer['connection_error']}", remedy)
+    yield Note("ok", "Every responding node is connected to every member")
+
+
+def check_versions(facts: Facts) -> Iterator[Note]:
+    nodes = [node for node in facts.status["nodes"] if node["version"] and (node["live"] or node["role"] != "worker")]
+    releases = _groups((node["node"], node["version"]) for node in nodes)
+    supported = _groups((node["node"], node["cluster_version_max"]) for node in nodes)
+    remedy = f"Finish the rolling upgrade ({RUNBOOKS}/upgrade.md)."
+    if len(releases) > 1:
+        yield Note("warning", f"Mixed releases: {', '.join(releases)}", remedy)
+    elif len(supported) > 1:
+        yield Note("warning", f"Mixed cluster version support: {', '.join(supported)}", remedy)
+    if len(zones := _groups((node, status["tzdata"]) for node, status in facts.statuses.items())) > 1:
+        yield Note("warning", f"Mixed time zone data: {', '.join(zones)}", "Install the same tzdata on every node.")
+    yield Note("ok", f"Release {', '.join(releases) or 'unknown'}, cluster version {facts.status['cluster_version']}")
+
+
+def check_clocks(facts: Facts) -> Iterator[Note]:
+    """Compare the clocks of one collection with their median. Report only skew that network delay cannot explain."""
+    reports = max((item["reports"] for item in facts.diagnostics.values()), key=len)
+    if len(reports) < 2:
+        yield Note("skipped", "Only one node responded")
+        return
+    middle_s = median_low(report["clock_s"] for report in reports.values())
+    middle, reference = next(item for item in reports.items() if item[1]["clock_s"] == middle_s)
+    for node, report in reports.items():
+        skew_s = report["clock_s"] - middle_s
+        certain_s = abs(skew_s) - report["clock_error_s"] - reference["clock_error_s"]
+        if certain_s > SKEW_WARNING_S:
+            detail = f"{node} is {abs(skew_s):.1f} s {'ahead of' if skew_s > 0 else 'behind'} {middle}"
+            yield Note("error" if certain_s > SKEW_ERROR_S else "warning", detail, "Fix time synchronization (NTP).")
+    yield Note("ok", f"No skew above {SKEW_WARNING_S:g} s was measured")
+
+
+def check_disk(facts: Facts) -> Iterator[Note]:
+    remedy = "Free disk space, or keep fewer runs and logs (--keep-days, --log-mib)."
+    free = {
+        node: item["disk_free_bytes"] for node, item in facts.statuses.items() if item["disk_free_bytes"] is not None
+    }
+    low = {node["node"] for status in facts.statuses.values() for node in status["nodes"] if node["disk_low"]}
+    for node in sorted(low):
+        yield Note("error", f"The disk of {node} is nearly full, and the node rejects writes", remedy)
+    for node, free_bytes in free.items():
+        if free_bytes < DISK_WARNING_BYTES and node not in low:
+            yield Note("warning", f"{node} has only {free_bytes // 1024**2} MiB free", remedy)
+    if free:
+        yield Note("ok", f"At least {min(free.values()) / 1024**3:.1f} GiB is free on each responding node")
+    yield Note("skipped", "Free space has not been measured yet")
+
+
+def check_certificates(facts: Facts) -> Iterator[Note]:
+    remedy = "Replace the file. No restart is needed."
+    for node, report in facts.reports.items():
+        for setting, expires_s in report["certificates"].items():
+            if expires_s <= report["clock_s"]:
+                yield Note("error", f"The {setting} of {node} expired on {_date(expires_s)}", remedy)
+            elif expires_s - report["clock_s"] < CERTIFICATE_WARNING_S:
+                yield Note("warning", f"The {setting} of {node} expires on {_date(expires_s)}", remedy)
+    times_s = [expires_s for report in facts.reports.values() for expires_s in report["certificates"].values()]
+    yield Note("ok", f"The first certificate expires on {_date(min(times_s))}" if times_s else "TLS is not in use")
+
+
+def check_pause(facts: Facts) -> Iterator[Note]:
+    if facts.status["pause"] is not None:
+        yield Note("warning", describe_pause(facts.status["pause"]), f"No job runs. See {RUNBOOKS}/pause.md.")
+    yield Note("ok", "The cluster is not paused")
+
+
+def check_jobs(facts: Facts) -> Iterator[Note]:
+    if (jobs := facts.jobs) is None:
+        yield Note("warning" if facts.has_quorum else "skipped", facts.jobs_error)
+        return
+    scope = f"{jobs['checked']:,} job{'' if jobs['checked'] == 1 else 's'}"
+    if jobs["next_cursor"] is not None:
+        scope = f"the first {jobs['checked']:,} of {jobs['total']:,} jobs (--jobs-max)"
+    remedy = "Start a node with those tags or target types, grant the target type to the team, or change the job."
+    if jobs["unrunnable"]:
+        yield Note("error", f"No node can run {jobs['unrunnable']:,} of {scope}", remedy)
+    if jobs["queued_runs"]:
+        yield Note("error", f"Queued runs that no node can run: {jobs['queued_runs']:,}", remedy)
+    for job in jobs["examples"][: PROBLEMS_SHOWN_MAX - 2]:
+        yield Note("error", f"{job['team']}/{job['name']}: {job['reason']}", remedy)
+    yield Note("ok", f"No problem found in {scope}")
+
+
+CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
+    "api": check_api,
+    "quorum": check_quorum,
+    "nodes": check_nodes,
+    "raft": check_raft,
+    "versions": check_versions,
+    "clocks": check_clocks,
+    "disk": check_disk,
+    "certificates": check_certificates,
+    "pause": check_pause,
+    "jobs": check_jobs,
+}
+
+
+def run_checks(facts: Facts) -> list[Finding]:
+    """Return one finding per check. If no node responded, only the first check can run."""
+    return [
+        _finding(name, list(check(facts)) if facts.reports or name == "api" else [Note("skipped", "No node reported")])
+        for name, check in CHECKS.items()
+    ]
+
+
+def _finding(check: str, notes: list[Note]) -> Finding:
+    problems = [note for result in ("error", "warning") for note in notes if note.result == result]
+    shown = problems[:PROBLEMS_SHOWN_MAX] or notes[:1]
+    more = f"; and {len(problems) - len(shown)} more" if len(problems) > len(shown) else ""
+    return Finding(
+        check=check,
+        result=shown[0].result,
+        detail="; ".join(note.detail.removesuffix(".") for note in shown) + f"{more}.",
+        remedy=" ".join(dict.fromkeys(note.remedy for note in shown if note.remedy)) or None,
+    )
+
+
+def _groups(values: Iterable[tuple[str, object]]) -> list[str]:
+    """Group (node, value) pairs by value, as in ["0.1.0 (n1, n2)", "0.2.0 (n3)"]."""
+    nodes: dict[object, list[str]] = {}
+    for node, value in values:
+        nodes.setdefault(value, []).append(node)
+    return [f"{value} ({', '.join(names)})" for value, names in nodes.items()]
+
+
+def _date(unix_s: float) -> str:
+    return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d %H:%M UTC")

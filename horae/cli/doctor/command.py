@@ -1,0 +1,131 @@
+"""`horae doctor`: collect the facts, run the checks and report the results."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+import click
+
+from horae.cli.doctor.checks import Facts, Finding, run_checks
+from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed
+from horae.cli.support.connection import current_tls, current_token, server_option
+from horae.cli.support.output import Json, output_option, show, table
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client, ClientError
+
+REQUEST_TIMEOUT_S = 20.0
+JOBS_DEFAULT = 100_000
+"""Jobs that are checked by default: ten requests."""
+EXIT_WARNING = 4
+NO_QUORUM_HINT = (
+    "Start the members that are down. To inspect a node that was restarted without a quorum, set HORAE_TOKEN to the "
+    "output of `horae token bootstrap`."
+)
+
+
+@click.command()
+@click.option(
+    "--jobs-max",
+    type=click.IntRange(1),
+    default=JOBS_DEFAULT,
+    show_default=True,
+    help="Stop looking for jobs that no node can run after about this many jobs.",
+)
+@server_option
+@output_option
+def doctor(server: str, output: str | None, jobs_max: int) -> None:
+    """Check the cluster's health and suggest remedies.
+
+    Every --server address is contacted, and asked to contact all other nodes. The command changes nothing and works
+    without a quorum. It needs a viewer token that is not limited to a team.
+
+    \b
+    Exit codes:
+      0  all checks passed
+      1  a check found an error
+      3  cluster unreachable or without quorum
+      4  warnings, but no errors
+
+    \b
+    Examples:
+      horae doctor
+      horae doctor --server 10.0.0.1:8101,10.0.0.2:8101 -o json
+    """
+    import asyncio
+
+    from httpapi.client.client import BadAddress, BadHeader
+
+    try:
+        facts = asyncio.run(_collect(server, current_token()[0], current_tls(), jobs_max))
+    except (BadAddress, BadHeader) as error:
+        raise click.UsageError(str(error)) from None
+    findings = run_checks(facts)
+    results = {finding.result for finding in findings}
+    worst = next((result for result in ("error", "warning") if result in results), "ok")
+    show({"result": worst, "checks": [asdict(finding) for finding in findings]}, output, lambda _: _as_text(findings))
+    if not facts.has_quorum and not (facts.was_refused and not facts.reports):
+        raise SystemExit(ClusterUnavailable.exit_code)
+    raise SystemExit({"ok": 0, "warning": EXIT_WARNING, "error": CommandFailed.exit_code}[worst])
+
+
+def _as_text(findings: Sequence[Finding]) -> str:
+    rows = [(item.result, item.check, f"{item.detail} {item.remedy or ''}") for item in findings]
+    return table(("RESULT", "CHECK", "DETAIL"), rows, truncate=False)
+
+
+async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, jobs_max: int) -> Facts:
+    """Ask every address for the diagnostics, and a node with a quorum for the jobs that no node can run."""
+    import asyncio
+
+    from httpapi.client.client import Client, ClientError, NoQuorum, Refused
+    from httpapi.client.transport import parse_addresses
+
+    def connect(address: str) -> Client:
+        return Client(address, token=token, tls=tls, timeout_s=REQUEST_TIMEOUT_S)
+
+    facts = Facts()
+
+    async def ask(address: str) -> None:
+        async with connect(address) as client:
+            try:
+                facts.diagnostics[address] = await client.diagnostics()
+            except ClientError as error:
+                facts.was_refused |= isinstance(error, Refused) and not isinstance(error, NoQuorum)
+                message = f"{address}: {error}" if isinstance(error, Refused) else str(error)
+                facts.server_errors[message] = _remedy_for(error)
+
+    await asyncio.gather(*map(ask, parse_addresses(server)))
+    usable = [
+        address for address, item in facts.diagnostics.items() if item["reports"][item["node"]]["status"]["quorum"]
+    ]
+    if usable:
+        async with connect(",".join(usable)) as client:
+            try:
+                facts.jobs = await _check_jobs(client, jobs_max)
+            except ClientError as error:
+                facts.jobs_error = str(error)
+    return facts
+
+
+async def _check_jobs(client: Client, jobs_max: int) -> Json:
+    total = await client.unrunnable_jobs()
+    while total["next_cursor"] is not None and total["checked"] < jobs_max:
+        page = await client.unrunnable_jobs(cursor=total["next_cursor"])
+        total = page | {name: total[name] + page[name] for name in ("checked", "unrunnable", "examples")}
+    return total
+
+
+def _remedy_for(error: ClientError) -> str:
+    from httpapi.client.client import NoQuorum, Refused, Unreachable
+
+    if isinstance(error, Unreachable) and error.certificate_rejected:
+        return f"Renew the certificate if it has expired or names another host. Otherwise: {CA_HINT}"
+    if isinstance(error, NoQuorum):
+        return NO_QUORUM_HINT
+    if isinstance(error, Refused) and error.status in (401, 403):
+        return f"Set HORAE_TOKEN to a viewer token without a team. {TOKEN_HINT}"
+    return "Check the address, and that the node is running. Pass other nodes' addresses with --server."
