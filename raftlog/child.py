@@ -20,8 +20,6 @@ START_TIMEOUT_S: Final = 60.0
 """Time allowed for opening the log. It normally takes under a second, but can be slow on a busy disk."""
 STOP_TIMEOUT_S: Final = 5.0
 """Time between closing the socket and killing the child: enough for one tick and its commit."""
-CORRUPTION_SIGNALS: Final = frozenset({signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT})
-"""Signals caused by reading a truncated, corrupt or unreadable memory-mapped file."""
 
 
 async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
@@ -94,9 +92,4 @@ async def _stop(process: asyncio.subprocess.Process, *, timeout_s: float = 0.0) 
 
 
 def _described(code: int) -> str:
-    if code >= 0:
-        return f"exit code {code}"
-    name = signal.Signals(-code).name
-    if -code in CORRUPTION_SIGNALS:
-        return f"killed by {name}: its database file is corrupt or the disk is unreadable"
-    return f"killed by {name}"
+    return f"exit code {code}" if code >= 0 else f"killed by {signal.Signals(-code).name}"

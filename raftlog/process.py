@@ -11,7 +11,7 @@ import selectors
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,7 +27,9 @@ from raftlog.ipc.server import LogServer
 from raftlog.parent_death import die_with_parent
 from raftlog.replica.disk_pressure import DiskGauge, DiskLimits, DiskMonitor
 from raftlog.replica.node import RaftNode
-from raftlog.storage.corruption import describe_storage_error
+from raftlog.storage.corruption import ErrorTypes, corruption_message, damage_reason, describe_storage_error
+from raftlog.storage.crash_handler import on_database_crash
+from raftlog.storage.damage import DATABASE_NAME, pending_damage, report_damage, select_database
 from raftlog.storage.disk import LmdbDisk
 from raftlog.transport.auth import Credentials
 from raftlog.transport.peers import PeerInput, Peers
@@ -35,8 +37,6 @@ from raftlog.transport.tls import RaftTls, RaftTlsFiles
 
 logger = logging.getLogger(__name__)
 
-DATABASE_NAME: Final = "db"
-"""The LMDB directory within the data directory."""
 LOCK_NAME: Final = "lock"
 STDOUT: Final = 1
 READY: Final = b"ready"
@@ -46,10 +46,12 @@ START_FAILED: Final = b"refused: "
 EXIT_DONE: Final = 0
 EXIT_START_FAILED: Final = 3
 """Startup failed. The reason is logged and written to standard output. A restart alone will not help."""
+EXIT_DAMAGED: Final = 65
+"""The database is damaged, and the data directory records that. The next start rebuilds it from the peers."""
 EXIT_FATAL: Final = 70
 """The loop failed and the tick was not committed. A restart resumes from the last commit."""
 EXIT_STORAGE: Final = 74
-"""The disk is full, failing or corrupt, and the tick was not committed. Restart after fixing the disk."""
+"""The disk is full or failing, and the tick was not committed. Restart after fixing the disk."""
 EXIT_UNSUPPORTED_VERSION: Final = 78
 """This release does not support the cluster version, and the tick was not committed. Restart with one that does."""
 
@@ -77,6 +79,8 @@ class RaftProcessSettings:
     disk_limits: DiskLimits = field(default_factory=DiskLimits)
     tls: RaftTlsFiles | None = None
     """None for unencrypted peer connections. TLS must be enabled on all nodes or none."""
+    damage_errors: ErrorTypes = ()
+    """The errors with which the applier reports that its state is damaged."""
     parent: int | None = None
     """The PID of the node process, which might exit before this process has started. None means the current parent."""
 
@@ -112,11 +116,15 @@ def run_raft_process(
     """
     _ignore_termination_signals()
     die_with_parent(os.getppid() if settings.parent is None else settings.parent)
+    on_database_crash(settings.data_dir, lambda reason: _report_damage(settings, reason))
     try:
         with ExitStack() as stack:
             try:
                 driver = _started(settings, applier_factory, monotonic, stack)
-            except (LogStartError, LogCorrupted, ValueError, OSError, lmdb.Error) as error:
+            except (LogStartError, LogCorrupted, ValueError, OSError, lmdb.Error, *settings.damage_errors) as error:
+                if (reason := damage_reason(error, settings.damage_errors)) is not None:
+                    _notify_parent(START_FAILED + _report_damage(settings, reason).encode())
+                    return EXIT_DAMAGED
                 return reject_start(describe_storage_error(error, database_path(settings.data_dir)) or str(error))
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
@@ -134,11 +142,12 @@ def _started(
     """Open all components and register them on `stack`, which closes them in reverse order."""
     selector = stack.enter_context(selectors.DefaultSelector())
     stack.enter_context(data_dir_locked(settings.data_dir))
-    disk = LmdbDisk(database_path(settings.data_dir))
+    damage = pending_damage(settings.data_dir)
+    disk = LmdbDisk(select_database(settings.data_dir))
     stack.callback(disk.close)
     applier = applier_factory(disk.environment)
     node = RaftNode(
-        identity=settings.identity,
+        identity=settings.identity if damage is None else replace(settings.identity, bootstrap=False, damage=damage),
         config=settings.raft,
         disk=disk,
         applier=applier,
@@ -205,8 +214,22 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
+def _report_damage(settings: RaftProcessSettings, reason: str) -> str:
+    """Log and record that the database is damaged, and return the message."""
+    message = corruption_message(database_path(settings.data_dir), " ".join(reason.split()))
+    logger.error("Raft process of %s is exiting: %s", settings.node, message)
+    try:
+        report_damage(settings.data_dir, reason)
+    except OSError as error:
+        logger.critical("cannot start a rebuild in %s: %s", settings.data_dir, error.strerror)
+    return message
+
+
 def _broken(settings: RaftProcessSettings, error: Exception) -> int:
     """Log a fatal error from the loop and return the exit code."""
+    if (reason := damage_reason(error, settings.damage_errors)) is not None:
+        _report_damage(settings, reason)
+        return EXIT_DAMAGED
     description = describe_storage_error(error, database_path(settings.data_dir))
     if description is not None:
         logger.critical("Raft process of %s is exiting: %s", settings.node, description)

@@ -26,6 +26,7 @@ from raftlog.transport.tls import RaftTlsFiles
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
+from statemachine.store.errors import CorruptState
 
 GC_THRESHOLDS = (50_000, 20, 100)
 """Garbage collector thresholds for the node process and the Raft process.
@@ -99,6 +100,7 @@ def main(text: str) -> int:
         bootstrap=settings.bootstrap,
         raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
+        damage_errors=(CorruptState,),
         parent=settings.parent,
     )
     return run_raft_process(

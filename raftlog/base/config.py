@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from raftlog.base.interface import Damage
+
 MIB = 1024 * 1024
 
 
@@ -19,6 +21,10 @@ class RaftConfig:
     election_max_s: float = 1.2
     leader_fallback_s: float = 1.5
     """A leader steps down when no quorum has responded for this long (check quorum)."""
+    startup_wait_s: float = 1.2
+    """After a restart, a node waits this long for all members to confirm its history before it votes. A new database
+    waits this long before it starts to join, so that a lost vote has expired. Keep it at least `election_max_s`.
+    """
     connection_timeout_s: float = 4.0
     """A connection that receives nothing for this long is closed."""
     retry_s: float = 0.7
@@ -187,6 +193,8 @@ class Identity:
     """
     learner: bool = False
     """True for a node that replicates the log and proposes, but never votes, campaigns or counts toward a quorum."""
+    damage: Damage | None = None
+    """The reason why this node is rebuilding its database, which it reports to its peers."""
 
     def validate(self) -> None:
         """Raise ValueError if the fields are inconsistent."""

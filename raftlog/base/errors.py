@@ -64,7 +64,7 @@ class MessageRejected(LogError):
 
 
 class LogCorrupted(LogError):
-    """Data read from disk differs from what was written. The process must exit."""
+    """Data read from disk differs from what was written. The process must exit, and the node rebuilds itself."""
 
     definite = False
 

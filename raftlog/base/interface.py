@@ -6,7 +6,7 @@ supplied by the caller interprets the bytes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
 from typing import Any, NamedTuple, Protocol
@@ -18,6 +18,8 @@ Transaction = Any
 
 EVERY_NODE = "*"
 """The event topic that every node receives. Any other topic is a node ID."""
+REASON_LENGTH_MAX = 300
+"""Maximum characters in `Damage.reason`."""
 
 
 class Role(StrEnum):
@@ -143,6 +145,13 @@ class Applier(Protocol):
         ...
 
 
+class Damage(NamedTuple):
+    """The detection of a damaged database: its wall-clock time and a one-line reason."""
+
+    at_ms: int
+    reason: str
+
+
 class LogStatus(Struct, frozen=True, kw_only=True):
     """This node's view of the cluster. It may be stale as soon as it is read."""
 
@@ -182,6 +191,11 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """True if client writes are rejected because this node, or too many members, is low on disk space."""
     peer_errors: dict[str, str | None] = {}
     """Why each peer is not connected, or None for a peer that is. A learner is listed only while it is connected."""
+||||||| base
+    joined: bool = True
+    """False until a node with a new database has caught up and may vote."""
+    damaged_peers: Mapping[str, Damage] = {}
+    """The connected nodes that are rebuilding a damaged database."""
 
 
 EventListener = Callable[[int, Sequence[bytes]], None]

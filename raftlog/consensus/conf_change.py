@@ -144,7 +144,7 @@ class ConfChanges(Snapshots):
         A worker that uses a member's ID must not count. It never campaigns, so entries committed with its help could
         leave the cluster without an electable node.
         """
-        return self._joining.has_joined() and not (self._is_learner and self._node in self._members)
+        return self._may_vote() and not (self._is_learner and self._node in self._members)
 
     # Tick.
 

@@ -73,6 +73,8 @@ class Core(ConfChanges):
             outbox=outbox,
         )
         self._SyncObj__raftLastApplied = applied_index
+        if applied_index:
+            self._joining.applied(journal.entry(applied_index)[2], applied_index)
         self.committed()
         self.last_commit_s = 0.0
 
@@ -85,6 +87,10 @@ class Core(ConfChanges):
 
     def join_as_founder(self) -> None:
         self._joining.found()
+
+    def has_caught_up(self) -> bool:
+        """Return True once this node has applied every entry that could have been committed before it started."""
+        return self._joining.has_caught_up or self.has_applied_own_term()
 
     def has_backlog(self) -> bool:
         """Return True if another tick has work to do even without input."""
@@ -207,6 +213,8 @@ class Core(ConfChanges):
     def _update_progress(self, node: PeerNode, message: Message) -> None:
         follower = self._followers[node.id]
         follower.echoed(message["seq"], joined=message["joined"])
+        if not message["joined"]:
+            self._forget_acknowledgements(node, message["next_node_idx"])
         reset = is_actionable_rejection(follower, message)
         before = self._SyncObj__raftNextIndex[node]
         self._delegate(node, message | {"reset": reset})
@@ -215,6 +223,10 @@ class Core(ConfChanges):
             follower.clear_in_flight()
         else:
             self._SyncObj__raftNextIndex[node] = guards.next_index_after_ack(self._SyncObj__raftNextIndex[node], before)
+
+    def _forget_acknowledgements(self, node: PeerNode, next_index: int) -> None:
+        """Lower the match index of a follower that may have lost its disk ("stale match index")."""
+        self._SyncObj__raftMatchIndex[node] = min(self._SyncObj__raftMatchIndex[node], next_index - 1)
 
     def _SyncObj__sendNextNodeIdx(  # noqa: N802
         self,

@@ -101,6 +101,10 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         self._leader_transfer = LeaderTransfer()
         self._forced_campaign = False
         self._heard_leader_at = -inf
+        self._candidacy_ends_at = -inf
+        has_history = journal.getCurrentTerm() > 0 and len(self._members) > 1
+        self.abstains_until = self._clock() + config.startup_wait_s if has_history else -inf
+        """Until this time, the node does not vote or count: a peer may yet report that its disk was rolled back."""
         self._is_learner = identity.learner
         self._peers = [PeerNode(peer) for peer in sorted(self._members) if peer != identity.node]
         self._known = {peer.id: peer for peer in self._peers}
@@ -141,11 +145,14 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
     def _responded_since(self, peer: PeerNode, oldest: float) -> bool:
         return bool(self._SyncObj__lastResponseTime.get(peer, -inf) > oldest)
 
+    def _may_vote(self) -> bool:
+        return self._joining.has_joined() and self._clock() >= self.abstains_until
+
     # Campaigning.
 
     def _may_campaign(self) -> bool:
         """Return True if this node is a voter and is connected to a quorum."""
-        if self._is_learner or self._node not in self._members or not self._joining.has_joined():
+        if self._is_learner or self._node not in self._members or not self._may_vote():
             return False
         return 1 + sum(self.is_connected(peer.id) for peer in self._peers) >= self._majority
 
@@ -202,6 +209,8 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         """Change the role. A leader that steps down restarts its election timer, which expired long ago."""
         if self.is_leader() and newState != _LEADER:
             self._SyncObj__raftElectionDeadline = self._clock() + self._SyncObj__generateRaftTimeout()
+        if _ROLES[newState] is Role.CANDIDATE:
+            self._candidacy_ends_at = self._clock() + self._config.election_max_s
         super()._SyncObj__setState(newState)
 
     def _step_down(self, term: int) -> None:
@@ -228,7 +237,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         A request is ignored if this node is still catching up from an empty disk ("wiped-disk vote"), or if it has an
         active leader and the request is not part of a leadership transfer ("disruptive node").
         """
-        if not self._joining.has_joined() or (self._has_active_leader() and not message["transfer"]):
+        if not self._may_vote() or (self._has_active_leader() and not message["transfer"]):
             return
         self._pre_votes.reset()
         self._delegate(node, message)
@@ -236,7 +245,13 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
     def _is_voter(self, voter: PeerNode) -> bool:
         return voter.id in self._members
 
+    def _has_candidacy_expired(self) -> bool:
+        """Return True if votes no longer count, because a voter may have lost its disk and may vote again."""
+        return self._clock() > self._candidacy_ends_at
+
     def _on_vote(self, node: PeerNode, message: Message) -> None:
+        if self._has_candidacy_expired():
+            return
         if self._is_voter(node) and message["term"] == self.term() and self._votes.is_first(message["term"], node.id):
             self._delegate(node, message)
 
@@ -245,7 +260,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         self._outbox.put(node.id, response | {"granted": self._would_vote(message)})
 
     def _would_vote(self, message: Message) -> bool:
-        if not self._joining.has_joined() or self._has_active_leader() or message["term"] < self.term():
+        if not self._may_vote() or self._has_active_leader() or message["term"] < self.term():
             return False
         return (message["last_log_term"], message["last_log_index"]) >= self._last_entry()
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRejected
-from raftlog.base.interface import Proposal
+from raftlog.base.interface import REASON_LENGTH_MAX, Proposal
 from raftlog.base.members import decode_change, is_members
 from raftlog.base.wire import Message
 from raftlog.storage.entry_codec import NO_OP, REGULAR
@@ -33,6 +33,8 @@ _NUMBERS: Final[dict[str, tuple[str, ...]]] = {
     "snapshot_chunk": ("term", "snapshot", "chunk"),
     "snapshot_answer": ("term", "snapshot", "chunk", "next_index"),
     "members": (),
+    "hello": (),
+    "position": (),
     "propose": (),
     "result": ("incarnation", "seq"),
     "barrier": ("id",),
@@ -144,6 +146,26 @@ def _check_snapshot_response(message: Message, config: RaftConfig) -> None:
         raise MessageRejected("snapshot_answer: ready must be a boolean")
 
 
+def _check_hello(message: Message, config: RaftConfig) -> None:
+    match message:
+        case {"seen": seen, "damage": None} if seen is None or _is_position(seen):
+            return
+        case {"seen": seen, "damage": [int(at_ms), str(reason)]} if seen is None or _is_position(seen):
+            if 0 <= at_ms <= NUMBER_MAX and len(reason) <= REASON_LENGTH_MAX:
+                return
+    raise MessageRejected("hello: seen must be nil or a position, and damage nil or a time and a short reason")
+
+
+def _check_position(message: Message, config: RaftConfig) -> None:
+    if not _is_position(message.get("position")):
+        raise MessageRejected("position: expected three non-negative 64-bit integers")
+
+
+def _is_position(value: Any) -> bool:
+    is_triple = isinstance(value, list | tuple) and len(value) == 3
+    return is_triple and all(type(number) is int and 0 <= number <= NUMBER_MAX for number in value)
+
+
 _CONTENTS: Final[dict[str, Callable[[Message, RaftConfig], None]]] = {
     "append_entries": _check_append,
     "next_node_idx": _check_append_response,
@@ -153,6 +175,8 @@ _CONTENTS: Final[dict[str, Callable[[Message, RaftConfig], None]]] = {
     "snapshot_chunk": _check_chunk,
     "snapshot_answer": _check_snapshot_response,
     "members": _check_members,
+    "hello": _check_hello,
+    "position": _check_position,
     "propose": _check_propose,
     "result": _check_result,
 }

@@ -12,6 +12,7 @@ from raftlog.base.wire import Message
 IMMEDIATE: Final = frozenset(
     {
         *("append_entries", "pre_vote", "pre_vote_answer", "timeout_now", "propose", "barrier", "barrier_result"),
+        "hello",
         *("snapshot_offer", "snapshot_chunk", "members", "cluster"),
     }
 )

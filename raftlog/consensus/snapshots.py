@@ -58,8 +58,9 @@ class Snapshots(Elections):
         self._snapshots_in = SnapshotReceiver(disk=disk, meta=meta, applier=applier)
         self.snapshots_received = 0
         self.durable_applied_index = 0
+        joining = Joining(meta, context.clock, config.startup_wait_s)
         super().__init__(
-            identity=identity, config=config, context=context, journal=journal, joining=Joining(meta), outbox=outbox
+            identity=identity, config=config, context=context, journal=journal, joining=joining, outbox=outbox
         )
 
     # Queries.

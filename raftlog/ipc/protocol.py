@@ -25,7 +25,7 @@ from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from raftlog.base.interface import LogStatus, Role
+from raftlog.base.interface import Damage, LogStatus, Role
 from raftlog.base.wire import WireError, unpack
 
 VERSION: Final = 1
@@ -70,4 +70,5 @@ def packable(status: LogStatus) -> dict[str, Any]:
 
 def status_from(content: dict[str, Any]) -> LogStatus:
     tuples = {name: tuple(content[name]) for name in ("members", "low_disks")}
-    return LogStatus(**{**content, "role": Role(content["role"]), **tuples})
+    damaged = {node: Damage(*damage) for node, damage in content["damaged_peers"].items()}
+    return LogStatus(**{**content, "role": Role(content["role"]), "damaged_peers": damaged, **tuples})

@@ -41,6 +41,7 @@ from raftlog.replica import founding
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
 from raftlog.replica.read_index import LeaderReads, LocalReads
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
+from raftlog.replica.rollback import RollbackDetector, rolled_back
 from raftlog.storage.disk import Disk
 from raftlog.storage.entry_codec import Entry
 from raftlog.storage.envelope import proposal_in
@@ -166,6 +167,18 @@ class RaftNode:
         self._journal.membership.open(self._identity)
         self._meta = meta
         self._needs_incarnation = not meta.joined()
+        self._may_reuse_incarnation = meta.joined() and self._incarnation > 1
+        """True until the state shows that this incarnation is new. Until then, proposals are not sent."""
+        self._rollback = RollbackDetector(
+            identity=self._identity,
+            config=self._config,
+            meta=meta,
+            outbox=self._outbox,
+            clock=self._clock,
+            random=random,
+        )
+        if meta.joined():
+            self._rollback.start(self._incarnation)
         self._context = LibraryContext(clock=self._clock, random=random, journal=self._journal)
         with self._context:
             return Core(
@@ -213,6 +226,7 @@ class RaftNode:
             self._founding.forget(peer)
             if (greeting := self._founding.message(self._core.term())) is not None:
                 self._outbox.put(peer, greeting)
+            self._rollback.connected(peer)
             self._core.peer_connected(peer)
             return number
 
@@ -221,6 +235,7 @@ class RaftNode:
         with self._call_guard:
             if self._connections.close(peer, connection):
                 self._founding.forget(peer)
+                self._rollback.disconnected(peer)
                 self._core.peer_disconnected(peer)
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
@@ -287,12 +302,14 @@ class RaftNode:
                 raise LogFatalError("step() was called before the previous step was committed")
             self._stepped = True
             self._announce_cluster()
+            self._verify_incarnation()
             self._route_own()
             self._core.tick()
             self._maybe_renew_incarnation()
             self._run_leader_work()
             self._core.send_snapshots()
             self._core.flush_responses()
+            self._rollback.step(self._journal.promises(), self._journal.membership.members)
             return self._take_ready()
 
     def commit(self) -> None:
@@ -313,7 +330,8 @@ class RaftNode:
             return now
         routed = inf
         if self._route() is not None:
-            routed = min(self._proposals.next_deadline(), self._reads.next_deadline())
+            is_held = self._may_reuse_incarnation and not self._core.has_caught_up()
+            routed = min(inf if is_held else self._proposals.next_deadline(), self._reads.next_deadline())
         timer = self._core.next_deadline() + TIMER_SLACK_S
         return max(now, min(now + self._config.tick_wait_max_s, routed, timer))
 
@@ -345,9 +363,22 @@ class RaftNode:
         """
         if self._needs_incarnation and self._meta.joined():
             used = self._applier.incarnation_of(self._disk.transaction, self._identity.node)
+            used = max(used, self._rollback.incarnation_seen)
             self._incarnation = self._meta.next_incarnation(least=used + INCARNATIONS_SKIPPED)
             self._reads.start(self._incarnation)
+            self._rollback.start(self._incarnation)
             self._needs_incarnation = False
+
+    def _verify_incarnation(self) -> None:
+        """Raise LogCorrupted if the cluster has already applied proposals of this incarnation or a later one.
+
+        New proposals would be taken for duplicates of those, and would get their stored replies.
+        """
+        if self._may_reuse_incarnation and self._core.has_caught_up():
+            used = self._applier.incarnation_of(self._disk.transaction, self._identity.node)
+            if used >= self._incarnation:
+                raise rolled_back(f"it is at incarnation {self._incarnation}, but the cluster has seen {used}")
+            self._may_reuse_incarnation = False
 
     # Routing of proposals and read index requests.
 
@@ -363,7 +394,7 @@ class RaftNode:
         if route is None:
             return
         now = self._clock()
-        for pending in self._proposals.take_due(now, route):
+        for pending in () if self._may_reuse_incarnation else self._proposals.take_due(now, route):
             if self._core.is_leader():
                 self._leader_proposals.offer(self._identity.node, pending.proposal_id, pending.envelope)
             else:
@@ -401,6 +432,14 @@ class RaftNode:
 
     def _receive_consensus(self, peer: str, message: Message) -> None:
         self._core.receive(peer, message)
+
+    def _receive_hello(self, peer: str, message: Message) -> None:
+        self._rollback.on_hello(peer, message)
+        if all(map(self._rollback.has_verified, self._journal.membership.members.keys() - {self._identity.node})):
+            self._core.abstains_until = -inf
+
+    def _receive_position(self, peer: str, message: Message) -> None:
+        self._rollback.on_position(peer, message)
 
     def _receive_propose(self, peer: str, message: Message) -> None:
         if self._core.is_leader():
@@ -456,6 +495,7 @@ class RaftNode:
         immediate, held = self._outbox.take()
         previous, self._status = self._status, self._current_status()
         status_changed = _key_fields(previous) != _key_fields(self._status)
+        status_changed |= (previous.joined, previous.damaged_peers) != (self._status.joined, self._status.damaged_peers)
         if status_changed:
             _log_election_events(previous, self._status)
         results, self._results = self._results, []
@@ -489,10 +529,14 @@ class RaftNode:
             log_bytes=self._core.log_bytes(),
             snapshots_sent=self._core.snapshots_out.installed,
             snapshots_received=self._core.snapshots_received,
+            joined=not self._needs_incarnation,
+            damaged_peers=dict(self._rollback.damaged_peers),
         )
 
 
 _RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
+    "hello": RaftNode._receive_hello,
+    "position": RaftNode._receive_position,
     "propose": RaftNode._receive_propose,
     "result": RaftNode._receive_result,
     "barrier": RaftNode._receive_read_request,

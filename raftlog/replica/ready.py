@@ -20,6 +20,8 @@ Messages are dicts of msgpack values. Fields are integers in [0, 2**63) unless n
     barrier_result   id, index                                 The leader's response to it.
     members          members                                   The sender's view of the membership.
     cluster          the fields of `Store`                     The sender's cluster and store; see founding.py.
+    hello            seen: position or None, damage: [at_ms, reason] or None    Opens a connection; see rollback.py.
+    position         position: [incarnation, start_id, writes]                  The sender's durable progress.
     disk             low: bool                                 The sender's disk pressure; see disk_pressure.py.
 
 `members` and `founders` (the initial members) map node IDs to addresses.

@@ -23,11 +23,10 @@ LOCKS_BYTES: Final = 32 * 1024
 FULL_BELOW_BYTES: Final = 1024 * 1024
 """An I/O error with less than this free is treated as a full disk, because LMDB reports a short write as EIO."""
 
-REJOIN: Final = (
-    "rejoin this machine with an empty data directory, a new node ID and no --bootstrap, or restore the whole cluster "
-    "from a backup"
-)
+REJOIN: Final = "start this node with an empty data directory, and it will copy the data from its peers"
 FREE_SPACE: Final = "free some space and restart this node; no acknowledged data was lost"
+
+ErrorTypes = tuple[type[Exception], ...]
 
 _CORRUPTION_ERRORS = (
     LogCorrupted,
@@ -42,10 +41,12 @@ it. `check_catalog` detects the corruption that causes it.
 _DATABASE_RECORD = struct.Struct("=4xH42x")
 """LMDB's `MDB_db`, which describes a named database. Only the flags are unpacked."""
 _FULL = (errno.ENOSPC, errno.EDQUOT)
+_UNREADABLE = (errno.EIO, errno.EBADMSG)
+_HEADER_BYTES = 8192
 
 
 def check_files(database: Path) -> None:
-    """Check the files before LMDB opens them. Raises LogStartError or OSError."""
+    """Check the files before LMDB opens them. Raises LogStartError, LogCorrupted or OSError."""
     data, locks = database / DATA_NAME, database / LOCKS_NAME
     for path in (database, data, locks):
         if path.exists() and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
@@ -53,9 +54,21 @@ def check_files(database: Path) -> None:
                 f"{path} (owned by user {path.stat().st_uid}) is not readable and writable by user {os.geteuid()}, or "
                 "its file system is read-only; change the owner or remount it read-write"
             )
-    if data.exists() and data.stat().st_size == 0:
-        raise LogStartError(corruption_message(database, f"{DATA_NAME} is empty"))
+    if data.exists():
+        _check_header(data)
     _preallocate_locks(locks)
+
+
+def _check_header(data: Path) -> None:
+    try:
+        with data.open("rb") as file:
+            header = file.read(_HEADER_BYTES)
+    except OSError as error:
+        if error.errno not in _UNREADABLE:
+            raise
+        raise LogCorrupted(f"{DATA_NAME} is unreadable: {error.strerror}") from error
+    if not header:
+        raise LogCorrupted(f"{DATA_NAME} is empty")
 
 
 def _preallocate_locks(locks: Path) -> None:
@@ -70,11 +83,11 @@ def _preallocate_locks(locks: Path) -> None:
 
 
 def check_length(database: Path, environment: Any) -> None:
-    """Raise LogStartError if the data file is truncated. Call this before any read, which could crash the process."""
+    """Raise LogCorrupted if the data file is truncated. Call this before any read, which could crash the process."""
     needed = (environment.info()["last_pgno"] + 1) * environment.stat()["psize"]
     length = (database / DATA_NAME).stat().st_size
     if length < needed:
-        raise LogStartError(corruption_message(database, f"{DATA_NAME} is truncated: {length} of {needed} bytes"))
+        raise LogCorrupted(f"{DATA_NAME} is truncated: {length} of {needed} bytes")
 
 
 def check_catalog(environment: Any) -> None:
@@ -88,8 +101,19 @@ def check_catalog(environment: Any) -> None:
                 raise LogCorrupted(f"LMDB's catalog entry for database {name[:64]!r} is invalid")
 
 
+def damage_reason(error: BaseException, also: ErrorTypes = ()) -> str | None:
+    """Return the reason if the error, one of its causes or a member of its group shows that the database is damaged.
+
+    `also` lists the errors with which the state machine reports damage. A bug or a full disk returns None.
+    """
+    if isinstance(error, (*_CORRUPTION_ERRORS, *also)):
+        return str(error)
+    related = [*(error.exceptions if isinstance(error, BaseExceptionGroup) else ()), error.__cause__]
+    return next(filter(None, (damage_reason(other, also) for other in related if other is not None)), None)
+
+
 def corruption_message(database: Path, reason: str) -> str:
-    return f"the data in {database} is corrupt ({reason}); move it away and {REJOIN}"
+    return f"the data in {database} is corrupt ({reason})"
 
 
 def describe_storage_error(error: BaseException, database: Path) -> str | None:
@@ -101,7 +125,7 @@ def describe_storage_error(error: BaseException, database: Path) -> str | None:
     number = error.errno if isinstance(error, OSError) else getattr(error, "code", None)
     if not isinstance(error, lmdb.Error | OSError) or number is None:
         return None
-    if number in _FULL or (number == errno.EIO and _is_full(database)):
+    if number in _FULL or (number == errno.EIO and is_disk_full(database)):
         return f"the disk under {database} is full ({error}); {FREE_SPACE}"
     if number == errno.EIO:
         return f"I/O error on the disk under {database} ({error}); check the kernel log; if the disk failed, {REJOIN}"
@@ -112,7 +136,7 @@ def describe_storage_error(error: BaseException, database: Path) -> str | None:
     return None
 
 
-def _is_full(database: Path) -> bool:
+def is_disk_full(database: Path) -> bool:
     try:
         system = os.statvfs(database)
     except OSError:

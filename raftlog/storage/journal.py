@@ -71,6 +71,10 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     def last_index(self) -> int:
         return self._last[1]
 
+    def promises(self) -> tuple[object, ...]:
+        """Return a value that changes with the term, the vote or the last entry."""
+        return self._term, self._vote, self._last[1], self._last[2]
+
     def disk_bytes(self) -> int:
         """Return the size of the log on disk, in bytes of whole pages."""
         stat = self._disk.transaction.stat(self._database)
@@ -97,8 +101,10 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def checked(self, applied_index: int) -> int:
         """Return `applied_index` if it lies within the log. Raises LogCorrupted if the state and log do not match."""
-        if applied_index > min(self.last_index, self._commit_index):
+        if applied_index > self.last_index:
             raise LogCorrupted(f"the state is at index {applied_index}, but the log ends at {self.last_index}")
+        if applied_index > self._commit_index:
+            raise LogCorrupted(f"the state is at index {applied_index}, but the commit index is {self._commit_index}")
         if applied_index < self.first_index and self.first_index > 1:
             raise LogCorrupted(f"the state is at index {applied_index}, but the log starts at {self.first_index}")
         return applied_index

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import lmdb
-import msgpack
 
 from raftlog.base.interface import Proposal
 from raftlog.storage import entry_codec
 from raftlog.storage.disk import DATABASES_MAX, MAP_BYTES, READERS_MAX
 from raftlog.storage.envelope import proposal_in
+from raftlog.storage.meta import decode_value
 
 _KEY = struct.Struct(">Q")
 
@@ -72,7 +72,7 @@ class LogReader:
             with transaction.cursor(db=self._log) as cursor:
                 first = _KEY.unpack(cursor.key())[0] if cursor.first() else 0
                 last = _KEY.unpack(cursor.key())[0] if cursor.last() else 0
-                commit = min(0 if stored is None else int(msgpack.unpackb(stored)), last)
+                commit = min(0 if stored is None else int(decode_value(b"commit_index", stored)), last)
                 entries: list[LoggedEntry] = []
                 found = cursor.set_range(_KEY.pack(from_index))
                 while found and len(entries) < entries_max and _KEY.unpack(cursor.key())[0] <= commit:

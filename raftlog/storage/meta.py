@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import secrets
+from binascii import crc32
+from collections.abc import Mapping
+from collections.abc import Sequence
 from typing import Any
 
 import msgpack
@@ -12,7 +15,7 @@ from raftlog.base.errors import LogCorrupted, LogStartError
 from raftlog.base.members import Members
 from raftlog.storage.disk import Disk
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 """The storage format version of the `raft/log` and `raft/meta` databases."""
 STORE_ID_BYTES = 8
 
@@ -31,6 +34,28 @@ _TERM_AND_VOTE = b"term_and_vote"
 _COMMIT_INDEX = b"commit_index"
 _JOINED = b"joined"
 _RECEIVING = b"receiving"
+_STARTS = b"starts"
+_WRITES = b"writes"
+_PEER_POSITIONS = b"peer_positions"
+_CHECKSUM_BYTES = 4
+
+
+def encode_value(key: bytes, value: Any) -> bytes:
+    """Return the stored form of a value: msgpack, then a CRC-32 of the key and the msgpack."""
+    packed: bytes = msgpack.packb(value, use_bin_type=True)
+    return packed + _checksum(key, packed)
+
+
+def decode_value(key: bytes, stored: bytes) -> Any:
+    """Decode the value stored under `key`. Raises LogCorrupted if it fails verification."""
+    packed = stored[:-_CHECKSUM_BYTES]
+    if not packed or stored[-_CHECKSUM_BYTES:] != _checksum(key, packed):
+        raise LogCorrupted(f"the Raft metadata record {key[:32]!r} has a checksum mismatch")
+    return msgpack.unpackb(packed, raw=False)
+
+
+def _checksum(key: bytes, packed: bytes) -> bytes:
+    return crc32(packed, crc32(key)).to_bytes(_CHECKSUM_BYTES)
 
 
 class MetaStore:
@@ -115,11 +140,42 @@ class MetaStore:
     def put_member_changes(self, changes: list[tuple[int, Members]]) -> None:
         self._put(_MEMBER_CHANGES, changes)
 
+    def starts(self) -> list[list[int]]:
+        """Return the position at each recent start, oldest first; see `RollbackDetector`."""
+        return list(self._get(_STARTS, ()))
+
+    def put_starts(self, starts: Sequence[Sequence[int]]) -> None:
+        self._put(_STARTS, starts)
+
+    def writes(self) -> int:
+        return int(self._get(_WRITES, 0))
+
+    def put_writes(self, writes: int) -> None:
+        self._put(_WRITES, writes)
+
+    def peer_positions(self) -> dict[str, list[int]]:
+        """Return the last known position of each peer, least recently updated first."""
+        return dict(self._get(_PEER_POSITIONS, ()))
+
+    def put_peer_positions(self, positions: Mapping[str, Sequence[int]]) -> None:
+        self._put(_PEER_POSITIONS, positions)
+
+    def verify(self) -> None:
+        """Raise LogCorrupted unless every record is intact and can be found. A lost one would read as its default."""
+        transaction = self._disk.transaction
+        records = list(transaction.cursor(db=self._database))
+        for key, stored in records:
+            decode_value(key, stored)
+        found = {key for key, stored in records if transaction.get(key, db=self._database) == stored}
+        if not len(found) == len(records) == transaction.stat(self._database)["entries"]:
+            raise LogCorrupted("a Raft metadata record is missing")
+
     def open(self, identity: Identity) -> int:
         """Verify or initialize the store's identity and return the new incarnation. The caller commits.
 
         Raises LogStartError for a store of another format, cluster or node, and LogCorrupted for a damaged one.
         """
+        self.verify()
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:
             if self._get(_NODE, None) is not None or self._get(_CLUSTER, None) is not None:
@@ -164,10 +220,7 @@ class MetaStore:
 
     def _get(self, key: bytes, default: Any) -> Any:
         stored = self._disk.transaction.get(key, db=self._database)
-        try:
-            return default if stored is None else msgpack.unpackb(stored, raw=False)
-        except ValueError as error:
-            raise LogCorrupted(f"cannot decode the stored {key.decode()}") from error
+        return default if stored is None else decode_value(key, stored)
 
     def _put(self, key: bytes, value: Any) -> None:
-        self._disk.transaction.put(key, msgpack.packb(value, use_bin_type=True), db=self._database)
+        self._disk.transaction.put(key, encode_value(key, value), db=self._database)

@@ -6,6 +6,7 @@ import random
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -54,10 +55,11 @@ class Bench:
         cluster_id: str = "bench",
         make_applier: MAKE_APPLIER = ChainApplier,
         started: Iterable[str] | None = None,
+        startup_wait_s: float = 0.0,
     ) -> None:
         self.now = 1000.0
         self.root = root
-        self.config = config or RaftConfig()
+        self.config = replace(config or RaftConfig(), startup_wait_s=startup_wait_s)
         self.bootstrap = bootstrap
         self.cluster_id = cluster_id
         self.make_applier = make_applier
@@ -133,7 +135,11 @@ class Bench:
 
     def _send(self, source: str, messages: Iterable[Any]) -> None:
         for target, message in messages:
-            if (source, target) in self.connections:
+            if (source, target) not in self.connections:
+                continue
+            if message["type"] in ("hello", "position"):  # delivered at once, so that scenarios need not count them
+                self.nodes[target].receive(source, over_the_wire(message), connection=self.connections[source, target])
+            else:
                 self.links[source, target].append(over_the_wire(message))
 
     def deliver(self, source: str, target: str, count: int | None = None) -> list[Message]:
