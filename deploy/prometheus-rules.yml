@@ -31,6 +31,19 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} cannot connect to member {{ $labels.peer }}"
           description: Run `horae doctor` to see the connection error.
+      - alert: HoraeCorruptionAlarm
+        expr: max by (damaged_node) (horae_corruption_alarm{job="horae"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.damaged_node }} found its database damaged"
+          description: The node rebuilds itself. Check its disk and memory, then run `horae cluster alarm clear`.
+      - alert: HoraeRebuildStuck
+        expr: horae_rebuilding{job="horae"} > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} has been rebuilding its database for 15 minutes"
+          description: A rebuild needs a healthy majority and enough disk space. See the node's log.
       - alert: HoraeElections
         expr: max(changes(horae_raft_term{job="horae"}[15m])) > 3
         labels: {severity: warning}

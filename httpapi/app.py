@@ -38,8 +38,9 @@ from httpapi.web.forwarding import PEERS, Peers
 from httpapi.web.proxy import PROXY, ReverseProxy
 from httpapi.web.routing import SCHEDULER
 from httpapi.web.time_slices import SLICES, TimeSlices
+from httpapi.wire.problem import problem_response
 from node.base.config import REQUESTS_PER_S_DEFAULT
-from node.interface import Scheduler, SharedLimit
+from node.interface import Rebuilding, Scheduler, SharedLimit
 
 ROUTE_MODULES = (
     jobs,
@@ -61,6 +62,26 @@ ROUTE_MODULES = (
     ui,
 )
 """The route modules, in the order in which the OpenAPI document lists them."""
+
+
+def build_rebuilding_app(metrics_text: Callable[[], tuple[bytes, str]]) -> web.Application:
+    """Build the API of a node that is rebuilding its database: every path but /healthz and /metrics fails with 503.
+
+    Tokens cannot be verified without the database, so no response contains more than the fact of the rebuild.
+    """
+
+    async def respond(request: web.Request) -> web.Response:
+        if request.path == "/healthz":
+            return await probes.healthz()
+        if request.path == "/metrics":
+            body, content_type = metrics_text()
+            return web.Response(body=body, headers={"Content-Type": content_type})
+        return problem_response(Rebuilding(), method=request.method)
+
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", respond)
+    app.on_response_prepare.append(add_security_headers)
+    return app
 
 
 def build_app(

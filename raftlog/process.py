@@ -10,7 +10,7 @@ import secrets
 import selectors
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -79,8 +79,6 @@ class RaftProcessSettings:
     disk_limits: DiskLimits = field(default_factory=DiskLimits)
     tls: RaftTlsFiles | None = None
     """None for unencrypted peer connections. TLS must be enabled on all nodes or none."""
-    damage_errors: ErrorTypes = ()
-    """The errors with which the applier reports that its state is damaged."""
     parent: int | None = None
     """The PID of the node process, which might exit before this process has started. None means the current parent."""
 
@@ -106,13 +104,15 @@ def run_raft_process(
     applier_factory: ApplierFactory,
     *,
     monotonic: Callable[[], float],
-    version_errors: tuple[type[Exception], ...] = (),
+    version_errors: ErrorTypes = (),
+    damage_errors: ErrorTypes = (),
 ) -> int:
     """Run the Raft process until its node process disconnects, and return the exit code.
 
     Call this in a dedicated child (see `start_raft_process`) after setting up logging. It takes over signal handling
     and standard output, and dies with its parent. `monotonic` is a clock in seconds. `version_errors` are the
-    exceptions by which the applier reports a cluster version that it does not support.
+    exceptions by which the applier reports a cluster version that it does not support, and `damage_errors` those by
+    which it reports damaged state.
     """
     _ignore_termination_signals()
     die_with_parent(os.getppid() if settings.parent is None else settings.parent)
@@ -121,10 +121,9 @@ def run_raft_process(
         with ExitStack() as stack:
             try:
                 driver = _started(settings, applier_factory, monotonic, stack)
-            except (LogStartError, LogCorrupted, ValueError, OSError, lmdb.Error, *settings.damage_errors) as error:
-                if (reason := damage_reason(error, settings.damage_errors)) is not None:
-                    _notify_parent(START_FAILED + _report_damage(settings, reason).encode())
-                    return EXIT_DAMAGED
+            except (LogStartError, ValueError, OSError, lmdb.Error) as error:
+                if damage_reason(error) is not None:
+                    raise
                 return reject_start(describe_storage_error(error, database_path(settings.data_dir)) or str(error))
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
@@ -133,6 +132,9 @@ def run_raft_process(
         logger.critical("Raft process of %s is halting: %s", settings.node, error)
         return EXIT_UNSUPPORTED_VERSION
     except Exception as error:
+        if (reason := damage_reason(error, damage_errors)) is not None:
+            _report_damage(settings, reason)
+            return EXIT_DAMAGED
         return _broken(settings, error)
 
 
@@ -214,22 +216,20 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _report_damage(settings: RaftProcessSettings, reason: str) -> str:
-    """Log and record that the database is damaged, and return the message."""
+def _report_damage(settings: RaftProcessSettings, reason: str) -> None:
+    """Log and record that the database is damaged, and tell a parent that is still waiting for the start."""
     message = corruption_message(database_path(settings.data_dir), " ".join(reason.split()))
     logger.error("Raft process of %s is exiting: %s", settings.node, message)
     try:
         report_damage(settings.data_dir, reason)
     except OSError as error:
         logger.critical("cannot start a rebuild in %s: %s", settings.data_dir, error.strerror)
-    return message
+    with suppress(BrokenPipeError):
+        _notify_parent(START_FAILED + message.encode())
 
 
 def _broken(settings: RaftProcessSettings, error: Exception) -> int:
     """Log a fatal error from the loop and return the exit code."""
-    if (reason := damage_reason(error, settings.damage_errors)) is not None:
-        _report_damage(settings, reason)
-        return EXIT_DAMAGED
     description = describe_storage_error(error, database_path(settings.data_dir))
     if description is not None:
         logger.critical("Raft process of %s is exiting: %s", settings.node, description)

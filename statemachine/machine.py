@@ -16,6 +16,7 @@ from statemachine.access.audit import audited, note_action
 from statemachine.access.secrets import delete_secret, put_secret, reencrypt_secrets
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
+from statemachine.cluster.alarms import clear_alarm, raise_alarm
 from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
@@ -110,6 +111,8 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.ExpireSession: expire_session,
     c.ExpireLeases: expire_leases,
     c.AssignBuckets: assign_buckets,
+    c.RaiseAlarm: raise_alarm,
+    c.ClearAlarm: clear_alarm,
     c.PauseCluster: pause_cluster,
     c.ResumeCluster: resume_cluster,
     c.RaiseVersion: raise_version,

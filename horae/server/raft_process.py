@@ -100,11 +100,10 @@ def main(text: str) -> int:
         bootstrap=settings.bootstrap,
         raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
-        damage_errors=(CorruptState,),
         parent=settings.parent,
     )
     return run_raft_process(
-        log_settings, _applier, monotonic=SystemClock().monotonic, version_errors=(UnsupportedVersion,)
+        log_settings, _applier, monotonic=SystemClock().monotonic, damage_errors=(CorruptState,), version_errors=(UnsupportedVersion,)
     )
 
 

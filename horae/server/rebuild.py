@@ -13,22 +13,31 @@ import logging
 import os
 import signal
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
-from raftlog.base.interface import Damage, LogStatus
+from node.base.clock import SystemClock
+from node.session.alarms import alarm_of, record_alarm, unrecorded_alarms
+from raftlog.base.interface import Damage, LogStatus, Role
 from raftlog.ipc.client import LogClient
 from raftlog.storage.corruption import damage_reason
-from raftlog.storage.damage import DATABASE_NAME, delete_damaged_database, finish_rebuild, pending_damage, report_damage
+from raftlog.storage.damage import (
+    DATABASE_NAME,
+    delete_damaged_database,
+    finish_rebuild,
+    forget_repair,
+    pending_damage,
+    repaired_damage,
+    report_damage,
+)
+from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
 
 POLL_S = 0.05
 NO_QUORUM_AFTER_S = 10.0
 """Time without a leader after which a rebuilding node logs what the operator must do."""
 NO_QUORUM_REPEAT_S = 60.0
-REBUILDING = (
-    "This node's database is damaged, and the node is rebuilding it from its peers. Use another node. "
-    "See `horae cluster alarm list` and this node's log."
-)
+ALARM_CHECK_EVERY_S = 0.5
 
 logger = logging.getLogger(__name__)
 
@@ -49,19 +58,25 @@ class DamageHandler:
         """The damage from which this start must rebuild, if any."""
         self.raft_pid: int | None = None
 
-    def check(self, error: Exception) -> None:
-        """Restart if `error` shows damage or the Raft process has reported some. Otherwise return.
+    @contextlib.contextmanager
+    def watching(self) -> Iterator[None]:
+        """Restart on an exception that shows damage, or that follows a damage report from the Raft process.
 
-        Raises DatabaseDamaged instead of restarting if a stop was requested, or if the restart fails.
+        Raises DatabaseDamaged instead if a stop was requested, or if the restart fails.
         """
-        reason = damage_reason(error, (CorruptState,))
-        if reason is None and pending_damage(self._data_dir) in (None, self.pending):
-            return
         try:
-            self.restart(reason)
-        except OSError as failure:
-            raise DatabaseDamaged(f"its database is damaged, and the rebuild could not start: {failure}") from None
-        raise DatabaseDamaged("its database is damaged, and the next start will rebuild it") from None
+            yield
+        except DatabaseDamaged:
+            raise
+        except Exception as error:
+            reason = damage_reason(error, (CorruptState,))
+            if reason is None and pending_damage(self._data_dir) in (None, self.pending):
+                raise
+            try:
+                self.restart(reason)
+            except OSError as failure:
+                raise DatabaseDamaged(f"its database is damaged, and the rebuild cannot start: {failure}") from None
+            raise DatabaseDamaged("its database is damaged, and the next start will rebuild it") from None
 
     def restart(self, reason: str | None) -> None:
         """Record the reason, if given, and replace this process. Returns only if a stop was requested."""
@@ -104,6 +119,23 @@ async def wait_for_rebuild(log: LogClient, data_dir: Path, damage: Damage, stop_
         *(log.status.applied_index, log.status.node),
     )
     return True
+
+
+async def record_alarms(log: LogClient, reader: StateReader, data_dir: Path) -> None:
+    """Record this node's completed rebuild and, while it is the leader, the damage that peers report."""
+    clock, repaired = SystemClock(), repaired_damage(data_dir)
+    with contextlib.suppress(CorruptState):  # the reader remembers it, and the runtime stops the node
+        while True:
+            if repaired and await record_alarm(log, clock, alarm_of(log.status.node, repaired, rebuilt=True)):
+                repaired = None
+                forget_repair(data_dir)
+            if log.status.role is Role.LEADER and log.status.damaged_peers:
+                with reader.read_view() as view:
+                    alarms = unrecorded_alarms(view.alarms(), log.status)
+                for alarm in alarms:
+                    logger.error("corruption alarm: node %s is rebuilding its database: %s", alarm.node, alarm.reason)
+                    await record_alarm(log, clock, alarm)
+            await asyncio.sleep(ALARM_CHECK_EVERY_S)
 
 
 async def _make_room(status: LogStatus, data_dir: Path) -> None:

@@ -3,7 +3,8 @@
     start:  validate settings, bind the API port, Raft process, state reader, runtime, API
     stop:   drain the runtime (the API keeps serving), API, executors, Raft process
 
-If the node process or the Raft process dies, the node exits and its supervisor restarts both.
+If the node process or the Raft process dies, the node exits and its supervisor restarts both. If the database is
+damaged, the node restarts itself and rebuilds it first (see rebuild.py).
 """
 
 from __future__ import annotations
@@ -30,10 +31,11 @@ from executor.base.interface import Executor
 from executor.base.owner import Owner
 from horae.server.bind_policy import open_probes
 from horae.server.raft_process import GC_THRESHOLDS, command_line
+from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
 from horae.server.sd_notify import Notifier
 from horae.server.settings import ServeSettings, socket_path
 from horae.server.tls import NodeTls
-from httpapi.app import build_app
+from httpapi.app import build_app, build_rebuilding_app
 from httpapi.middleware.authorization import Access
 from httpapi.server.listener import BACKLOG
 from httpapi.server.server import serving
@@ -42,19 +44,21 @@ from node.base.config import ConfigError, split_address
 from node.base.keyring import KeyFile, KeyringError
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
+from node.interface import Rebuilding
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
 from node.runlogs.s3 import open_store
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
-from node.session.divergence import ReplicaDiverged
 from node.telemetry.log_format import set_up_logging
+from node.telemetry.metrics import rebuilding_metrics
 from node.worker.tracing import AttemptTracer, open_tracer
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogError, LogHalted
 from raftlog.child import check_halted, start_raft_process
 from raftlog.ipc.client import LogClient
 from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
+from raftlog.storage.crash_handler import on_database_crash
 from statemachine.reader import StateReader
 
 LOGS_NAME = "logs"
@@ -104,7 +108,7 @@ def run_node(settings: ServeSettings) -> int:
     except StartError as error:
         logger.critical("%s", error)
         return 1
-    except (RaftProcessExited, ReplicaDiverged) as error:
+    except (RaftProcessExited, DatabaseDamaged) as error:
         logger.critical("node %s is exiting: %s", settings.node_id, error)
         return 1
     except Exception:
@@ -115,12 +119,17 @@ def run_node(settings: ServeSettings) -> int:
 
 async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer | None, tls: NodeTls) -> None:
     stop_requested = asyncio.Event()
+    damage = _damage_handler(settings, stop_requested)
     notifier = Notifier.from_environment(os.environ, pid=os.getpid())
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop_requested.set)
     async with AsyncExitStack() as stack:
         listening = stack.enter_context(_bind_api_port(settings.http))
+        stack.enter_context(damage.watching())
+        if damage.pending is not None:
+            await _rebuild(settings, damage, listening, tls, notifier, stop_requested)
         log = await stack.enter_async_context(_raft_process(settings, stop_requested))
+        damage.raft_pid = log.process_id
         reader = StateReader(str(database_path(settings.data_dir)))
         stack.callback(reader.close)
         executors = _executors(settings)
@@ -150,7 +159,42 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         logger.info("node %s: API listening on %s", settings.node_id, settings.node_config().own_url)
         notifying = asyncio.create_task(notifier.run(node.service.cluster.ready))
         stack.callback(notifying.cancel)
-        await _run_runtime(node, log, stop_requested, notifier)
+        recording = asyncio.create_task(record_alarms(log, reader, settings.data_dir))
+        stack.callback(recording.cancel)
+        with damage.watching():  # restart at once, without waiting for requests and executors
+            await _run_runtime(node, log, stop_requested, notifier)
+
+
+def _damage_handler(settings: ServeSettings, stop_requested: asyncio.Event) -> DamageHandler:
+    try:
+        damage = DamageHandler(settings.data_dir, stop_requested)
+    except OSError as error:
+        raise StartError(f"cannot read the data directory {settings.data_dir}: {error.strerror}") from None
+    on_database_crash(settings.data_dir, damage.restart)
+    return damage
+
+
+async def _rebuild(
+    settings: ServeSettings,
+    damage: DamageHandler,
+    listening: socket.socket,
+    tls: NodeTls,
+    notifier: Notifier,
+    stop_requested: asyncio.Event,
+) -> None:
+    """Run only the Raft process, and reject all requests, until the new database has joined the cluster."""
+    assert damage.pending is not None
+    async with AsyncExitStack() as stack:
+        app = build_rebuilding_app(rebuilding_metrics)
+        await stack.enter_async_context(serving(app, listening.dup(), close_s=API_CLOSE_S, tls=tls.listener))
+        log = await stack.enter_async_context(_raft_process(settings, stop_requested))
+        notifying = asyncio.create_task(notifier.run(lambda: str(Rebuilding())))
+        stack.callback(notifying.cancel)
+        if await wait_for_rebuild(log, settings.data_dir, damage.pending, stop_requested):
+            return
+    if stop_requested.is_set():
+        raise StoppedEarly
+    raise RaftProcessExited(f"the Raft process exited ({log.end}); see its log messages above")
 
 
 async def _run_runtime(node: Node, log: LogClient, stop_requested: asyncio.Event, notifier: Notifier) -> None:
@@ -166,10 +210,6 @@ async def _run_runtime(node: Node, log: LogClient, stop_requested: asyncio.Event
         if work.cancelled():
             raise InvariantViolated("unhandled exception; see the log above")
         work.result()
-    except ExceptionGroup as group:
-        if (diverged := group.subgroup(ReplicaDiverged)) is not None:
-            raise ReplicaDiverged(str(diverged.exceptions[0])) from None
-        raise
     finally:
         draining.cancel()
         work.cancel()

@@ -496,6 +496,10 @@ class Client:
             "POST", "/v1/cluster:drain", body={"node": node, "undo": undo, "deadline_s": deadline_s}
         )
 
+    async def clear_alarm(self, node: str) -> None:
+        """Clear a node's corruption alarm. `cluster()` lists the alarms."""
+        await self._transport.send("DELETE", "/v1/cluster/alarms", query=query_of(node=node))
+
     async def pause_cluster(self, *, reason: str | None = None) -> Json:
         """Pause all jobs. `effective` in the result is true once no attempt can start."""
         return await self._json("POST", "/v1/cluster:pause", body={"reason": reason})

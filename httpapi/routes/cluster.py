@@ -76,6 +76,22 @@ async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
 
 
 @route(
+    "DELETE",
+    "/v1/cluster/alarms",
+    role="admin",
+    scope=scopes.all_teams,
+    responses={204: Response("The alarm was cleared.")},
+)
+async def clear_alarm(api: Scheduler, node: Annotated[str, NODE]) -> web.Response:
+    """Clear a corruption alarm.
+
+    Fails with 404 if the node has no alarm, and with 409 while it is rebuilding.
+    """
+    await api.cluster.clear_alarm(node)
+    return web.Response(status=204)
+
+
+@route(
     "POST",
     "/v1/cluster:transfer",
     role="admin",

@@ -43,6 +43,7 @@ function render(cluster) {
   ];
   return [
     cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, `This node cannot reach a quorum. Writes will fail, and the data ${age}. Start the missing nodes.`),
+    ...cluster.alarms.map((alarm) => element("p", { class: "notice failure", role: "alert" }, `Corruption alarm: node ${alarm.node} ${alarm.rebuilt ? "has rebuilt" : "is rebuilding"} its damaged database. Check its disk and memory, then run `, element("code", {}, `horae cluster alarm clear ${alarm.node}`), ".")),
     cluster.pause ? element("p", { class: "notice failure", role: "alert" }, `The cluster is paused, so no job runs${cluster.pause.reason ? `: ${cluster.pause.reason}` : ""}. To resume it, run `, element("code", {}, "horae cluster resume"), ".") : null,
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,

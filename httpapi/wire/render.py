@@ -200,6 +200,7 @@ def cluster(view: ClusterView) -> Json:
         responses.ClusterResponse,
         view,
         keys=_fill(responses.KeyUseResponse, view.keys),
+        alarms=[_fill(responses.AlarmResponse, alarm) for alarm in view.alarms],
         pause=_pause(view.pause),
         nodes=[node(member) for member in view.nodes],
     )

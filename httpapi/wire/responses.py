@@ -437,6 +437,15 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     keys: Annotated[NodeKeysResponse | None, doc("The keys that the node last reported, or null.")]
 
 
+class AlarmResponse(ResponseBody, frozen=True, kw_only=True):
+    """A corruption alarm. It stays until an operator clears it."""
+
+    node: Annotated[str, doc("ID of the node whose database was damaged.")]
+    raised_at: Annotated[Instant, doc("Time at which the node found the damage.")]
+    reason: Annotated[str, doc("Description of the damage. Empty for a token that is limited to a team.")]
+    rebuilt: Annotated[bool, doc("True once the node has rebuilt its database from its peers.")]
+
+
 class ClusterPauseResponse(ResponseBody, frozen=True, kw_only=True):
     """A cluster-wide pause."""
 
@@ -491,6 +500,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     tzdata: Annotated[str, doc("Version of the time zone database.")]
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
     keys: Annotated[KeyUseResponse, doc("The encryption keys that stored secrets need.")]
+    alarms: Annotated[list[AlarmResponse], doc("The corruption alarms that have not been cleared.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
 
 

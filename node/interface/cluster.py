@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from statemachine.model.records import ClusterPause, KeyReport
+from statemachine.model.records import Alarm, ClusterPause, KeyReport
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,6 +72,7 @@ class ClusterView:
     nodes: Sequence[NodeView]
     pause: ClusterPause | None = None
     keys: KeyUse
+    alarms: Sequence[Alarm] = ()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -121,6 +121,10 @@ class Unavailable(HoraeError):
     status = 503
 
 
+class Rebuilding(Unavailable):
+    """This node's database is damaged, and the node is rebuilding it from its peers. Use another node."""
+
+
 class DiskFull(HoraeError):
     """The disk is nearly full; nothing was changed. Delete data, or use a node with free space."""
 

@@ -332,6 +332,9 @@ class ClusterService(Protocol):
     def metrics_text(self) -> tuple[bytes, str]:
         """Return the Prometheus exposition and its content type."""
 
+    async def clear_alarm(self, node: str) -> None:
+        """Clear a node's corruption alarm. Raise NotFound, or Conflict while the node is rebuilding."""
+
     def node_addresses(self) -> Mapping[str, str]:
         """Return the HTTP address of each node with a live session."""
 

@@ -12,7 +12,11 @@ from contextlib import (
 )
 from dataclasses import replace
 
+from msgspec import structs
+
 from node.interface import (
+    CALLER,
+    Alarm,
     ClusterView,
     Conflict,
     Consistency,
@@ -27,14 +31,17 @@ from node.interface import (
 from node.interface.cluster import KeyUse
 from node.service.backup import Backups
 from node.service.core.base import BaseService, Dependencies
+from node.service.core.proposer import expect_ok
 from node.service.core.unrunnable import find_unrunnable
+from node.session.alarms import current_alarms
 from node.session.clock_skew import ClockSkews
 from node.session.quorum_probe import QUORUM_LOST_S
 from raftlog.base.errors import LogError, MembershipChangeRejected
-from raftlog.base.interface import LogStatus
+from raftlog.base.interface import Lane, LogStatus
 from statemachine.model.records import (
     Session,
 )
+from statemachine.protocol.commands import ClearAlarm
 from statemachine.queries.read_view import ReadView
 
 ANNOUNCE_TIMEOUT_S = 5.0
@@ -73,7 +80,7 @@ class Cluster(BaseService):
             stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
             cluster_version = view.cluster_version()
             by_key = view.secrets_by_key()
-            pause = view.scheduling().pause
+            pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
         return ClusterView(
             keys=KeyUse(
                 checked_ms=self._clock.wall_ms(),
@@ -90,6 +97,7 @@ class Cluster(BaseService):
             requires_tokens=requires_tokens,
             disk_free_bytes=status.disk_free_bytes,
             pause=pause,
+            alarms=[_as_seen_by_caller(alarm) for alarm in alarms],
             cluster_version=cluster_version,
             tzdata=self._deps.identity.tzdata,
             nodes=[
@@ -107,6 +115,14 @@ class Cluster(BaseService):
 
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
         return await find_unrunnable(self._reads, cursor)
+
+    async def clear_alarm(self, node: str) -> None:
+        alarms = {alarm.node: alarm for alarm in (await self.status()).alarms}
+        if node not in alarms:
+            raise NotFound(f"Node {node!r} has no alarm. See `horae cluster alarm list`.")
+        if not alarms[node].rebuilt and node in self._log.status.damaged_peers:
+            raise Conflict(f"Node {node} is still rebuilding. Clear its alarm when it has finished.")
+        expect_ok(await self._proposer.propose(ClearAlarm(now_ms=self._clock.wall_ms(), node=node), lane=Lane.WORK))
 
     def node_addresses(self) -> Mapping[str, str]:
         with self._reads.open_at(0) as (view, _):
@@ -248,6 +264,12 @@ class Cluster(BaseService):
             )
             for node, session in sorted(sessions.items())
         ]
+
+
+def _as_seen_by_caller(alarm: Alarm) -> Alarm:
+    """Hide the reason from a team's token, because it may name a record of another team."""
+    caller = CALLER.get()
+    return alarm if caller is None or caller.team is None else structs.replace(alarm, reason="")
 
 
 def _check_learner(node: str, raft: str, session: Session | None) -> None:

@@ -6,19 +6,21 @@ delays and running attempts are measured per node. Jobs are never used as labels
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Histogram, generate_latest
+from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, Histogram, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from node.base.isolation import error_counts
 from node.runlogs.store import RunLogStats
+from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.records import Counters, KeyReport
+from statemachine.model.records import Alarm, Counters, KeyReport
 
+REBUILDING = ("horae_rebuilding", "1 while this node rebuilds its database. It then exports no other metric.")
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """Histogram buckets for start delays: fine-grained below the 2 s p99 target, and wide enough for an outage."""
 PRIORITIES = range(10)
@@ -45,6 +47,7 @@ class StateGauges:
     jobs_overdue: int = 0
     """Ticks that still have no run long after they were due, longer than a failover takes."""
     paused: bool = False
+    alarms: Sequence[Alarm] = ()
     notifications_pending: int = 0
     lmdb_used_bytes: int = 0
     lmdb_map_bytes: int = 0
@@ -117,6 +120,7 @@ class Metrics:
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
         text = "Maximum age of the replicated state from which this node reports. +Inf until it first reaches a quorum."
         yield GaugeMetricFamily("horae_state_stale_seconds", text, value=self._stale_s())
+        yield GaugeMetricFamily(*REBUILDING, value=0)
         yield from _raft(self._log_status())
         yield from _logs(self._run_log_stats())
         gauges = self._state_gauges()
@@ -124,6 +128,9 @@ class Metrics:
             yield from _counters(gauges.counters)
             yield from _state(gauges)
             yield from _keys(gauges)
+            alarms = {alarm.node: 1.0 for alarm in current_alarms(gauges.alarms, self._log_status())}
+            text = "1 for each node that has found its database damaged, until the alarm is cleared."
+            yield _labelled(GaugeMetricFamily, "horae_corruption_alarm", text, "damaged_node", alarms)
             skew_s = self._skew_s(gauges.live_nodes)
             if skew_s is not None and self._log_status().quorum:
                 text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
@@ -215,6 +222,13 @@ def _keys(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_secrets_without_key", "Stored secrets whose key is not in that file.", gauges.secrets_without_key),
     ):
         yield GaugeMetricFamily(name, text, value=float(value))
+
+
+def rebuilding_metrics() -> tuple[bytes, str]:
+    """Return the metrics of a node that is rebuilding, in Prometheus text format, and the content type."""
+    registry = CollectorRegistry()
+    Gauge(*REBUILDING, registry=registry).set(1)
+    return generate_latest(registry), CONTENT_TYPE_LATEST
 
 
 def _raft(status: LogStatus) -> Iterable[Metric]:

@@ -31,6 +31,7 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int], keys: KeyS
             queue_depth=dict(enumerate(view.queue_depth())),
             due_not_queued=_due_before(view, now),
             jobs_overdue=_due_before(view, now - OVERDUE_AFTER_MS),
+            alarms=view.alarms(),
             paused=view.scheduling().pause is not None,
             notifications_pending=view.notifications_pending(),
             lmdb_used_bytes=space.used_bytes,

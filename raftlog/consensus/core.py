@@ -127,12 +127,14 @@ class Core(ConfChanges):
 
     def tick(self) -> None:
         """Run the election timer, advance the commit index, apply entries and append queued proposals."""
-        before = self.commit_index()
+        before, term = self.commit_index(), self.term()
         self._start_forced_campaign()
         self._in_tick = True
         self._onTick(0.0)
         self._in_tick = False
         self._clear_forced_campaign()
+        if self.term() != term:
+            self._candidacy_ends_at = self._clock() + self._config.election_max_s
         if self.commit_index() > before and not guards.is_durable(self.commit_index(), self.durable_index):
             raise LogFatalError(
                 f"entry {self.commit_index()} was committed before it was durable (durable index {self.durable_index})"

@@ -209,8 +209,6 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         """Change the role. A leader that steps down restarts its election timer, which expired long ago."""
         if self.is_leader() and newState != _LEADER:
             self._SyncObj__raftElectionDeadline = self._clock() + self._SyncObj__generateRaftTimeout()
-        if _ROLES[newState] is Role.CANDIDATE:
-            self._candidacy_ends_at = self._clock() + self._config.election_max_s
         super()._SyncObj__setState(newState)
 
     def _step_down(self, term: int) -> None:

@@ -52,7 +52,7 @@ _installed: list[_SignalAction] = []
 """References that keep the handlers alive."""
 
 
-def on_database_crash(data_dir: Path, on_damage: Callable[[str], None]) -> None:
+def on_database_crash(data_dir: Path, on_damage: Callable[[str], object]) -> None:
     """Call `on_damage(reason)` if this process crashes inside LMDB. The signal kills the process if the call returns.
 
     Any other crash, a signal sent by another process, and a crash on a full disk kill the process as usual. Does

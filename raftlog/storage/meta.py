@@ -16,7 +16,9 @@ from raftlog.base.members import Members
 from raftlog.storage.disk import Disk
 
 FORMAT_VERSION = 3
-"""The storage format version of the `raft/log` and `raft/meta` databases."""
+"""The storage format version of the `raft/log` and `raft/meta` databases. A later format must keep `encode_value`, or
+this release would take it for damage.
+"""
 STORE_ID_BYTES = 8
 
 _FORMAT = b"format"
@@ -175,6 +177,8 @@ class MetaStore:
 
         Raises LogStartError for a store of another format, cluster or node, and LogCorrupted for a damaged one.
         """
+        if len(unchecked := self._disk.transaction.get(_FORMAT, b"", db=self._database)) == 1:
+            self._check(unchecked[0], identity)  # a format without checksums, which is not damage
         self.verify()
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:

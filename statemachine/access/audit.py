@@ -131,6 +131,8 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _secret(ctx, command.secret.team, command.secret.name)
         case c.DeleteSecret():
             return _secret(ctx, command.team, command.name)
+        case c.ClearAlarm():
+            return _Subject(command.node)
         case c.PauseCluster() | c.ResumeCluster():
             return _Subject()
         case _:  # NoteAction. mypy rejects this line if an AuditedCommand has no case above.

@@ -203,3 +203,5 @@ IDEMPOTENCY_PRUNE_MAX = 2
 """Expired keys removed per new key: more than one, so the table can shrink."""
 RUNS_SCAN_MAX = 10_000
 """Rows scanned for one page of a job's runs before a partial page is returned."""
+ALARMS_MAX = 100
+"""Maximum corruption alarms, one per node. The oldest is dropped first."""

@@ -424,6 +424,15 @@ class Secret(Record, frozen=True, kw_only=True):
     """Fingerprint of the encryption key."""
 
 
+class Alarm(Record, frozen=True, kw_only=True):
+    """The last time that a node found its database damaged. `raised_ms` is on that node's clock."""
+
+    node: str
+    raised_ms: int
+    reason: str
+    rebuilt: bool
+
+
 class ClusterPause(Record, frozen=True, kw_only=True):
     """The time and reason of a cluster-wide pause."""
 

@@ -21,6 +21,7 @@ from statemachine.model.cluster_version import (
 )
 from statemachine.model.records import (
     FORMAT_VERSION,
+    Alarm,
     AuditEntry,
     Backfill,
     BucketOwner,
@@ -128,6 +129,7 @@ decode_audit_entry: Callable[[bytes], AuditEntry] = decoder_of(AuditEntry)
 decode_bucket: Callable[[bytes], BucketOwner] = decoder_of(BucketOwner)
 decode_due: Callable[[bytes], DueEntry] = decoder_of(DueEntry)
 decode_timer: Callable[[bytes], TimerEntry] = decoder_of(TimerEntry)
+decode_alarms: Callable[[bytes], tuple[Alarm, ...]] = decoder_of(tuple[Alarm, ...])
 decode_scheduling: Callable[[bytes], Scheduling] = decoder_of(Scheduling)
 decode_counters: Callable[[bytes], Counters] = decoder_of(Counters)
 decode_idempotency: Callable[[bytes], IdempotencyEntry] = decoder_of(IdempotencyEntry)

@@ -690,6 +690,21 @@ class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
 # Maintenance
 
 
+class RaiseAlarm(Command, frozen=True, kw_only=True, tag="raise_alarm"):
+    """Record that a node's database is damaged, or that the node has rebuilt it."""
+
+    node: NodeId
+    raised_ms: Count
+    reason: Reason
+    rebuilt: bool
+
+
+class ClearAlarm(Command, frozen=True, kw_only=True, tag="clear_alarm"):
+    """Delete a node's corruption alarm."""
+
+    node: NodeId
+
+
 class PauseCluster(Command, frozen=True, kw_only=True, tag="pause_cluster"):
     """Stop firing ticks and dispatching runs."""
 
@@ -788,6 +803,7 @@ AuditedCommand = (
     | RevokeToken
     | PutSecret
     | DeleteSecret
+    | ClearAlarm
     | PauseCluster
     | ResumeCluster
 )
@@ -833,9 +849,11 @@ AnyCommand = (
     | RevokeToken
     | PutSecret
     | DeleteSecret
+    | ClearAlarm
     | PauseCluster
     | ResumeCluster
     | ReencryptSecrets
+    | RaiseAlarm
     | Audited
     | NoteAction
 )

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.digests import own_report
+from statemachine.cluster.alarms import read_alarms
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
 from statemachine.history.rollup import read_stats
@@ -31,6 +32,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import (
     BUCKETS,
     DISCONNECTED,
+    Alarm,
     AuditEntry,
     Backfill,
     BucketOwner,
@@ -433,6 +435,9 @@ class ReadView:
     def clock_ms(self) -> int | None:
         """Return the cluster clock as of the last command, or None before the first session."""
         return read_clock_ms(self._transaction, self._tables)
+
+    def alarms(self) -> tuple[Alarm, ...]:
+        return read_alarms(self._transaction, self._tables)
 
     def scheduling(self) -> Scheduling:
         return read_scheduling(self._transaction, self._tables)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from horae.cli.cluster.alarm import alarm
 from horae.cli.cluster.backup import backup, restore
 from horae.cli.cluster.drain import drain
 from horae.cli.cluster.init import init, init_node, renew_certs
@@ -24,6 +25,7 @@ def cluster() -> None:
 
 
 cluster.add_command(add)
+cluster.add_command(alarm)
 cluster.add_command(backup)
 cluster.add_command(drain)
 cluster.add_command(pause)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from horae.cli.cluster.alarm import describe_alarms
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
@@ -71,7 +72,7 @@ def _supported_versions(node: Json) -> str | None:
 
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
-    head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys")])
+    head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms")])
     columns = (
         *(
             "NODE",
@@ -103,4 +104,4 @@ def _cluster(view: Json) -> str:
         for item in view["nodes"]
         if item["connection_error"]
     ]
-    return "\n\n".join(filter(None, (head, table(columns, rows), "\n".join(errors))))
+    return "\n\n".join(filter(None, (head, table(columns, rows), describe_alarms(view["alarms"]), "\n".join(errors))))

@@ -23,6 +23,7 @@ from node.interface import (
     Page,
     PageOptions,
     Read,
+    Rebuilding,
     SharedLimit,
     Unauthorized,
     Unavailable,
@@ -36,6 +37,7 @@ from statemachine.model.records import (
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
+from statemachine.store.errors import CorruptState
 
 T = TypeVar("T")
 
@@ -75,7 +77,7 @@ class Reads:
         """Open a read view at or after `index`. Raise Unavailable if the node stopped while the request waited."""
         if self.reader.closed:
             raise Unavailable("This node is stopping. Use another node.")
-        with self.reader.read_view() as view:
+        with _unavailable_if_damaged(), self.reader.read_view() as view:
             applied = view.applied_index()
             assert applied >= index, "a read index is returned only after it is applied"
             caller = CALLER.get()
@@ -108,6 +110,15 @@ class Reads:
         with self.open_at(index) as (view, read):
             items, has_more = take_page(items_after(view, after), limit)
         return Page(items=items, next_cursor=encode_cursor(listing, key_of(items[-1])) if has_more else None, read=read)
+
+
+@contextmanager
+def _unavailable_if_damaged() -> Iterator[None]:
+    """Send the client to another node. The reader remembers the damage, so the runtime stops this node."""
+    try:
+        yield
+    except CorruptState:
+        raise Rebuilding from None
 
 
 def live_job(view: ReadView, job_id: str) -> Job:

@@ -1,4 +1,4 @@
-"""An unusable store fails at startup with a one-line message that names the file and the recovery step."""
+"""An unusable store fails at startup with a one-line message, and damage is recorded for the rebuild."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from raftlog.process import RaftProcessSettings
 from raftlog.replica.node import RaftNode
 from raftlog.storage import disk as disk_module
 from raftlog.storage.corruption import REJOIN, describe_storage_error
+from raftlog.storage.damage import pending_damage
 from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
@@ -136,21 +137,21 @@ def editing(database: str, key: bytes, value: bytes | None) -> Callable[[Path], 
         (editing("raft/meta", b"format", None), "format version"),
         (editing("raft/meta", b"node", None), "node ID is missing"),
         (editing("raft/meta", b"term_and_vote", b"\xc1"), "term_and_vote"),
-        (editing("raft/meta", b"commit_index", None), "the state is at index"),
+        (editing("raft/meta", b"commit_index", None), "but the commit index is 1"),
     ],
 )
 async def test_corrupt_data_file_is_reported_in_one_line(
     data: Path, damage: Callable[[Path], None], expected_cause: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     damage(data)
-    for _ in range(2):
-        with pytest.raises(LogStartError) as rejection:
-            await start(data.parent.parent)
-        line = str(rejection.value)
-        assert expected_cause in line
-        assert str(data.parent) in line
-        assert REJOIN in line
-        assert "\n" not in line
+    with pytest.raises(LogStartError) as rejection:
+        await start(data.parent.parent)
+    line = str(rejection.value)
+    assert expected_cause in line
+    assert str(data.parent) in line
+    assert "\n" not in line
+    recorded = pending_damage(data.parent.parent)
+    assert recorded is not None and expected_cause in recorded.reason
     assert "Traceback" not in capfd.readouterr().err
 
 
@@ -194,6 +195,7 @@ async def test_read_only_file_system_is_reported(tmp_path: Path, small: SmallDis
     small.read_only()
     with pytest.raises(LogStartError, match=r"[Rr]ead-only file system"):
         await start(small.place)
+    assert pending_damage(small.place) is None
 
 
 @pytest.fixture
@@ -252,7 +254,7 @@ class TestFilePadding:
         monkeypatch.setattr(disk_module.LmdbDisk, "_keep_ahead", lambda self, last_page: None)
         length, needed = self.written(tmp_path)
         assert length < needed
-        with pytest.raises(LogStartError, match="truncated"):
+        with pytest.raises(LogCorrupted, match="truncated"):
             LmdbDisk(tmp_path, map_bytes=256 * MIB)
 
     def test_padding_uses_no_disk_space(self, tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import msgpack
+import msgspec
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Proposal, Role
@@ -23,6 +24,8 @@ from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
 
 MAP_BYTES = 64 * 1024 * 1024
+BOOKKEEPING = ("hello", "position")
+"""Message types that are delivered at once and left out of a step's result, so that scenarios need not count them."""
 MAKE_APPLIER = Callable[[LmdbDisk], Any]
 
 
@@ -53,7 +56,9 @@ class Bench:
         config: RaftConfig | None = None,
         bootstrap: bool = True,
         cluster_id: str = "bench",
-        make_applier: MAKE_APPLIER = ChainApplier,
+        make_applier: BOOKKEEPING = ("hello", "position")
+"""Message types that are delivered at once and left out of a step's result, so that scenarios need not count them."""
+MAKE_APPLIER = ChainApplier,
         started: Iterable[str] | None = None,
         startup_wait_s: float = 0.0,
     ) -> None:
@@ -131,13 +136,16 @@ class Bench:
         self.results[name].extend(ready.results)
         self.read_states[name].extend(ready.read_states)
         self.events[name].extend(ready.events)
-        return ready
+        immediate, held = (
+            [item for item in items if item.message["type"] not in BOOKKEEPING] for items in (ready.immediate, ready.held)
+        )
+        return msgspec.structs.replace(ready, immediate=immediate, held=held)
 
     def _send(self, source: str, messages: Iterable[Any]) -> None:
         for target, message in messages:
             if (source, target) not in self.connections:
                 continue
-            if message["type"] in ("hello", "position"):  # delivered at once, so that scenarios need not count them
+            if message["type"] in BOOKKEEPING:
                 self.nodes[target].receive(source, over_the_wire(message), connection=self.connections[source, target])
             else:
                 self.links[source, target].append(over_the_wire(message))

@@ -74,6 +74,8 @@ COMMANDS: list[c.Command] = [
     c.Audited(
         now_ms=1, caller_id="T", caller="ci", address="::1", command=encode_command(c.Redrive(now_ms=1, run_id="r"))
     ),
+    c.RaiseAlarm(now_ms=1, node="n1", raised_ms=1, reason="r", rebuilt=True),
+    c.ClearAlarm(now_ms=1, node="n1"),
     c.PauseCluster(now_ms=1, reason="r"),
     c.ResumeCluster(now_ms=1, skip_missed=True),
     c.NoteAction(now_ms=1, verb="drain", about="n1"),
