@@ -19,7 +19,7 @@ import lmdb
 
 from raftlog.base.addresses import parse_address
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogCorrupted, LogStartError
+from raftlog.base.errors import LogStartError
 from raftlog.base.interface import Applier
 from raftlog.driver import Driver
 from raftlog.ipc.protocol import socket_path

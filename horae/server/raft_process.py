@@ -103,7 +103,11 @@ def main(text: str) -> int:
         parent=settings.parent,
     )
     return run_raft_process(
-        log_settings, _applier, monotonic=SystemClock().monotonic, damage_errors=(CorruptState,), version_errors=(UnsupportedVersion,)
+        log_settings,
+        _applier,
+        monotonic=SystemClock().monotonic,
+        damage_errors=(CorruptState,),
+        version_errors=(UnsupportedVersion,),
     )
 
 

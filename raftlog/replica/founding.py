@@ -42,6 +42,8 @@ class Store(msgspec.Struct, frozen=True, kw_only=True, tag=MESSAGE):
     """The initial members."""
     founding_stores: tuple[_Name, ...] = ()
     """The stores that the founder saw. Sent only before the first election, after which they may have voted."""
+    is_rebuilding: bool = False
+    """True if the store replaces a damaged one, which shows that a cluster already exists."""
 
 
 class Founding:
@@ -64,6 +66,7 @@ class Founding:
             may_found=not identity.learner and (identity.bootstrap or bool(meta.origin())),
             members=tuple(sorted(meta.initial_members())),
             founding_stores=meta.founding_stores(),
+            is_rebuilding=identity.damage is not None,
         )
         self._is_fixed = bool(identity.cluster_id)
         self._maybe_found()
@@ -145,6 +148,8 @@ class Founding:
                 f"{peer} has the data of cluster {store.cluster_id}, so this node is waiting for that cluster's "
                 "leader; if most members are lost for good, run `horae cluster recover` on a survivor"
             )
+        if peer in own.members and store.is_rebuilding:
+            return f"{peer} is rebuilding a damaged database, so this node is waiting for the cluster's leader"
         if peer in own.members and store.origin != own.origin:
             return f"{peer} and this node were not restored from the same backup; restore the same file on every member"
         if peer in own.members and store.members != own.members:

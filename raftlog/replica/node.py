@@ -343,6 +343,7 @@ class RaftNode:
 
     def _on_founded(self) -> None:
         self._core.join_as_founder()
+        self._rollback.start(self._incarnation)
         self._needs_incarnation = False  # a new cluster has seen no proposal IDs
 
     def _announce_cluster(self) -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import secrets
 from binascii import crc32
-from collections.abc import Mapping
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgpack

@@ -11,8 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant, requires_tokens
-from statemachine.cluster.digests import own_report
 from statemachine.cluster.alarms import read_alarms
+from statemachine.cluster.digests import own_report
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
 from statemachine.history.rollup import read_stats

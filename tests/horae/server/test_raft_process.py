@@ -35,7 +35,7 @@ def test_settings_reach_the_raft_process_without_the_secret_in_arguments(
 ) -> None:
     received: list[RaftProcessSettings] = []
 
-    def run(settings: RaftProcessSettings, applier_factory: Any, *, monotonic: Any) -> int:
+    def run(settings: RaftProcessSettings, applier_factory: Any, **options: Any) -> int:
         received.append(settings)
         return 0
 

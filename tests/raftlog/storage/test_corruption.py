@@ -20,7 +20,7 @@ from raftlog.child import start_raft_process
 from raftlog.process import RaftProcessSettings
 from raftlog.replica.node import RaftNode
 from raftlog.storage import disk as disk_module
-from raftlog.storage.corruption import REJOIN, describe_storage_error
+from raftlog.storage.corruption import describe_storage_error
 from raftlog.storage.damage import pending_damage
 from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
 from raftlog.storage.journal import LmdbJournal

@@ -56,9 +56,7 @@ class Bench:
         config: RaftConfig | None = None,
         bootstrap: bool = True,
         cluster_id: str = "bench",
-        make_applier: BOOKKEEPING = ("hello", "position")
-"""Message types that are delivered at once and left out of a step's result, so that scenarios need not count them."""
-MAKE_APPLIER = ChainApplier,
+        make_applier: MAKE_APPLIER = ChainApplier,
         started: Iterable[str] | None = None,
         startup_wait_s: float = 0.0,
     ) -> None:
@@ -137,7 +135,8 @@ MAKE_APPLIER = ChainApplier,
         self.read_states[name].extend(ready.read_states)
         self.events[name].extend(ready.events)
         immediate, held = (
-            [item for item in items if item.message["type"] not in BOOKKEEPING] for items in (ready.immediate, ready.held)
+            [item for item in items if item.message["type"] not in BOOKKEEPING]
+            for items in (ready.immediate, ready.held)
         )
         return msgspec.structs.replace(ready, immediate=immediate, held=held)
 
