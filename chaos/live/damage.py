@@ -27,5 +27,6 @@ def truncate(data: Path, rng: random.Random) -> None:
 
 
 def _written_pages(data: Path) -> int:
-    """Count the pages before the padding at the end of the file."""
-    return len(data.read_bytes().rstrip(b"\0")) // PAGE_BYTES
+    """Count the pages before the first hole, where the padding starts."""
+    with data.open("rb") as file:
+        return os.lseek(file.fileno(), 0, os.SEEK_HOLE) // PAGE_BYTES if data.stat().st_size else 0

@@ -486,6 +486,8 @@ class RaftNode:
             self._outbox.put(origin, {"type": "result", **content})
 
     def _resolve(self, incarnation: int, seq: int, replies: Sequence[bytes]) -> None:
+        if self._may_reuse_incarnation:
+            return  # nothing has been sent yet, so this belongs to an earlier start
         result = self._proposals.resolve((self._identity.node, incarnation, seq), replies)
         if result is not None:
             self._results.append(result)

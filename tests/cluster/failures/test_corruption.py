@@ -92,7 +92,8 @@ async def test_corruption_runbook(cluster: LocalCluster, api: Api, sink: Sink, t
     assert (await api.call("GET", "/v1/cluster"))["alarms"] == []
     await sink.wait_count(len(sink.requests) + 1, PATIENCE_S)
     assert {request.path for request in sink.requests} == {RIGHT.decode()}
-    assert not [path for path in tmp_path.glob("n?/db*/data.mdb") if WRONG in path.read_bytes()]
+    assert not [name for name in cluster.places if WRONG in data_file(cluster, name).read_bytes()]
+    assert not data_file(cluster, "n3", "db.damaged").exists()
     assert "Traceback" not in cluster.places["n3"].log.read_text()
 
 

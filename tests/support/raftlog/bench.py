@@ -75,6 +75,7 @@ class Bench:
         self.results: dict[str, list[Result]] = defaultdict(list)
         self.read_states: dict[str, list[ReadState]] = defaultdict(list)
         self.events: dict[str, list[Any]] = defaultdict(list)
+        self._starts: dict[str, int] = defaultdict(int)
         for member in self.members if started is None else started:
             self.start(member)
 
@@ -95,8 +96,9 @@ class Bench:
             disk=disk,
             applier=self.appliers[name],
             clock=lambda: self.now,
-            random=random.Random(name),
+            random=random.Random(name + "+" * self._starts[name]),
         )
+        self._starts[name] += 1
         return self.nodes[name]
 
     def crash(self, name: str) -> None:

@@ -1,0 +1,151 @@
+"""Start the real Raft process, with the real state machine, on randomly damaged copies of one data file.
+
+Arguments: DIRECTORY FIRST_SEED COUNT. Each start is a forked child, which reads all jobs, writes more
+and reads everything again. The output is a JSON object that maps each outcome to its seeds.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import random
+import shutil
+import signal
+import sys
+import traceback
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+
+from chaos.live.damage import flip_bits, truncate
+from raftlog import process
+from raftlog.base.interface import Proposal
+from raftlog.driver import Driver
+from raftlog.storage.damage import pending_damage
+from raftlog.storage.disk import LmdbDisk
+from statemachine.machine import Machine
+from statemachine.model.cluster_version import UnsupportedVersion
+from statemachine.protocol.codec import encode_command
+from statemachine.reader import StateReader
+from statemachine.store.errors import CorruptState
+from tests.support.raftlog.log_cluster import free_port
+from tests.support.statemachine.driver import put_job
+
+HANG_S = 60
+ADDRESS = f"127.0.0.1:{free_port()}"
+
+
+class Session:
+    """A replacement for the Raft process's loop, on a virtual clock. It writes what it reads to a file."""
+
+    def __init__(self, data_dir: Path, jobs: range, seen: list[int] | None) -> None:
+        self._output = data_dir / "output"
+        self._jobs = jobs
+        self._seen = seen
+        self.now_s = 0.0
+
+    def run(self, driver: Driver) -> str:
+        node: Any = driver._node
+        node.receive("w", {"type": "hello", "seen": self._seen, "damage": None}, connection=node.peer_connected("w"))
+        self._step(node)
+        reader = StateReader(node._disk.environment)
+        self._read(reader, node)
+        for seq, number in enumerate(self._jobs, 1):
+            command = encode_command(put_job(f"J{number}", name=f"account-{number}"))
+            node.propose(
+                Proposal(node="n1", incarnation=node.incarnation, seq=seq, acknowledged=seq - 1, commands=[command])
+            )
+            self._step(node)
+        self._read(reader, node)
+        reader.verify()
+        self._write([node._journal.entry(index) for index in range(1, node.status.last_index + 1)])
+        self._output.with_name("position").write_text(json.dumps(node._rollback._position))
+        return "done"
+
+    def _step(self, node: Any) -> None:
+        while True:
+            self.now_s += 0.5
+            status = node.step().status
+            node.commit()
+            if status.leader and status.applied_index == status.last_index and not status.proposals_pending:
+                return
+
+    def _read(self, reader: StateReader, node: Any) -> None:
+        with reader.read_view() as view:
+            self._write((node.status.term, node.status.members, node.incarnation, view.jobs(after_id="", limit=1000)))
+
+    def _write(self, value: object) -> None:
+        with self._output.open("a") as file:
+            file.write(f"{value!r}\n")
+
+
+def start(data_dir: Path, jobs: range, seen: list[int] | None) -> int:
+    """Run the Raft process in a forked child and return its exit code, which is negative for a signal."""
+    if pid := os.fork():
+        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    try:
+        log = os.open(data_dir / "log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+        os.dup2(log, 1)
+        os.dup2(log, 2)
+        logging.basicConfig(level=logging.WARNING)
+        signal.alarm(HANG_S)
+        session = Session(data_dir, jobs, seen)
+        Driver.run = lambda driver: session.run(driver)  # type: ignore[method-assign,assignment]
+        process.LmdbDisk = lambda path: LmdbDisk(path, synchronous=False)  # type: ignore[attr-defined,misc,assignment]
+        settings = process.RaftProcessSettings(
+            data_dir=data_dir,
+            node="n1",
+            listen=ADDRESS,
+            peers={"n1": ADDRESS},
+            keyring_id="campaign",
+            secrets=lambda: [bytes(32)],
+            bootstrap=True,
+        )
+        errors = {"damage_errors": (CorruptState,), "version_errors": (UnsupportedVersion,)}
+        code = process.run_raft_process(settings, Machine, monotonic=lambda: session.now_s, **errors)  # type: ignore[arg-type]
+    except BaseException:
+        traceback.print_exc()
+        code = 1
+    os._exit(code)
+
+
+def outcome(data_dir: Path, code: int, expected: str) -> str:
+    output, log = data_dir / "output", (data_dir / "log").read_text(errors="replace")
+    served = output.read_text() if output.exists() else ""
+    if not expected.startswith(served):
+        return "wrong value"
+    if "Traceback" in log:
+        return f"traceback: {log.strip().splitlines()[-1]}"
+    if (damage := pending_damage(data_dir)) is not None:
+        return "detected after a crash" if "crashed" in damage.reason else "detected"
+    return "harmless" if (code, served) == (0, expected) else f"exit code {code}: {log.strip()[-200:]}"
+
+
+def main(root: Path, first_seed: int, count: int) -> None:
+    original, copy = root / "original", root / "copy"
+    original.mkdir(parents=True)
+    assert start(original, range(100), None) == 0, (original / "log").read_text()
+    seen = json.loads((original / "position").read_text())
+    data = (original / "db/data.mdb").read_bytes()
+    written, length = data[: len(data.rstrip(b"\0"))], len(data)
+    outcomes, expected = defaultdict(list), ""
+    for seed in [None, *range(first_seed, first_seed + count)]:
+        shutil.rmtree(copy, ignore_errors=True)
+        (copy / "db").mkdir(parents=True)
+        file = copy / "db/data.mdb"
+        file.write_bytes(written)
+        os.truncate(file, length)
+        if seed is not None:
+            (truncate if seed % 10 == 0 else flip_bits)(file, random.Random(seed))
+        code = start(copy, range(100, 110), seen)
+        if seed is None:
+            assert code == 0, (copy / "log").read_text()
+            expected = (copy / "output").read_text()
+        else:
+            outcomes[outcome(copy, code, expected)].append(seed)
+    print(json.dumps(outcomes))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]))
