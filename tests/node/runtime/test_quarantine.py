@@ -65,7 +65,7 @@ def functions_that_handle_the_job(root: Path, **fields: object) -> list[str]:
 
     def record(frame: FrameType, event: str, _: object) -> None:
         nonlocal applying
-        code, module = frame.f_code, frame.f_globals["__name__"]
+        code, module = frame.f_code, frame.f_globals.get("__name__", "")
         if code is Machine.apply.__code__:
             applying = event != "return"
         elif applying and event == "call" and module.startswith("statemachine.") and "<" not in code.co_qualname:
