@@ -55,6 +55,10 @@ class StateReader:
             transaction = self._state.active(raw)
             yield ReadView(transaction, transaction.tables)
 
+    def raise_if_damaged(self) -> None:
+        """Raise CorruptState if any read so far has found damage."""
+        self._state.raise_if_damaged()
+
     def verify(self) -> None:
         """Verify every row and table sum in one read transaction, for a stopped node. Raise CorruptState."""
         with self._state.recording_damage(), self._environment.begin() as raw:

@@ -132,6 +132,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         damage.raft_pid = log.process_id
         reader = StateReader(str(database_path(settings.data_dir)))
         stack.callback(reader.close)
+        stack.callback(reader.raise_if_damaged)  # Damage found in a callback stops the node with another error.
         executors = _executors(settings)
         stack.push_async_callback(_close_all, list(executors.values()))
         sender = WebhookSender(rules=settings.egress_rules())

@@ -137,10 +137,13 @@ class State:
             for prefix in ("00000002/", "00000001/")
         ]
 
-    def active(self, transaction: Any) -> Transaction:
-        """Wrap an LMDB transaction for access to the active tables."""
+    def raise_if_damaged(self) -> None:
         if self.damage:
             raise self.damage[0].with_traceback(None)
+
+    def active(self, transaction: Any) -> Transaction:
+        """Wrap an LMDB transaction for access to the active tables."""
+        self.raise_if_damaged()
         return Transaction(transaction, *self._slots[self.read(transaction, _GENERATION) % 2])
 
     def standby(self, transaction: Any) -> Transaction:

@@ -61,6 +61,8 @@ def test_a_suppressed_error_is_raised_again_by_the_next_read(filled: Driver, tmp
         view.digest()
     with pytest.raises(CorruptState), filled.read_view():
         pass
+    with pytest.raises(CorruptState):
+        filled.reader.raise_if_damaged()
 
 
 def test_lmdb_corruption_errors_are_remembered_too(driver: Driver) -> None:
