@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from chaos.live.node import LiveNode
@@ -62,7 +63,7 @@ async def long_command(cluster: LiveCluster, planned: PlannedFault) -> AsyncIter
     folder = cluster.root / f"long-job-{planned.number}"
     folder.mkdir()
     try:
-        job_id = await _create(cluster, folder.name, str(folder)) if await cluster.wait_ready(WAIT_S) else None
+        job_id = await start_command(cluster, SCRIPT, folder)
         run = None if job_id is None else await _wait_for_run(cluster, job_id, "running")
         yield None if run is None else cluster.nodes[run["node"]]
         await cluster.wait_ready(WAIT_S)
@@ -77,14 +78,16 @@ async def long_command(cluster: LiveCluster, planned: PlannedFault) -> AsyncIter
             )
 
 
-async def _create(cluster: LiveCluster, name: str, folder: str) -> str | None:
-    """Create a job and one run of it, and return the job's ID. Return None if a request fails."""
+async def start_command(cluster: LiveCluster, script: str, path: Path, **fields: Any) -> str | None:
+    """Run a shell script once with `path` as $0, and return its job's ID, or None if the cluster is not healthy."""
+    if not await cluster.wait_ready(WAIT_S):
+        return None
     http = cluster.http(next(iter(cluster.nodes)))
-    target = {"type": "command", "argv": ["/bin/sh", "-c", SCRIPT, folder]}
-    job = {"name": name, "team": TEAM, "schedule": "@every 365d", "target": target, "timeout_s": 3600}
+    target = {"type": "command", "argv": ["/bin/sh", "-c", script, str(path)]}
+    job = {"name": path.name, "team": TEAM, "schedule": "@every 365d", "target": target, "timeout_s": 3600}
     with suppress(HoraeError, NodeUnreachable):
         await http.request("PUT", f"/v1/teams/{TEAM}", body={"target_types": ["command"]})
-        created, _ = await http.request("POST", "/v1/jobs", body=job)
+        created, _ = await http.request("POST", "/v1/jobs", body=job | fields)
         await http.request("POST", f"/v1/jobs/{created['job_id']}:run", body={})
         return str(created["job_id"])
     return None

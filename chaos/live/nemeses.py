@@ -19,6 +19,7 @@ from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, PlannedFault
 from chaos.live.rotation import rotate_secret
+from chaos.live.supervisor import kill_supervisor
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -398,6 +399,7 @@ async def readdress(cluster: LiveCluster, planned: PlannedFault, rng: random.Ran
 NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], AbstractAsyncContextManager[str]]] = {
     "kill": kill,
     "pause": pause,
+    "kill-supervisor": kill_supervisor,
     "partition": partition,
     "one-way": one_way,
     "isolate-leader": isolate_leader,

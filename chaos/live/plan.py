@@ -17,6 +17,7 @@ WITHOUT_NAMESPACES = ("kill", "pause")
 KINDS = (
     "kill",
     "pause",
+    "kill-supervisor",
     "partition",
     "one-way",
     "isolate-leader",
@@ -36,7 +37,7 @@ KINDS = (
     "rotate-secret",
     "readdress",
 )
-EXCLUSIVE = ("long-restart", "long-outage", "wipe", "rolling", "upgrade", "readdress")
+EXCLUSIVE = ("kill-supervisor", "long-restart", "long-outage", "wipe", "rolling", "upgrade", "readdress")
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
 whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """
@@ -119,6 +120,6 @@ def _lengths(kind: str) -> Sequence[float]:
         return (OUTAGE_S,)
     if kind == "pause":
         return PAUSES_S
-    if kind in ("restart", "long-restart", "rolling", "rotate-secret", "upgrade", "wipe"):
+    if kind in ("kill-supervisor", "restart", "long-restart", "rolling", "rotate-secret", "upgrade", "wipe"):
         return (0.0,)
     return CUTS_S

@@ -284,7 +284,9 @@ class Attempts:
         """Follow an attempt that an earlier start of this node left. It takes a slot even if none is free."""
         log, span = self._sink.open_log(attempt), self._start_span(attempt, started_ms)
         outcome = self._durable[attempt.definition.kind].attach(attempt.assignment(started_ms), log)
+        previous_team = CURRENT_TEAM.set(attempt.definition.job.team)  # The new task copies it.
         self._follow(attempt, outcome, log, started_ms, span)
+        CURRENT_TEAM.reset(previous_team)
 
     def _guarded(self, step: Callable[..., None], attempt: ClaimedAttempt, *arguments: object) -> None:
         """Run one step of an attempt. An unexpected error fails only that attempt, not the node."""
