@@ -159,7 +159,10 @@ class DurableExecutor(ReapingExecutor, Protocol):
         ...
 
     async def hand_over(self) -> None:
-        """Leave the attempts to the next start of the node: from now on, cancelling `run` or `attach` kills nothing."""
+        """Leave the attempts to the next start of the node: from now on, cancelling `run` or `attach` kills nothing.
+
+        After `close`, those calls no longer return, and must be cancelled.
+        """
         ...
 
     def forget(self, run_id: str, token: int) -> None:

@@ -200,8 +200,8 @@ class SupervisedExecutor:
         lease_s = assignment.lease_s - kill_margin_s(assignment.lease_s) / 2
         while not copying.done():
             left_s = min(until_s, math.inf if self._renewed_s is None else self._renewed_s + lease_s) - boot_time_s()
-            if left_s > 0:
-                await asyncio.wait([copying], timeout=min(left_s, CHECK_S))
+            if left_s > 0 or self._is_handed_over:  # the next start of the node may have renewed the lease
+                await asyncio.wait([copying], timeout=None if self._is_handed_over else min(left_s, CHECK_S))
                 continue
             killed = await self._kill(key_of(assignment))
             # If it was this process that was paused, the real outcome is about to be read.
@@ -222,8 +222,9 @@ class SupervisedExecutor:
             if response.outcome is not None:
                 self._spared.discard((key[0], str(key[1])))
                 return response.outcome
-        if not self._is_handed_over:
-            await self._kill(key)  # the next attempt may start as soon as this one is reported
+        if self._is_handed_over:
+            await asyncio.Event().wait()  # until cancelled: the attempt still runs, so there is no outcome to report
+        await self._kill(key)  # the next attempt may start as soon as this one is reported
         return SUPERVISOR_EXITED
 
     async def _kill(self, key: Key) -> int:

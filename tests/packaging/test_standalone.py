@@ -163,6 +163,8 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
         f"is={leader}",
         "--command",
         LONG_COMMAND,
+        "--lease",
+        "10",
     )
     run_id = json.loads(binary.horae("job", "run", "lasting"))["run_id"]
     binary.wait_until("the command is running", lambda: state_of(binary, run_id) == "running")
@@ -170,7 +172,9 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
     binary.kill(leader)
     killed_at_s = time.time()
     binary.wait_until(f"the processes of {leader} have exited", lambda: not of_node(binary, leader))
-    binary.wait_until("its command has exited", lambda: not any(LONG_COMMAND in line for _, line in processes()))
+    binary.wait_until(
+        "its command's lease has expired", lambda: not any(LONG_COMMAND in line for _, line in processes())
+    )
     binary.wait_until("the failover window has passed", lambda: time.time() > killed_at_s + LATE_MAX_S)
 
     due_s = sorted(succeeded(binary))
@@ -191,7 +195,7 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
 def test_demo_runs_without_python(binary: Binary) -> None:
     shown = binary.horae("demo", "--duration", "4")
     assert re.search(r"hello +succeeded  on n[123]", shown)
-    assert binary.processes_left() == []
+    binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
 
 
 def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:

@@ -51,10 +51,10 @@ class Node:
     async def stop(self) -> None:
         """Shut down. The next use of `executor` is a new start of the node."""
         await self.executor.hand_over()
+        await self.executor.close()
         for task in self.tasks:
             task.cancel()
         await asyncio.gather(*self.tasks, return_exceptions=True)
-        await self.executor.close()
         self.executor = SupervisedExecutor(self.settings)
 
     def files(self, pattern: str) -> list[Path]:
@@ -163,6 +163,20 @@ async def test_command_survives_sigkill_of_the_node_process_group_until_it_is_fo
     assert not is_gone(pid)
     node.executor.forget(RUN_ID, 7)
     await until("the command is gone", lambda: is_gone(pid))
+
+
+async def test_closing_after_a_hand_over_reports_no_outcome_and_kills_nothing(node: Node) -> None:
+    """A `lost` outcome would store a partial log, and could redeliver a run whose command is still running."""
+    cancelled_first = await node.start(shell(IGNORES_SIGTERM, kill_grace_s=0, token=1))
+    closed_first = await node.start(shell(IGNORES_SIGTERM, kill_grace_s=0, token=2))
+    await node.executor.hand_over()
+    node.tasks[0].cancel()
+    await asyncio.wait(node.tasks[:1])
+    await node.executor.close()
+    assert not (await asyncio.wait(node.tasks[1:], timeout=0.2))[0]
+    await node.stop()
+    assert [attempt.is_running for attempt in await node.executor.surviving()] == [True, True]
+    assert not any(map(is_gone, pids_in(cancelled_first) + pids_in(closed_first)))
 
 
 async def test_removing_the_data_directory_kills_the_attempts(node: Node) -> None:
