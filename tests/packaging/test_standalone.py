@@ -21,6 +21,7 @@ import pytest
 
 from bench.harness.ports import PortBlock
 from bench.harness.stats import unix_s
+from horae.standalone import SUPERVISOR
 from tests.support.paths import ROOT
 
 FILE = ROOT / "dist" / "horae"
@@ -258,5 +259,5 @@ def state_of(binary: Binary, run_id: str) -> str:
 
 
 def of_node(binary: Binary, node: str) -> list[str]:
-    """Return the command lines of a node's processes."""
-    return [line for line in binary.processes_left() if str(binary.folder / node) in line]
+    """Return the command lines of a node's processes, except its supervisor, which outlives it."""
+    return [line for line in binary.processes_left() if str(binary.folder / node) in line and SUPERVISOR not in line]

@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 import signal
+import stat
 import sys
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -258,6 +259,13 @@ async def test_kernel_kills_commands_if_no_horae_process_is_left(node: Node) -> 
     for pid in (parent_of(node.supervisors[0]), node.supervisors[0]):
         os.kill(pid, signal.SIGKILL)
     await until("the process group is gone", lambda: all(map(is_gone, pids_in(output))))
+    assert await node.executor.surviving() == []
+
+
+async def test_socket_left_by_a_reboot_is_removed(node: Node) -> None:
+    directory = Path(node.settings.owner.directory)
+    await asyncio.to_thread(directory.mkdir)
+    os.mknod(directory / "command.old.sock", stat.S_IFSOCK | 0o600)
     assert await node.executor.surviving() == []
     assert node.files("*.sock") == []
 
