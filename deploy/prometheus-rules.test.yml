@@ -2,6 +2,19 @@
 rule_files: [prometheus-rules.yml]
 evaluation_interval: 15s
 tests:
+  - interval: 1m
+    input_series:
+      - {series: 'horae_keyring_version{job="horae", instance="a"}', values: "4x70"}
+      - {series: 'horae_keyring_version{job="horae", instance="b"}', values: "1x70"}
+      - {series: 'horae_keyring_rotating{job="horae", instance="a"}', values: "1x5 0x65"}
+    alert_rule_test:
+      - eval_time: 62m
+        alertname: HoraeKeyRotationUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning, job: horae, instance: b}
+            exp_annotations:
+              summary: b has not finished a key rotation
+              description: Run horae cluster keys status, and finish the rotation.
   - interval: 15s
     input_series:
       - {series: 'up{job="horae", instance="a"}', values: "1x20"}

@@ -49,4 +49,4 @@ async def rotate_secret(cluster: LiveCluster, planned: PlannedFault, rng: random
         await process.wait()
     if process.returncode not in (0, CLUSTER_UNAVAILABLE) and not any(text in output for text in EXPECTED_ERRORS):
         cluster.errors.append(f"the key rotation failed: {output}")
-    yield "not finished" if process.returncode else "finished"
+    yield f"stopped ({output.rpartition('Error: ')[2].partition('.')[0]})" if process.returncode else "finished"

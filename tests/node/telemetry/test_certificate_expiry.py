@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from horae.cli.cluster.authority import CA_LIFETIME
 from node.telemetry.certificate_expiry import DAY_S, WARN_BEFORE_S, CertificateExpiry, CertificateFile
-from tests.support.certificates import GOOD_FOR, Authority
+from tests.support.certificates import Authority
 from tests.support.horae.tls import tls_of
 
 YEAR = timedelta(days=365)
@@ -52,7 +53,7 @@ def test_each_certificate_in_use_is_exported(authority: Authority, tmp_path: Pat
         raft_tls_key=raft_key,
         raft_tls_ca=authority.file,
     )
-    authorities = {"tls-ca": GOOD_FOR, "raft-tls-ca": GOOD_FOR}
+    authorities = {"tls-ca": CA_LIFETIME, "raft-tls-ca": CA_LIFETIME}
     assert exported(tls.expiry) == {"tls-cert": YEAR, "raft-tls-cert": 2 * YEAR} | authorities
 
 
@@ -77,10 +78,10 @@ def test_renewed_certificate_is_exported_once_it_is_loaded(
 def test_earliest_expiry_in_a_file_is_exported(authority: Authority, tmp_path: Path) -> None:
     certificate, _ = authority.issue("node", good_for=YEAR)
     both = tmp_path / "both.pem"
-    both.write_bytes(certificate.read_bytes() + authority.file.read_bytes())
+    both.write_bytes(authority.file.read_bytes() + certificate.read_bytes())
     expiry = CertificateExpiry(lambda: 0)
     expiry.use(CertificateFile.read("tls-cert", both))
-    assert exported(expiry) == {"tls-cert": GOOD_FOR}
+    assert exported(expiry) == {"tls-cert": YEAR}
 
 
 def test_warning_is_logged_daily_from_two_weeks_before_expiry(caplog: pytest.LogCaptureFixture) -> None:

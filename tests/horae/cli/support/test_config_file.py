@@ -35,6 +35,7 @@ raft_tls_cert = "/raft.pem"
 raft_tls_key = "/raft.key"
 raft_tls_ca = "/raft-ca.pem"
 auth = "tokens"
+first_token_digest = "01JD0000000000000000000000:abababababababababababababababababababababababababababababababab"
 open = "healthz"
 slots = 8
 container_slots = 3
