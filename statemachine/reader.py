@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import lmdb
 
+from statemachine.model.cluster_version import check_supported
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.scrub import verify_tables
 from statemachine.store.snapshot import StateCopy
@@ -59,13 +60,23 @@ class StateReader:
         """Raise CorruptState if any read so far has found damage."""
         self._state.raise_if_damaged()
 
+    def check_version(self) -> None:
+        """Raise UnsupportedVersion if the state may have tables that this build does not know.
+
+        `verify` and `open_snapshot` check this first, or they would report an intact state as corrupt.
+        """
+        with self.read_view() as view:
+            check_supported(view.cluster_version(), "the data directory")
+
     def verify(self) -> None:
         """Verify every row and table sum in one read transaction, for a stopped node. Raise CorruptState."""
+        self.check_version()
         with self._state.recording_damage(), self._environment.begin() as raw:
             verify_tables(self._state.active(raw))
 
     def open_snapshot(self) -> StateCopy:
         """Open a snapshot of the committed state. The caller must close it."""
+        self.check_version()
         return StateCopy(self._environment, self._state)
 
     def space(self) -> DiskUsage:

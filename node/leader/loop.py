@@ -17,6 +17,7 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
 from statemachine.cluster.upgrades import newest_versions
+from statemachine.model import cluster_version
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import (
     HEALTHY,
@@ -99,7 +100,8 @@ class LeaderLoop:
 
     def _check_version(self, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
         """Raise the cluster version if all members and live workers support a newer one."""
-        version = min(newest_versions(view.sessions(), members).values(), default=0)
+        # This node's own session may still be the one from before a rollback.
+        version = min([cluster_version.VERSION_MAX, *newest_versions(view.sessions(), members).values()])
         if version > view.cluster_version():
             self._spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
 

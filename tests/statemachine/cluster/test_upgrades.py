@@ -127,8 +127,9 @@ def test_unsupported_data_directory_is_refused(driver: Driver, install: Install,
     start(driver, *MEMBERS)
     raise_to(driver, 2)
     install(*supported)
-    with pytest.raises(UnsupportedVersion, match="data directory"):
-        Machine(driver.environment)
+    for use in (lambda: Machine(driver.environment), driver.reader.verify, driver.reader.open_snapshot):
+        with pytest.raises(UnsupportedVersion, match="data directory"):
+            use()
 
 
 def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver, install: Install) -> None:

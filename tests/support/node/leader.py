@@ -16,7 +16,9 @@ from tests.support.node.fixtures import CONFIG, LiveNode
 URL = "http://alerts.example/hook"
 
 
-def open_session(node: str, incarnation: int = 1, slots: int = 10_000, now_ms: int = 1000) -> bytes:
+def open_session(
+    node: str, incarnation: int = 1, slots: int = 10_000, now_ms: int = 1000, version_max: int = 1
+) -> bytes:
     return encode_command(
         OpenSession(
             now_ms=now_ms,
@@ -27,6 +29,7 @@ def open_session(node: str, incarnation: int = 1, slots: int = 10_000, now_ms: i
             slots=slots,
             ahead=0,
             version="0",
+            version_max=version_max,
             tzdata="t",
         )
     )

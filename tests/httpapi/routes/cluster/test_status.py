@@ -21,12 +21,14 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
         "tzdata",
         "nodes",
         "pause",
+        "cluster_version",
     }
     assert body["nodes"][0].keys() >= {
         *("node", "http", "raft", "role", "live", "buckets", "running", "slots"),
         *("kind_slots", "tags", "applied_index"),
         *("skew_s", "draining", "disk_low", "version"),
         *("digest_matches", "digest_index", "scrubbed_at"),
+        *("cluster_version_min", "cluster_version_max"),
     }
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
     assert response.headers["Horae-Applied-Index"] == str(body["applied_index"])
