@@ -81,12 +81,34 @@ groups:
           summary: "The disk on {{ $labels.instance }} is nearly full"
           description: The node rejects writes, and stops participating if the disk fills further. Free disk space.
       - alert: HoraeDatabaseFilling
-        expr: horae_lmdb_used_bytes{job="horae"} / horae_lmdb_map_bytes{job="horae"} > 0.8
+        expr: horae_lmdb_live_bytes{job="horae"} / horae_lmdb_map_bytes{job="horae"} > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The database on {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: Lower keep_days or keep_runs to keep fewer runs.
+          description: Lower keep_days or keep_runs to keep fewer runs, or raise --db-max-mib.
+      - alert: HoraeDatabaseFragmented
+        expr: horae_lmdb_file_bytes{job="horae"} > 2 * horae_lmdb_live_bytes{job="horae"} + 2 ^ 30
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: "Most of the database file on {{ $labels.instance }} is unused"
+          description: Stop the node and run horae cluster defrag to reclaim the space.
+      - alert: HoraeBackupOverdue
+        expr: >
+          time() - max(horae_backup_last_success_timestamp_seconds{job="horae"})
+          > 2 * min(horae_backup_interval_seconds{job="horae"} > 0)
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: No scheduled backup has succeeded for two intervals
+      - alert: HoraeBackupFailing
+        expr: max(horae_backup_failed{job="horae"}) > 0 and max(horae_backup_interval_seconds{job="horae"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The last scheduled backup failed
+          description: horae cluster status shows the error.
       - alert: HoraeCertificateExpires
         expr: horae_certificate_expiry_timestamp_seconds{job="horae"} - time() < 14 * 86400 > 0
         labels: {severity: warning}

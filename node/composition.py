@@ -28,6 +28,7 @@ from node.service.jobs import Jobs
 from node.service.logs import Logs
 from node.service.pause import Pause
 from node.service.runs import Runs
+from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
 from node.service.secrets import Secrets
 from node.service.teams import Teams
 from node.service.tokens import Tokens
@@ -62,6 +63,7 @@ class NodeDependencies:
     clock: Clock
     random: Random
     tracer: AttemptTracer | None = None
+    backups: BackupSchedule | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -81,8 +83,9 @@ def compose(
     """Build a node. It does no background work until its runtime is run."""
     skews = ClockSkews(deps.clock, config.node)
     clock = CorrectedClock(deps.clock, skews)
+    backup_interval_s = None if deps.backups is None else deps.backups.interval_s
     metrics = Metrics(
-        state_gauges=lambda: read_state_gauges(deps.reader, clock.wall_ms, config.keys),
+        state_gauges=lambda: read_state_gauges(deps.reader, clock.wall_ms, config.keys, backup_interval_s),
         log_status=lambda: deps.log.status,
         running=lambda: runtime.worker.attempts.running_by_kind(),
         waiting=lambda: runtime.worker.attempts.waiting,
@@ -121,7 +124,10 @@ def compose(
         random=deps.random.random,
         random_bytes=deps.random.randbytes,
         allow_link_local=allow_link_local,
+        backup_interval_s=backup_interval_s,
     )
+    if deps.backups is not None:
+        runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
     return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics))
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from executor.base.interface import Executor
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.isolation import supervise
+from node.base.isolation import Component, supervise
 from node.base.views import StateSource
 from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier, Sender
@@ -146,6 +146,11 @@ class Runtime:
         self._notifier = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
+        self._added_loops: list[tuple[Component, Callable[[], Awaitable[None]]]] = []
+
+    def add_loop(self, component: Component, loop: Callable[[], Awaitable[None]]) -> None:
+        """Add an auxiliary loop that needs the services. Call this before `run`."""
+        self._added_loops.append((component, loop))
 
     def stop(self) -> None:
         """Ask `run` to drain and return. Idempotent."""
@@ -184,6 +189,7 @@ class Runtime:
                     supervise("reaper", self.reaper.run),
                     self._prune_forever(),
                     supervise("run_logs", self._logs.upload),
+                    *(supervise(*added) for added in self._added_loops),
                 )
             ]
             await self._stopping.wait()

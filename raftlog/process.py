@@ -18,7 +18,7 @@ from typing import Any, Final
 import lmdb
 
 from raftlog.base.addresses import parse_address
-from raftlog.base.config import Identity, RaftConfig
+from raftlog.base.config import MAP_BYTES, Identity, RaftConfig
 from raftlog.base.errors import LogStartError
 from raftlog.base.interface import Applier
 from raftlog.driver import Driver
@@ -76,6 +76,8 @@ class RaftProcessSettings:
     """Returns the accepted cluster secrets, newest first. Called on every turn, so that a rotation takes effect."""
     bootstrap: bool = False
     raft: RaftConfig = field(default_factory=RaftConfig)
+    map_bytes: int = MAP_BYTES
+    """The maximum size of the database."""
     disk_limits: DiskLimits = field(default_factory=DiskLimits)
     tls: RaftTlsFiles | None = None
     """None for unencrypted peer connections. TLS must be enabled on all nodes or none."""
@@ -145,7 +147,7 @@ def _started(
     selector = stack.enter_context(selectors.DefaultSelector())
     stack.enter_context(data_dir_locked(settings.data_dir))
     damage = pending_damage(settings.data_dir)
-    disk = LmdbDisk(select_database(settings.data_dir))
+    disk = LmdbDisk(select_database(settings.data_dir), map_bytes=settings.map_bytes)
     stack.callback(disk.close)
     applier = applier_factory(disk.environment)
     node = RaftNode(

@@ -17,9 +17,10 @@ from statemachine.access.secrets import delete_secret, put_secret, reencrypt_sec
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.alarms import clear_alarm, raise_alarm
+from statemachine.cluster.backups import claim_backup, report_backup
 from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.leases import expire_leases
-from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster
+from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
 from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
 from statemachine.cluster.upgrades import raise_version
@@ -119,6 +120,8 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.PutTeam: put_team,
     c.DeleteTeam: delete_team,
     c.ReportNotification: report_notification,
+    c.ClaimBackup: claim_backup,
+    c.ReportBackup: report_backup,
     c.PruneRuns: prune_runs,
     c.Repair: repair,
     c.CreateToken: create_token,
@@ -259,6 +262,12 @@ class Machine:
         """Pause the state of a new cluster before its first start. Every member must do the same."""
         state = self.wrap(transaction)
         pause_restored(state, state.tables, reason)
+        state.save()
+
+    def skip_fencing_tokens(self, transaction: Any) -> None:
+        """Advance the fencing tokens of a new cluster before its first start. Every member must do the same."""
+        state = self.wrap(transaction)
+        skip_fencing_tokens(state, state.tables)
         state.save()
 
     def discard(self, transaction: Any) -> bool:

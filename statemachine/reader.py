@@ -7,40 +7,35 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import Any
 
 import lmdb
 
 from statemachine.model.cluster_version import check_supported
+from statemachine.model.stats import DiskUsage
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.scrub import verify_tables
 from statemachine.store.snapshot import StateCopy
-from statemachine.store.tables import State, open_environment
+from statemachine.store.tables import MAP_SIZE_BYTES, State, open_environment
 
 
 class StateMissing(Exception):
     """The directory has no state yet: the Raft process must be started first."""
 
 
-class DiskUsage(NamedTuple):
-    """The high-water mark of the LMDB file, which reuses freed pages but never shrinks, and its maximum size."""
-
-    used_bytes: int
-    map_bytes: int
-
-
 class StateReader:
     """A source of read views and snapshots."""
 
-    def __init__(self, source: Any) -> None:
+    def __init__(self, source: Any, *, map_bytes: int = MAP_SIZE_BYTES) -> None:
         """Open the state at a path or in an `lmdb.Environment`. Raise StateMissing if there is none.
 
         Pass the environment if this process already has it open, but not inside a write transaction.
         """
         self._owned = not isinstance(source, lmdb.Environment)
         self.closed = False
+        self._databases: list[Any] = []
         try:
-            self._environment = open_environment(source, readonly=True) if self._owned else source
+            self._environment = open_environment(source, readonly=True, map_bytes=map_bytes) if self._owned else source
             self._state = State(self._environment)
         except lmdb.Error as error:
             raise StateMissing(f"no Horae state found in {source}; start the node first") from error
@@ -81,8 +76,16 @@ class StateReader:
 
     def space(self) -> DiskUsage:
         """Return the disk usage of the environment, including the Raft log."""
-        info, stat = self._environment.info(), self._environment.stat()
-        return DiskUsage((info["last_pgno"] + 1) * stat["psize"], info["map_size"])
+        environment = self._environment
+        if not self._databases:
+            with environment.begin() as raw:
+                names = list(raw.cursor().iternext(values=False))
+            self._databases = [environment.open_db(name, create=False) for name in names]
+        with environment.begin() as raw:
+            stats = [raw.stat(database) for database in self._databases]
+        pages = sum(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats)
+        info, page_bytes = environment.info(), environment.stat()["psize"]
+        return DiskUsage((info["last_pgno"] + 1) * page_bytes, pages * page_bytes, info["map_size"])
 
     def close(self) -> None:
         """Close the reader, and the environment if the reader opened it."""

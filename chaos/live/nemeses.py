@@ -13,6 +13,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING
 
 from chaos.history.events import Fault
+from chaos.live.disasters import defrag, lose_majority
 from chaos.live.long_jobs import long_outage, long_restart
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.next_build import make_next_build
@@ -416,6 +417,8 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "members": members,
     "long-restart": long_restart,
     "long-outage": long_outage,
+    "lose-majority": lose_majority,
+    "defrag": defrag,
     "rotate-secret": rotate_secret,
     "readdress": readdress,
 }

@@ -34,10 +34,12 @@ KINDS = (
     "members",
     "long-restart",
     "long-outage",
+    "lose-majority",
+    "defrag",
     "rotate-secret",
     "readdress",
 )
-EXCLUSIVE = ("kill-supervisor", "long-restart", "long-outage", "wipe", "rolling", "upgrade", "readdress")
+EXCLUSIVE = ("kill-supervisor", "long-restart", "long-outage", "wipe", "rolling", "upgrade", "readdress", "lose-majority", "defrag")
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
 whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """
@@ -116,6 +118,8 @@ def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFa
 def _lengths(kind: str) -> Sequence[float]:
     if kind == "kill":
         return DOWNTIMES_S
+    if kind in ("lose-majority", "defrag"):
+        return (0.0,)
     if kind == "long-outage":
         return (OUTAGE_S,)
     if kind == "pause":

@@ -114,6 +114,9 @@ class RecordingMachine:
         self._log = log
         self._charge = charge
 
+    def skip_fencing_tokens(self, transaction: Any) -> None:
+        self._own.skip_fencing_tokens(transaction)
+
     def versions(self) -> tuple[int, int, int]:
         return self._machine.versions()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import bisect
+import sys
 from pathlib import Path
 
 from chaos.truth.replica_state import StateSource
@@ -41,6 +42,16 @@ class Replica:
         if not committed.entries:
             self.next_index = max(self.next_index, min(committed.first_index, committed.commit_index + 1))
         shared.applied(applied, at_s)
+
+    def record_recovery(self, shared: SharedLog, at_s: float) -> None:
+        """Add the rest of a stopped node's log to `shared`, because `horae cluster recover` is about to commit it."""
+        assert self._open() and self._log is not None
+        log = self._log.committed(self.next_index, entries_max=sys.maxsize, whole_log=True)
+        for entry in log.entries:
+            if entry.has_content:
+                shared.add(self.node, entry)
+        shared.applied(log.commit_index, at_s)
+        shared.recoveries.append(log.commit_index)
 
     def state(self) -> StateSource | None:
         """Return a reader for the node's state, or None if it has no state yet."""
@@ -82,6 +93,8 @@ class SharedLog:
     def __init__(self) -> None:
         self.entries: dict[int, LoggedEntry] = {}
         self.divergences: list[str] = []
+        self.recoveries: list[int] = []
+        """The indexes after which the cluster was recovered from one survivor."""
         self._applied: list[int] = []
         self._seen_s: list[float] = []
 

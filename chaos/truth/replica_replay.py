@@ -42,6 +42,8 @@ def _replayed(shared: SharedLog, disk: LmdbDisk, marks: set[int]) -> Replayed:
     while (entry := shared.entries.get(index + 1)) is not None:
         index += 1
         machine.apply(disk.transaction, index=index, proposal=entry.proposal)
+        for _ in range(shared.recoveries.count(index)):
+            machine.skip_fencing_tokens(disk.transaction)
         if index in marks:
             disk.commit()
             with reader.read_view() as view:

@@ -50,6 +50,8 @@ from node.runlogs.remote import LogStore
 from node.runlogs.s3 import open_store
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
+from node.service.scheduled_backups.loop import BackupSchedule
+from node.service.scheduled_backups.stores import open_backup_store
 from node.telemetry.log_format import set_up_logging
 from node.telemetry.metrics import rebuilding_metrics
 from node.worker.tracing import AttemptTracer, open_tracer
@@ -92,6 +94,7 @@ def run_node(settings: ServeSettings) -> int:
     """
     settings.validate()
     _log_store(settings)
+    _backup_schedule(settings)
     keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     set_up_logging(node=settings.node_id, level=settings.log_level, log_format=settings.log_format)
@@ -130,7 +133,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
             await _rebuild(settings, damage, listening, tls, notifier, stop_requested)
         log = await stack.enter_async_context(_raft_process(settings, stop_requested))
         damage.raft_pid = log.process_id
-        reader = StateReader(str(database_path(settings.data_dir)))
+        reader = StateReader(str(database_path(settings.data_dir)), map_bytes=settings.db_max_mib * MIB)
         stack.callback(reader.close)
         stack.callback(reader.raise_if_damaged)  # Damage found in a callback stops the node with another error.
         executors = _executors(settings)
@@ -279,6 +282,7 @@ def _compose(
         clock=SystemClock(),
         random=random.SystemRandom(),
         tracer=tracer,
+        backups=_backup_schedule(settings),
     )
     identity = Identity(
         node=settings.node_id,
@@ -311,6 +315,14 @@ def _logs(settings: ServeSettings) -> RunLogs:
 def _log_store(settings: ServeSettings) -> LogStore | None:
     """Open the remote log store, if configured. Raises ConfigError."""
     return None if settings.log_store is None else open_store(settings.log_store, settings.log_store_endpoint)
+
+
+def _backup_schedule(settings: ServeSettings) -> BackupSchedule | None:
+    """Return the schedule of backups, if configured. Raises ConfigError."""
+    if settings.backup_store is None:
+        return None
+    store = open_backup_store(settings.backup_store, settings.backup_store_endpoint)
+    return BackupSchedule(store=store, interval_s=settings.backup_interval_s, keep=settings.backup_keep)
 
 
 def _tracer(settings: ServeSettings) -> AttemptTracer | None:

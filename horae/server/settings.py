@@ -31,12 +31,12 @@ from node.base.config import (
     SLOTS_DEFAULT,
     ConfigError,
     NodeConfig,
-    check_log_store,
     check_otel_endpoint,
+    check_s3_store,
     is_loopback,
     split_address,
 )
-from raftlog.base.config import MIB, RaftConfig
+from raftlog.base.config import MAP_BYTES, MIB, RaftConfig
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.model.records import Token
 
@@ -48,6 +48,10 @@ RAFT_LOG_MIB_MAX = 4_096
 LOG_MIB_DEFAULT = 2_048
 """Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
 FIRST_TOKEN_DIGEST = re.compile(r"([0-9A-Z]{26}):([0-9a-f]{64})")
+DB_MAX_MIB_DEFAULT = MAP_BYTES // MIB
+DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
+BACKUP_INTERVAL_S_DEFAULT = 3600
+BACKUP_KEEP_DEFAULT = 48
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 
@@ -95,6 +99,11 @@ class ServeSettings:
     log_mib: int = LOG_MIB_DEFAULT
     log_store: str | None = None
     log_store_endpoint: str | None = None
+    db_max_mib: int = DB_MAX_MIB_DEFAULT
+    backup_store: str | None = None
+    backup_store_endpoint: str | None = None
+    backup_interval_s: int = BACKUP_INTERVAL_S_DEFAULT
+    backup_keep: int = BACKUP_KEEP_DEFAULT
     otel_endpoint: str | None = None
     allow_link_local: bool = False
     allow_egress: str = ""
@@ -182,7 +191,9 @@ class ServeSettings:
         self.node_config().validate()
         if self.docker_socket is not None:
             socket_path(self.docker_socket)
-        check_log_store(self.log_store, self.log_store_endpoint)
+        check_s3_store(self.log_store, self.log_store_endpoint, "log-store")
+        in_s3 = self.backup_store is not None and "://" in self.backup_store
+        check_s3_store(self.backup_store if in_s3 else None, self.backup_store_endpoint, "backup-store")
         check_otel_endpoint(self.otel_endpoint)
         self._check_tls()
         self._check_listeners()

@@ -199,6 +199,8 @@ def cluster(view: ClusterView) -> Json:
     return _fill(
         responses.ClusterResponse,
         view,
+        database=_fill(responses.DatabaseResponse, view.database),
+        backups=_fill(responses.BackupsResponse, view.backups, interval_s=view.backup_interval_s),
         keys=_fill(responses.KeyUseResponse, view.keys),
         alarms=[_fill(responses.AlarmResponse, alarm) for alarm in view.alarms],
         pause=_pause(view.pause),

@@ -484,6 +484,26 @@ class ResumePreviewResponse(ResponseBody, frozen=True, kw_only=True):
     jobs: Annotated[list[ResumePreviewJobResponse], doc("The jobs with the most runs to start.")]
 
 
+class DatabaseResponse(ResponseBody, frozen=True, kw_only=True):
+    """The size of a node's database, including its Raft log."""
+
+    file_bytes: Annotated[int, doc("Size of the file. Only `horae cluster defrag` lowers it.")]
+    live_bytes: Annotated[int, doc("The part of the file that holds data. The rest is reused for new data.")]
+    max_bytes: Annotated[int, doc("Maximum size, set by `--db-max-mib`.")]
+
+
+class BackupsResponse(ResponseBody, frozen=True, kw_only=True):
+    """The cluster's scheduled backups."""
+
+    interval_s: Annotated[int | None, doc("The responding node's backup interval, or null if it takes no backups.")]
+    last_success_at: Annotated[Instant | None, doc("Time of the last successful backup.")]
+    last_location: Annotated[str | None, doc("Its path or S3 address.")]
+    last_bytes: Annotated[int | None, doc("Its size.")]
+    last_node: Annotated[str | None, doc("The node that wrote it.")]
+    last_error: Annotated[str | None, doc("Why the last attempt failed, or null if it succeeded.")]
+    last_error_at: Annotated[Instant | None, doc("Time of that failure.")]
+
+
 class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     """The cluster, as seen by the responding node."""
 
@@ -501,6 +521,8 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
     keys: Annotated[KeyUseResponse, doc("The encryption keys that stored secrets need.")]
     alarms: Annotated[list[AlarmResponse], doc("The corruption alarms that have not been cleared.")]
+    database: Annotated[DatabaseResponse, doc("The responding node's database.")]
+    backups: Annotated[BackupsResponse, doc("Scheduled backups.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
 
 

@@ -264,11 +264,11 @@ def check_otel_endpoint(address: str | None) -> None:
         )
 
 
-def check_log_store(address: str | None, endpoint: str | None) -> None:
+def check_s3_store(address: str | None, endpoint: str | None, setting: str) -> None:
     """Raise ConfigError for an invalid address or endpoint. The message omits both: they may contain a password."""
     if address is None and endpoint is not None:
-        raise ConfigError("log-store-endpoint: requires --log-store")
+        raise ConfigError(f"{setting}-endpoint: requires an s3:// address in --{setting}")
     if address is not None and LOG_STORE.match(address) is None:
-        raise ConfigError("log-store: must be like s3://bucket or s3://bucket/prefix, without credentials")
+        raise ConfigError(f"{setting}: must be like s3://bucket or s3://bucket/prefix, without credentials")
     if endpoint is not None and LOG_STORE_ENDPOINT.match(endpoint) is None:
-        raise ConfigError("log-store-endpoint: must be like https://host or http://host:port, without credentials")
+        raise ConfigError(f"{setting}-endpoint: must be like https://host or http://host:port, without credentials")

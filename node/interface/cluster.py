@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from statemachine.model.records import Alarm, ClusterPause, KeyReport
+from statemachine.model.records import Alarm, BackupStatus, ClusterPause, KeyReport
+from statemachine.model.stats import DiskUsage
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -71,6 +72,9 @@ class ClusterView:
     tzdata: str
     nodes: Sequence[NodeView]
     pause: ClusterPause | None = None
+    database: DiskUsage = field(default=DiskUsage(0, 0, 0))
+    backups: BackupStatus = field(default_factory=BackupStatus)
+    backup_interval_s: int | None = None
     keys: KeyUse
     alarms: Sequence[Alarm] = ()
 

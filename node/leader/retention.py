@@ -38,7 +38,8 @@ logger = logging.getLogger(__name__)
 class RetentionScan:
     """One pass over all live jobs, then all deleted jobs."""
 
-    def __init__(self, *, keep_days: float) -> None:
+    def __init__(self, *, keep_days: float, disk_low: bool = False) -> None:
+        self._disk_low = disk_low
         self._keep_days = keep_days
         self._scanning_deleted = False
         self._after_id = ""
@@ -81,6 +82,8 @@ class RetentionScan:
 
     def _rule_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
+        if self._disk_low and job.deleted_ms is not None:
+            return RetentionRule(after_ms=now_ms, runs=None)  # Otherwise deleting jobs would free nothing for days.
         team = view.team(job.team)
         days, runs = job.keep_days, job.keep_runs
         if team is not None:
@@ -114,7 +117,9 @@ class RetentionLoop:
         if self._log.status.role is not Role.LEADER:
             self._scan = None
             return False
-        scan = self._scan or RetentionScan(keep_days=self._config.runs_keep_days)
+        scan = self._scan or RetentionScan(
+            keep_days=self._config.runs_keep_days, disk_low=self._log.status.rejects_clients
+        )
         with self._source.view() as view:
             if view.scheduling().is_restored:
                 return False

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from node.base.config import LOG_STORE, ConfigError, check_log_store
+from node.base.config import LOG_STORE, ConfigError, check_s3_store
 from node.runlogs.remote import StoreError
 
 if TYPE_CHECKING:
@@ -27,26 +27,29 @@ ERROR_LENGTH_MAX = 200
 
 
 def open_store(address: str, endpoint: str | None) -> S3LogStore:
+    """Open the run log store; see `open_bucket`."""
+    return S3LogStore(open_bucket(address, endpoint, setting="log-store", request_s=REQUEST_S))
+
+
+def open_bucket(address: str, endpoint: str | None, *, setting: str, request_s: float) -> S3Store:
     """Create a client for 's3://bucket/prefix' without connecting. `endpoint` defaults to AWS. Raises ConfigError."""
-    check_log_store(address, endpoint)
+    check_s3_store(address, endpoint, setting)
     found = LOG_STORE.match(address)
-    assert found is not None, "check_log_store validated the address"
+    assert found is not None, "check_s3_store validated the address"
     try:
         from obstore.store import S3Store
     except ImportError:
-        raise ConfigError("log-store: requires the 's3' extra; run pip install '.[s3]' in the Horae source") from None
-    return S3LogStore(
-        S3Store(
-            found["bucket"],
-            prefix=(found["prefix"] or "").strip("/") or None,
-            client_options={
-                "allow_http": endpoint is not None and endpoint.startswith("http:"),
-                "connect_timeout": timedelta(seconds=CONNECT_S),
-                "timeout": timedelta(seconds=REQUEST_S),
-            },
-            retry_config={"max_retries": RETRIES_MAX, "retry_timeout": timedelta(seconds=REQUEST_S)},
-            **_endpoint_options(endpoint),
-        )
+        raise ConfigError(f"{setting}: requires the 's3' extra; run pip install '.[s3]' in the Horae source") from None
+    return S3Store(
+        found["bucket"],
+        prefix=(found["prefix"] or "").strip("/") or None,
+        client_options={
+            "allow_http": endpoint is not None and endpoint.startswith("http:"),
+            "connect_timeout": timedelta(seconds=CONNECT_S),
+            "timeout": timedelta(seconds=request_s),
+        },
+        retry_config={"max_retries": RETRIES_MAX, "retry_timeout": timedelta(seconds=request_s)},
+        **_endpoint_options(endpoint),
     )
 
 
@@ -68,7 +71,7 @@ class S3LogStore:
         try:
             await self._store.put_async(key, data, attributes={"Content-Type": "application/gzip"})
         except Exception as error:  # obstore's exceptions have no common base class
-            raise StoreError(_one_line(error)) from None
+            raise StoreError(describe_s3_error(error)) from None
 
     async def get(self, key: str) -> bytes | None:
         try:
@@ -77,7 +80,7 @@ class S3LogStore:
         except FileNotFoundError:
             return None
         except Exception as error:
-            raise StoreError(_one_line(error)) from None
+            raise StoreError(describe_s3_error(error)) from None
 
     async def delete(self, keys: Sequence[str]) -> None:
         try:
@@ -85,10 +88,10 @@ class S3LogStore:
         except FileNotFoundError:
             return
         except Exception as error:
-            raise StoreError(_one_line(error)) from None
+            raise StoreError(describe_s3_error(error)) from None
 
 
-def _one_line(error: Exception) -> str:
+def describe_s3_error(error: Exception) -> str:
     """Return the error's first line without the XML response body, which can echo the signed request."""
     line = str(error).partition("\n")[0].partition("<")[0].strip().rstrip(":")
     return line[:ERROR_LENGTH_MAX] or type(error).__name__

@@ -14,7 +14,9 @@ import asyncio
 import os
 import shutil
 import struct
+import tempfile
 from collections.abc import AsyncGenerator, Iterator
+from contextlib import closing
 from hashlib import blake2b
 from pathlib import Path
 from typing import BinaryIO
@@ -24,11 +26,13 @@ import msgspec
 from node.base.clock import Clock, rfc3339
 from node.interface import Overloaded
 from raftlog.base.interface import LogStatus
+from raftlog.offline import STORAGE_ERRORS, sync_path
 from raftlog.process import database_path
-from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.disk import LmdbDisk, map_bytes_for
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
+from statemachine.model.limits import BACKUP_MS_MAX
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.reader import StateReader
 from statemachine.store.snapshot import StateCopy
@@ -37,10 +41,11 @@ MAGIC = b"HORAE BACKUP 1\n"
 CHUNK_BYTES = 128 * 1024
 CHUNK_BYTES_MAX = 64 * 1024 * 1024
 """Sanity limit when reading. A chunk exceeds CHUNK_BYTES by at most one record, which is far smaller than this."""
-BACKUP_S_MAX = 1800.0
+BACKUP_S_MAX = BACKUP_MS_MAX / 1000
 """Time limit for a download, because LMDB cannot reuse freed pages while the read transaction is open."""
 DIGEST_BYTES = 32
 CHUNKS_PER_COMMIT = 64
+STAGING_NAME = "db.restoring"
 _LENGTH = struct.Struct(">I")
 
 
@@ -79,33 +84,40 @@ class Backups:
         self._in_progress = True
         snapshot = reader.open_snapshot()
         try:
-            header = BackupHeader(
-                format=FORMAT_VERSION,
-                cluster_id=status.cluster_id,
-                applied_index=snapshot.index,
-                term=status.term,
-                created_at=rfc3339(self._clock.wall_ms()),
-            )
-            check = blake2b(digest_size=DIGEST_BYTES)
-            for data in self._parts(snapshot, header):
-                check.update(data)
-                yield data
+            until_s = self._clock.monotonic() + BACKUP_S_MAX
+            for part in backup_parts(snapshot, status.cluster_id, status.term, self._clock.wall_ms()):
+                if self._clock.monotonic() > until_s:
+                    raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
+                yield part
                 await asyncio.sleep(0)
-            yield check.digest()
         finally:
             snapshot.close()
             self._in_progress = False
 
-    def _parts(self, snapshot: StateCopy, header: BackupHeader) -> Iterator[bytes]:
-        until_s = self._clock.monotonic() + BACKUP_S_MAX
-        yield MAGIC + _framed(msgspec.json.encode(header))
-        position: bytes | None = b""
-        while position is not None:
-            if self._clock.monotonic() > until_s:
-                raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
-            chunk, position = snapshot.read(position, CHUNK_BYTES)
-            yield _framed(chunk)
-        yield _framed(b"")
+
+def backup_parts(snapshot: StateCopy, cluster_id: str, term: int, now_ms: int) -> Iterator[bytes]:
+    """Yield the backup file of a snapshot, in parts of about CHUNK_BYTES. Raise CorruptState."""
+    header = BackupHeader(
+        format=FORMAT_VERSION,
+        cluster_id=cluster_id,
+        applied_index=snapshot.index,
+        term=term,
+        created_at=rfc3339(now_ms),
+    )
+    check = blake2b(digest_size=DIGEST_BYTES)
+    for part in _parts(snapshot, header):
+        check.update(part)
+        yield part
+    yield check.digest()
+
+
+def _parts(snapshot: StateCopy, header: BackupHeader) -> Iterator[bytes]:
+    yield MAGIC + _framed(msgspec.json.encode(header))
+    position: bytes | None = b""
+    while position is not None:
+        chunk, position = snapshot.read(position, CHUNK_BYTES)
+        yield _framed(chunk)
+    yield _framed(b"")
 
 
 def read_backup(file: BinaryIO) -> tuple[BackupHeader, Iterator[bytes]]:
@@ -161,21 +173,30 @@ def restore(backup: Path, data_dir: Path) -> BackupHeader:
 
     `data_dir` must be missing or empty. Every member of the new cluster must be restored from the same backup.
     """
-    if data_dir.exists() and (not data_dir.is_dir() or any(data_dir.iterdir())):
-        raise NotEmpty(f"{data_dir} is not empty; give a directory that does not exist yet")
+    ignored = (STAGING_NAME, "lost+found")
+    if data_dir.exists() and (not data_dir.is_dir() or any(path.name not in ignored for path in data_dir.iterdir())):
+        raise NotEmpty(f"{data_dir} is not empty; move its contents away, or give another directory")
     check(backup)
-    staging = data_dir.with_name(f".{data_dir.name}.restoring")
+    staging = data_dir / STAGING_NAME  # The data directory may be a mount point, or its parent read-only.
     shutil.rmtree(staging, ignore_errors=True)
-    staging.mkdir(parents=True, mode=0o700)
+    data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+    data_dir.chmod(0o700)
     try:
         header = _write_state(backup, staging)
-        if data_dir.exists():
-            data_dir.rmdir()
-        staging.rename(data_dir)
-    except BaseException:
+        sync_path(staging)
+        staging.rename(database_path(data_dir))
+        sync_path(data_dir)
+    finally:
         shutil.rmtree(staging, ignore_errors=True)
-        raise
     return header
+
+
+def trial_restore(backup: Path) -> tuple[BackupHeader, int]:
+    """Restore into a temporary directory, and return the header and the number of jobs. Raise BadBackup or OSError."""
+    with tempfile.TemporaryDirectory(prefix="horae-verify-") as folder:
+        header = restore(backup, Path(folder))
+        with closing(StateReader(str(database_path(Path(folder))))) as reader, reader.read_view() as view:
+            return header, view.counters().jobs
 
 
 def check(backup: Path) -> BackupHeader:
@@ -193,8 +214,8 @@ def _checksum_of(backup: Path) -> str:
         return file.read().hex()
 
 
-def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
-    disk = LmdbDisk(database_path(data_dir))
+def _write_state(backup: Path, database: Path) -> BackupHeader:
+    disk = LmdbDisk(database, map_bytes=map_bytes_for(backup.stat().st_size))
     try:
         machine = Machine(disk.environment)
         with backup.open("rb") as file:
@@ -206,6 +227,7 @@ def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
                     disk.commit()
         if not machine.install(disk.transaction, index=header.applied_index):
             raise BadBackup(f"the file is corrupt: its data is not at Raft index {header.applied_index}")
+        machine.skip_fencing_tokens(disk.transaction)
         machine.pause_restored(disk.transaction, "restored from a backup")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()
@@ -214,6 +236,8 @@ def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
         disk.commit()
     except UnsupportedVersion as error:
         raise BadBackup(str(error)) from None
+    except STORAGE_ERRORS as error:
+        raise OSError(None, str(error), str(database)) from None
     finally:
         disk.close()
     return header

@@ -81,6 +81,7 @@ class Cluster(BaseService):
             cluster_version = view.cluster_version()
             by_key = view.secrets_by_key()
             pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
+            backups = view.backup_status()
         return ClusterView(
             keys=KeyUse(
                 checked_ms=self._clock.wall_ms(),
@@ -98,6 +99,9 @@ class Cluster(BaseService):
             disk_free_bytes=status.disk_free_bytes,
             pause=pause,
             alarms=[_as_seen_by_caller(alarm) for alarm in alarms],
+            database=self._reads.reader.space(),
+            backups=backups,
+            backup_interval_s=self._deps.backup_interval_s,
             cluster_version=cluster_version,
             tzdata=self._deps.identity.tzdata,
             nodes=[

@@ -18,7 +18,7 @@ from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.records import Alarm, Counters, KeyReport
+from statemachine.model.records import Alarm, BackupStatus, Counters, KeyReport
 
 REBUILDING = ("horae_rebuilding", "1 while this node rebuilds its database. It then exports no other metric.")
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
@@ -49,7 +49,10 @@ class StateGauges:
     paused: bool = False
     alarms: Sequence[Alarm] = ()
     notifications_pending: int = 0
-    lmdb_used_bytes: int = 0
+    backups: BackupStatus = field(default_factory=BackupStatus)
+    backup_interval_s: int | None = None
+    lmdb_file_bytes: int = 0
+    lmdb_live_bytes: int = 0
     lmdb_map_bytes: int = 0
     live_nodes: Collection[str] = ()
     digest_mismatches: int = 0
@@ -200,7 +203,19 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),
         ("horae_cluster_paused", "1 if the whole cluster is paused.", int(gauges.paused)),
         ("horae_notifications_pending", "Notifications waiting for delivery.", gauges.notifications_pending),
-        ("horae_lmdb_used_bytes", "Space used in the LMDB database.", gauges.lmdb_used_bytes),
+        ("horae_lmdb_live_bytes", "Space that holds data in the database, with the Raft log.", gauges.lmdb_live_bytes),
+        ("horae_lmdb_file_bytes", "Size of the database file. Only defragmentation lowers it.", gauges.lmdb_file_bytes),
+        ("horae_backup_failed", "1 if the last scheduled backup failed.", int(gauges.backups.last_error is not None)),
+        (
+            "horae_backup_last_success_timestamp_seconds",
+            "Unix time of the cluster's last successful scheduled backup, or 0.",
+            (gauges.backups.last_success_ms or 0) // 1000,
+        ),
+        (
+            "horae_backup_interval_seconds",
+            "Interval between scheduled backups, or 0 if this node takes none.",
+            gauges.backup_interval_s or 0,
+        ),
         ("horae_state_digest_mismatches", "Live nodes whose state differs from this node's.", gauges.digest_mismatches),
         (
             "horae_state_scrub_timestamp_seconds",

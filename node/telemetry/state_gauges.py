@@ -19,7 +19,9 @@ OVERDUE_AFTER_MS = 10_000
 """A tick that has no run this long after it was due counts as overdue. Longer than a failover takes."""
 
 
-def read_state_gauges(reader: StateReader, now_ms: Callable[[], int], keys: KeyStore) -> StateGauges:
+def read_state_gauges(
+    reader: StateReader, now_ms: Callable[[], int], keys: KeyStore, backup_interval_s: int | None = None
+) -> StateGauges:
     """Read all values from one read view."""
     space = reader.space()
     with reader.read_view() as view:
@@ -34,8 +36,11 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int], keys: KeyS
             alarms=view.alarms(),
             paused=view.scheduling().pause is not None,
             notifications_pending=view.notifications_pending(),
-            lmdb_used_bytes=space.used_bytes,
-            lmdb_map_bytes=space.map_bytes,
+            lmdb_file_bytes=space.file_bytes,
+            lmdb_live_bytes=space.live_bytes,
+            backups=view.backup_status(),
+            backup_interval_s=backup_interval_s,
+            lmdb_map_bytes=space.max_bytes,
             unplaceable=unplaceable(view),
             attempts_disconnected=sum(view.disconnected_claims(session.node) for session in view.sessions()),
             slow_targets=len(view.slow_targets()),

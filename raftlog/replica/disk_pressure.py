@@ -41,6 +41,7 @@ ISOLATE_AFTER_S: Final = 1.0
 """Time that a leader with a full disk spends on leadership transfer before it disconnects."""
 META_PAGES: Final = 2
 """LMDB's meta pages at the start of the file."""
+REMEDY: Final = "free space on the file system, or raise --db-max-mib if the database has reached that size"
 MESSAGE: Final = "disk"
 """The type of the message {"type": "disk", "low": bool}."""
 
@@ -273,10 +274,10 @@ def _level_message(level: Level, free_bytes: int) -> tuple[int, str, float]:
     """Return the log severity, format and argument for a level change."""
     return {
         Level.OK: (logging.WARNING, "disk space recovered: %.1f MiB free"),
-        Level.LOW: (logging.ERROR, "disk space is low (%.1f MiB free): rejecting client writes"),
+        Level.LOW: (logging.ERROR, "disk space is low (%.1f MiB free): rejecting client writes; " + REMEDY),
         Level.FULL: (
             logging.CRITICAL,
-            "disk is full (%.1f MiB free): disconnecting from peers until space is freed",
+            "disk is full (%.1f MiB free): disconnecting from peers until space is freed; " + REMEDY,
         ),
     }[level] + (free_bytes / MIB,)
 
@@ -303,7 +304,7 @@ class DiskGauge:
         total_bytes = min(system.f_blocks * system.f_frsize, info["map_size"])
         free_bytes = min(system.f_bavail * system.f_frsize, info["map_size"] - pages * page_bytes)
         if free_bytes < self._reserve_bytes:
-            free_bytes += (pages - _used_pages(self._environment)) * page_bytes
+            free_bytes += (pages - used_pages(self._environment)) * page_bytes
         return DiskSpace(free_bytes, total_bytes)
 
     def _maybe_clear_stale_readers(self) -> None:
@@ -316,7 +317,7 @@ class DiskGauge:
                 logger.warning("released %d stale LMDB readers", dead)
 
 
-def _used_pages(environment: Any) -> int:
+def used_pages(environment: Any) -> int:
     """Count the pages used by the named databases and the main database."""
     with environment.begin() as transaction, transaction.cursor() as cursor:
         names = [bytes(name) for name in cursor.iternext(values=False)]

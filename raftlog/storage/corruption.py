@@ -121,7 +121,7 @@ def describe_storage_error(error: BaseException, database: Path) -> str | None:
     if isinstance(error, _CORRUPTION_ERRORS):
         return corruption_message(database, str(error))
     if isinstance(error, lmdb.MapFullError):
-        return f"the database in {database} has reached its maximum size (the LMDB map size); delete jobs"
+        return f"the database in {database} has reached its maximum size (the LMDB map size); raise --db-max-mib"
     number = error.errno if isinstance(error, OSError) else getattr(error, "code", None)
     if not isinstance(error, lmdb.Error | OSError) or number is None:
         return None

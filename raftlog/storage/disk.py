@@ -8,10 +8,9 @@ from typing import Any, Protocol
 
 import lmdb
 
+from raftlog.base.config import MAP_BYTES
 from raftlog.storage.corruption import DATA_NAME, check_catalog, check_files, check_length
 
-MAP_BYTES = 64 * 1024**3
-"""The size of the memory map. It reserves address space only; the file grows as data is written."""
 DATABASES_MAX = 128
 READERS_MAX = 512
 AHEAD_BYTES = 16 * 1024**2
@@ -19,6 +18,11 @@ AHEAD_BYTES = 16 * 1024**2
 so a valid file could be shorter than its metadata says. With padding, a short file always means truncation (see
 corruption.py).
 """
+
+
+def map_bytes_for(data_bytes: int) -> int:
+    """Return a map size for an offline tool, which does not know the node's setting."""
+    return max(MAP_BYTES, 4 * data_bytes)
 
 
 class Disk(Protocol):

@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 
 import lmdb
 
+from raftlog.base.config import MAP_BYTES
 from raftlog.base.interface import Proposal
 from raftlog.storage import entry_codec
-from raftlog.storage.disk import DATABASES_MAX, MAP_BYTES, READERS_MAX
+from raftlog.storage.disk import DATABASES_MAX, READERS_MAX
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.meta import decode_value
 
@@ -65,14 +66,17 @@ class LogReader:
             self.environment.close()
             raise LogMissing(f"no log in {path}") from error
 
-    def committed(self, from_index: int, *, entries_max: int) -> Committed:
-        """Return up to `entries_max` retained, committed entries from `from_index` on. Raises LogCorrupted."""
+    def committed(self, from_index: int, *, entries_max: int, whole_log: bool = False) -> Committed:
+        """Return up to `entries_max` retained, committed entries from `from_index` on. Raises LogCorrupted.
+
+        `whole_log` treats every entry as committed, as a recovery does.
+        """
         with self.environment.begin() as transaction:
             stored = transaction.get(b"commit_index", db=self._meta)
             with transaction.cursor(db=self._log) as cursor:
                 first = _KEY.unpack(cursor.key())[0] if cursor.first() else 0
                 last = _KEY.unpack(cursor.key())[0] if cursor.last() else 0
-                commit = min(0 if stored is None else int(decode_value(b"commit_index", stored)), last)
+                commit = last if whole_log else min(0 if stored is None else int(decode_value(b"commit_index", stored)), last)
                 entries: list[LoggedEntry] = []
                 found = cursor.set_range(_KEY.pack(from_index))
                 while found and len(entries) < entries_max and _KEY.unpack(cursor.key())[0] <= commit:

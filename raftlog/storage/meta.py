@@ -85,6 +85,9 @@ class MetaStore:
         """Return the random ID that the store got on its first start."""
         return str(self._get(_STORE, ""))
 
+    def keyring_id(self) -> str:
+        return str(self._get(_KEYRING, ""))
+
     def origin(self) -> str:
         """Return the checksum of the backup that the store's history starts from, or ""."""
         return str(self._get(_ORIGIN, ""))

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.model.limits import FENCING_TOKENS_SKIPPED
 from statemachine.model.records import ClusterPause, Scheduling
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import PauseCluster, PlainReply, Reply, ResumeCluster
@@ -33,7 +34,8 @@ def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
     if ctx.is_clock_skewed(command.now_ms):
         # The cluster clock of a restored cluster starts at the time of the backup, so too few ticks would be skipped.
         return PlainReply(code="clock_off")
-    _put(ctx, Scheduling(skip_until_ms=ctx.now_ms if command.skip_missed else ctx.scheduling.skip_until_ms))
+    skip_until_ms = ctx.now_ms if command.skip_missed else ctx.scheduling.skip_until_ms
+    _put(ctx, replace(ctx.scheduling, pause=None, skip_until_ms=skip_until_ms))
     return PlainReply()
 
 
@@ -41,6 +43,13 @@ def pause_restored(transaction: Any, tables: Tables, reason: str) -> None:
     """Pause a state that no node is using. The result depends only on the state and `reason`."""
     pause = ClusterPause(since_ms=read_clock_ms(transaction, tables) or 0, reason=reason, restored=True)
     transaction.put(SCHEDULING_KEY, encode(replace(read_scheduling(transaction, tables), pause=pause)), db=tables.meta)
+
+
+def skip_fencing_tokens(transaction: Any, tables: Tables) -> None:
+    """Skip the fencing tokens that the lost part of the history may have issued. No node may be using the state."""
+    scheduling = read_scheduling(transaction, tables)
+    skipped = replace(scheduling, token_floor=scheduling.token_floor + FENCING_TOKENS_SKIPPED)
+    transaction.put(SCHEDULING_KEY, encode(skipped), db=tables.meta)
 
 
 def _put(ctx: ApplyContext, scheduling: Scheduling) -> None:

@@ -292,7 +292,7 @@ def claim(ctx: ApplyContext, run: Run, node: str) -> None:
         Transition.CLAIM,
         node=node,
         session=session.incarnation,
-        token=run.token + 1,
+        token=max(run.token, ctx.scheduling.token_floor) + 1,
         ahead=run.release_ms > ctx.now_ms,
         claimed_ms=ctx.now_ms,
         **end_by_fields(ctx, run),

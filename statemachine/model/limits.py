@@ -174,6 +174,10 @@ BACKFILLS_SCAN_MAX = 512
 """Oldest backfills of a job checked for expiry. Some of them may still be running."""
 PRUNE_SCAN_MAX = 2048
 """Rows of one job scanned for expiry before moving to the next job."""
+BACKUP_MS_MAX = 1_800_000
+"""Time limit for one backup, and for a node's claim on a scheduled one."""
+FENCING_TOKENS_SKIPPED = 1_000_000
+"""Amount by which a restore or recovery advances fencing tokens: more than any run uses."""
 PRUNE_AFTER_MS = 60_000
 """Minimum retention of a finished run, so that it is rolled up and late reports are still recognized."""
 COMPLETED_SCAN_MAX = 1000

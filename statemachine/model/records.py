@@ -448,11 +448,29 @@ class Scheduling(Record, frozen=True, kw_only=True):
     pause: ClusterPause | None = None
     skip_until_ms: int = -1
     """Time of the last resume with `skip_missed`. Ticks that were due then and had not started are skipped."""
+    token_floor: int = 0
+    """New fencing tokens exceed this. It rises when history is lost, so that no token is issued twice."""
 
     @property
     def is_restored(self) -> bool:
         """Return whether the cluster was restored and has not been resumed since."""
         return self.pause is not None and self.pause.restored
+
+
+class BackupStatus(Record, frozen=True, kw_only=True):
+    """The scheduled backup in progress and the outcome of the last ones."""
+
+    claimed_by: str | None = None
+    claimed_ms: int = 0
+    due_ms: int = -1
+    """The start of the last interval that has a backup."""
+    last_success_ms: int | None = None
+    last_node: str | None = None
+    last_location: str | None = None
+    last_bytes: int | None = None
+    last_error: str | None = None
+    """None if the last attempt succeeded."""
+    last_error_ms: int | None = None
 
 
 class Counters(Record, frozen=True, kw_only=True):

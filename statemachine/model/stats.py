@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -53,3 +53,13 @@ def _counted(stats: JobStats, entry: RollupEntry, change: int) -> dict[str, Any]
     if entry.state is RunState.SKIPPED:
         counted["ticks_skipped"] = stats.ticks_skipped + change * entry.count
     return counted
+
+
+class DiskUsage(NamedTuple):
+    """The size of the database, including the Raft log."""
+
+    file_bytes: int
+    """The high-water mark of the LMDB file, which reuses freed pages but never shrinks."""
+    live_bytes: int
+    """The pages that hold data."""
+    max_bytes: int

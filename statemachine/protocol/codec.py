@@ -24,6 +24,7 @@ from statemachine.model.records import (
     Alarm,
     AuditEntry,
     Backfill,
+    BackupStatus,
     BucketOwner,
     Calendar,
     Counters,
@@ -130,6 +131,7 @@ decode_bucket: Callable[[bytes], BucketOwner] = decoder_of(BucketOwner)
 decode_due: Callable[[bytes], DueEntry] = decoder_of(DueEntry)
 decode_timer: Callable[[bytes], TimerEntry] = decoder_of(TimerEntry)
 decode_alarms: Callable[[bytes], tuple[Alarm, ...]] = decoder_of(tuple[Alarm, ...])
+decode_backup_status: Callable[[bytes], BackupStatus] = decoder_of(BackupStatus)
 decode_scheduling: Callable[[bytes], Scheduling] = decoder_of(Scheduling)
 decode_counters: Callable[[bytes], Counters] = decoder_of(Counters)
 decode_idempotency: Callable[[bytes], IdempotencyEntry] = decoder_of(IdempotencyEntry)

@@ -717,6 +717,23 @@ class ResumeCluster(Command, frozen=True, kw_only=True, tag="resume_cluster"):
     skip_missed: bool = False
 
 
+class ClaimBackup(Command, frozen=True, kw_only=True, tag="claim_backup"):
+    """Claim the scheduled backup of the interval that starts at `due_ms`. code: ok | not_due."""
+
+    node: NodeId
+    due_ms: TimeMs
+
+
+class ReportBackup(Command, frozen=True, kw_only=True, tag="report_backup"):
+    """Report a claimed backup. `location` is None if it was not written. code: ok | not_due."""
+
+    node: NodeId
+    due_ms: TimeMs
+    location: Reason | None = None
+    size_bytes: Count = 0
+    error: Reason | None = None
+
+
 class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notification"):
     """Report a delivery attempt for the notification with this outbox key. `error` is None on success.
 
@@ -843,6 +860,8 @@ AnyCommand = (
     | PutTeam
     | DeleteTeam
     | ReportNotification
+    | ClaimBackup
+    | ReportBackup
     | PruneRuns
     | Repair
     | CreateToken

@@ -35,6 +35,7 @@ from statemachine.model.records import (
     Alarm,
     AuditEntry,
     Backfill,
+    BackupStatus,
     BucketOwner,
     Calendar,
     Counters,
@@ -77,6 +78,7 @@ from statemachine.protocol.commands import RepairTable
 from statemachine.queries.repair import RepairScan, find_stuck
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
+from statemachine.store.backup_status import may_claim_backup, read_backup_status
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.keys import (
     LANE_END,
@@ -438,6 +440,12 @@ class ReadView:
 
     def alarms(self) -> tuple[Alarm, ...]:
         return read_alarms(self._transaction, self._tables)
+
+    def backup_status(self) -> BackupStatus:
+        return read_backup_status(self._transaction, self._tables)
+
+    def may_claim_backup(self, node: str, due_ms: int, now_ms: int) -> bool:
+        return may_claim_backup(self._transaction, self._tables, node, due_ms, now_ms)
 
     def scheduling(self) -> Scheduling:
         return read_scheduling(self._transaction, self._tables)

@@ -20,7 +20,7 @@ from statemachine.store.errors import CorruptState
 from statemachine.store.keys import U64
 
 MAP_SIZE_BYTES = 64 * 1024**3
-"""LMDB map size, the same in every process that opens the environment. The file is sparse and grows as it is used."""
+"""The default LMDB map size. A reader needs at least the writer's. The file is sparse and grows as it is used."""
 DATABASES_MAX = 128
 """Both sets of state tables, the Raft log's tables, and spare capacity."""
 READERS_MAX = 512
@@ -39,6 +39,7 @@ OUTBOX_KEY = b"outbox"
 LATE_KEY = b"late"
 LATE_UNMATCHED_KEY = b"late_unmatched"
 ALARMS_KEY = b"alarms"
+BACKUPS_KEY = b"backups"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 VERSIONS_KEY = b"cluster_versions"
@@ -103,11 +104,11 @@ TABLE_NAMES = ("meta", *sorted(field.name for field in fields(Tables) if field.n
 """In snapshot order. `meta` is first, so that a recipient sees the cluster version before any table it may not know."""
 
 
-def open_environment(path: Any, *, readonly: bool = False) -> Any:
+def open_environment(path: Any, *, readonly: bool = False, map_bytes: int = MAP_SIZE_BYTES) -> Any:
     """Open the LMDB directory as its only writer, or read-only. Raise `lmdb.Error` on failure."""
     return lmdb.open(
         path,
-        map_size=MAP_SIZE_BYTES,
+        map_size=map_bytes,
         max_dbs=DATABASES_MAX,
         max_readers=READERS_MAX,
         readonly=readonly,

@@ -1,86 +1,172 @@
-"""`horae cluster backup` and `restore`."""
+"""`horae cluster backup`, `verify-backup` and `restore`."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import AsyncIterator
+import tempfile
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
+from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import output_option, show
+from horae.cli.support.output import fields, output_option, show
+
+endpoint_option = click.option(
+    "--endpoint",
+    metavar="URL",
+    envvar="HORAE_BACKUP_STORE_ENDPOINT",
+    show_envvar=True,
+    help="Endpoint of an S3-compatible server, if FILE is an s3:// address.",
+)
 
 
 @click.command()
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.option(
+    "--data-dir", type=click.Path(path_type=Path), help="Read a stopped node's data directory instead of the cluster."
+)
 @server_option
 @output_option
-def backup(file: Path, server: str, output: str | None) -> None:
+def backup(file: Path, data_dir: Path | None, server: str, output: str | None) -> None:
     """Write a consistent backup of the cluster to FILE.
 
     The backup includes jobs, runs, teams and calendars. It contains job secrets, so FILE is readable only by its owner.
-    FILE is created only after the download is complete and verified.
+    FILE is created only after the backup is complete and verified. For regular backups, see `horae serve
+    --backup-store`.
 
     \b
-    Example:
+    Examples:
       horae cluster backup horae-$(date +%F).backup
+      horae cluster backup horae.backup --data-dir /var/lib/horae
     """
     from node.service.backup import BadBackup, check
+    from node.service.scheduled_backups.stores import create_private, publish
 
     partial = file.with_name(f".{file.name}.partial")
     try:
-        call(server, lambda client: _write_private(partial, client.backup()))
-        header = check(partial)
-        partial.replace(file)
+        partial.unlink(missing_ok=True)
+        with create_private(partial) as opened:
+            try:
+                if data_dir is None:
+                    call(server, lambda client: _download(client.backup(), opened))
+                else:
+                    _copy_stopped_node(data_dir, opened)
+                opened.flush()
+                header = check(partial)
+                publish(opened, partial, file)
+            finally:
+                partial.unlink(missing_ok=True)
     except BadBackup as error:
         raise CommandFailed(f"The downloaded backup is incomplete or corrupt: {error}") from None
     except OSError as error:
         raise CommandFailed(f"Cannot write {file}: {error.strerror or error}") from None
-    finally:
-        partial.unlink(missing_ok=True)
     size = file.stat().st_size
     summary = {"file": str(file), "bytes": size, "applied_index": header.applied_index}
     show(summary, output, lambda _: f"{file}: {size} bytes, applied index {header.applied_index}")
 
 
+async def _download(parts: AsyncIterator[bytes], file: BinaryIO) -> None:
+    async for part in parts:
+        file.write(part)
+
+
+def _copy_stopped_node(data_dir: Path, file: BinaryIO) -> None:
+    from node.base.clock import SystemClock
+    from node.service.offline import reading_backup
+
+    with store_errors(f"Cannot back up {data_dir}"), reading_backup(data_dir, SystemClock()) as (position, parts):
+        for part in parts:
+            try:
+                file.write(part)
+            except OSError as error:  # Otherwise it would be blamed on the data directory's disk.
+                raise CommandFailed(f"Cannot write the backup: {error.strerror or error}") from None
+    if unapplied := position.last_index - position.applied_index:
+        click.echo(
+            f"Warning: the backup omits {unapplied} log entries that the node had not applied yet. "
+            "`horae cluster recover` keeps them.",
+            err=True,
+        )
+
+
+@click.command("verify-backup")
+@click.argument("file")
+@endpoint_option
+@output_option
+def verify_backup(file: str, endpoint: str | None, output: str | None) -> None:
+    """Check that a backup can be restored.
+
+    FILE is a path or an s3:// address. It is restored into a temporary directory (under TMPDIR), which verifies every
+    record.
+
+    \b
+    Example:
+      horae cluster verify-backup horae.backup
+    """
+    from node.service.backup import trial_restore
+
+    with _backup_file(file, endpoint, f"Cannot verify {file}") as path:
+        header, jobs = trial_restore(path)
+    summary = {"cluster_id": header.cluster_id, "created_at": header.created_at, "applied_index": header.applied_index}
+    show(summary | {"jobs": jobs}, output, lambda found: f"{fields(list(found.items()))}\n\nThe backup is valid.")
+
+
 @click.command()
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file")
 @click.option(
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
     help="Data directory to restore into. Must be empty or not exist.",
 )
+@endpoint_option
 @output_option
-def restore(file: Path, data_dir: Path, output: str | None) -> None:
+def restore(file: str, data_dir: Path, endpoint: str | None, output: str | None) -> None:
     """Restore a backup into a data directory for a new cluster.
 
-    Stop all nodes, restore the same FILE for every member, then start them with `horae serve`. To replace one node of a
-    running cluster, do not restore: start it with an empty data directory and it catches up from the others.
+    FILE is a path or an s3:// address. Stop all nodes, restore the same FILE for every member, then start them with
+    `horae serve`. The new cluster starts paused. To replace one node of a running cluster, do not restore: start it
+    with an empty data directory and it catches up from the others.
 
     \b
     Example:
       for n in 1 2 3; do horae cluster restore horae.backup --data-dir /var/lib/horae/n$n; done
     """
-    from node.service.backup import BadBackup, NotEmpty
     from node.service.backup import restore as restore_backup
 
-    try:
-        header = restore_backup(file, data_dir)
-    except (BadBackup, NotEmpty) as error:
-        raise CommandFailed(f"Cannot restore {file}: {error}") from None
-    except OSError as error:
-        raise CommandFailed(f"Cannot create {data_dir}: {error.strerror or error}") from None
+    with _backup_file(file, endpoint, f"Cannot restore {file}") as path:
+        header = restore_backup(path, data_dir)
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
-    show(summary, output, lambda _: f"restored {data_dir} as of {header.created_at}; repeat for the other members")
+    text = (
+        f"restored {data_dir} as of {header.created_at}; repeat for the other members, start them all, and run "
+        "`horae cluster resume --dry-run`"
+    )
+    show(summary, output, lambda _: text)
 
 
-async def _write_private(path: Path, chunks: AsyncIterator[bytes]) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        async for chunk in chunks:
-            file.write(chunk)
-        file.flush()
-        os.fsync(file.fileno())
+@contextmanager
+def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]:
+    """Yield the backup's path, after downloading it if it is in S3. Errors get a message that starts with `action`."""
+    from node.base.config import ConfigError
+    from node.runlogs.remote import StoreError
+    from node.service.backup import BadBackup, NotEmpty
+    from node.service.scheduled_backups.stores import S3_SCHEME, S3BackupStore
+
+    try:
+        if not file.startswith(S3_SCHEME):
+            yield Path(click.Path(exists=True, dir_okay=False).convert(file, None, None))  # type: ignore[arg-type]
+            return
+        prefix, _, name = file.rpartition("/")
+        with tempfile.NamedTemporaryFile(prefix="horae-backup-") as download:
+            download.writelines(S3BackupStore(prefix, endpoint, "FILE").read(name))
+            download.flush()
+            yield Path(download.name)
+    except ConfigError as error:
+        raise click.UsageError(str(error).replace("FILE-endpoint", "--endpoint")) from None
+    except (BadBackup, NotEmpty, StoreError) as error:
+        raise CommandFailed(f"{action}: {error}") from None
+    except OSError as error:
+        raise CommandFailed(f"{action}: {error.filename or 'write error'}: {error.strerror or error}") from None

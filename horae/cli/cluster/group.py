@@ -5,11 +5,12 @@ from __future__ import annotations
 import click
 
 from horae.cli.cluster.alarm import alarm
-from horae.cli.cluster.backup import backup, restore
+from horae.cli.cluster.backup import backup, restore, verify_backup
 from horae.cli.cluster.drain import drain
 from horae.cli.cluster.init import init, init_node, renew_certs
 from horae.cli.cluster.keys import keys
 from horae.cli.cluster.members import add, remove, transfer
+from horae.cli.cluster.offline import defrag, recover
 from horae.cli.cluster.pause import pause, resume
 from horae.cli.cluster.status import status
 
@@ -27,14 +28,17 @@ def cluster() -> None:
 cluster.add_command(add)
 cluster.add_command(alarm)
 cluster.add_command(backup)
+cluster.add_command(defrag)
 cluster.add_command(drain)
 cluster.add_command(pause)
 cluster.add_command(init)
 cluster.add_command(init_node)
 cluster.add_command(keys)
+cluster.add_command(recover)
 cluster.add_command(remove)
 cluster.add_command(renew_certs)
 cluster.add_command(restore)
 cluster.add_command(resume)
 cluster.add_command(status)
 cluster.add_command(transfer)
+cluster.add_command(verify_backup)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.cluster.alarm import describe_alarms
+from horae.cli.cluster.offline import mib
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
@@ -70,8 +71,20 @@ def _supported_versions(node: Json) -> str | None:
     return None if highest is None else format_range(lowest, highest)
 
 
+def _database(size: Json) -> str:
+    return f"{mib(size['live_bytes'])} of data in a file of {mib(size['file_bytes'])} (limit {mib(size['max_bytes'])})"
+
+
+def _backups(backups: Json) -> str:
+    text = "none yet" if backups["interval_s"] else "not scheduled on this node"
+    if backups["last_success_at"]:
+        text = f"last at {backups['last_success_at']} by {backups['last_node']}: {backups['last_location']}"
+    return f"{text}; FAILED at {backups['last_error_at']}: {backups['last_error']}" if backups["last_error"] else text
+
+
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
+    view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
     head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms")])
     columns = (
         *(

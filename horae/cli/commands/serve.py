@@ -11,7 +11,12 @@ from horae.cli.support.config_file import load_settings, print_settings
 from horae.cli.support.options import parse_tags, setting, target_options
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
+    BACKUP_INTERVAL_S_DEFAULT,
+    BACKUP_KEEP_DEFAULT,
     CONTAINER_SLOTS_DEFAULT,
+    DB_MAX_MIB_DEFAULT,
+    DB_MAX_MIB_MAX,
+    DB_MAX_MIB_MIN,
     LOG_FORMATS,
     LOG_LEVELS,
     LOG_MIB_DEFAULT,
@@ -223,6 +228,30 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="S3 location for archiving the logs of finished attempts. Uses the standard AWS credentials.",
 )
 @setting("--log-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --log-store.")
+@setting(
+    "--db-max-mib",
+    type=click.IntRange(DB_MAX_MIB_MIN, DB_MAX_MIB_MAX),
+    default=DB_MAX_MIB_DEFAULT,
+    help="Maximum size of the database, including the Raft log, in MiB. Near this size, client writes are rejected.",
+)
+@setting(
+    "--backup-store",
+    metavar="FOLDER|s3://BUCKET/PREFIX",
+    help="Location for scheduled backups. In each interval, one of the nodes with this setting takes a backup.",
+)
+@setting("--backup-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --backup-store.")
+@setting(
+    "--backup-interval-s",
+    type=click.IntRange(1, 366 * 86_400),
+    default=BACKUP_INTERVAL_S_DEFAULT,
+    help="Seconds between scheduled backups.",
+)
+@setting(
+    "--backup-keep",
+    type=click.IntRange(1),
+    default=BACKUP_KEEP_DEFAULT,
+    help="Number of scheduled backups to keep. Older ones are deleted after a successful backup.",
+)
 @setting("--log-level", type=click.Choice(LOG_LEVELS), default="info", help="Minimum level of log messages.")
 @setting("--log-format", type=click.Choice(LOG_FORMATS), default="text", help="Format of log messages.")
 @setting(

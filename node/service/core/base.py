@@ -37,6 +37,8 @@ class Dependencies:
     random_bytes: Callable[[int], bytes]
     allow_link_local: bool
     """True if jobs may call link-local addresses."""
+    backup_interval_s: int | None = None
+    """None if this node takes no scheduled backups."""
 
 
 class BaseService:

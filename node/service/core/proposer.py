@@ -147,6 +147,6 @@ def _translated(error: log_errors.LogError) -> HoraeError:
         case log_errors.LogOverloaded():
             return Overloaded()
         case log_errors.DiskFull():
-            return DiskFull(f"Nothing was changed: {error}. Delete data, or use a node with free space.")
+            return DiskFull(f"Nothing was changed: {error}. Delete jobs, free disk space or raise --db-max-mib.")
         case _:
             return Unavailable()

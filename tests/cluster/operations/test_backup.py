@@ -1,61 +1,84 @@
-"""A cluster restored from a backup has the same jobs and runs, and keeps scheduling."""
+"""The backup runbook: scheduled backups to a real S3 server, and a restore from it."""
 
 from __future__ import annotations
 
+import shutil
+import tomllib
 from pathlib import Path
+from typing import Any
 
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
-from httpapi.client.client import Client
-from tests.support.cluster.cli import horae
-from tests.support.cluster.conditions import until
+from tests.support.cluster import docs_shell
+from tests.support.cluster.conditions import create, final_runs_of, runs_of, until
 from tests.support.cluster.replicas import digests_at_one_index
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+from tests.support.paths import ROOT
 
-YEARLY = {"schedule": "@every 365d", "target": {"type": "noop"}}
-
-
-async def test_restored_cluster_resumes_from_the_backup(cluster: LocalCluster, tmp_path: Path) -> None:
-    """Back up while a job is ticking, and restore into three empty data directories."""
-    urls = ",".join(cluster.urls.values())
-    async with Client(urls) as client:
-        jobs = [(await client.create_job({"name": f"job-{n}"} | YEARLY))["job_id"] for n in range(20)]
-        await client.create_job({"name": "beat", "schedule": "@every 1s", "target": {"type": "noop"}})
-        for job_id in jobs:
-            await client.run_job(job_id)
-        await until("all runs succeed", lambda: all_succeeded(client, jobs), 30)
-        before = {job_id: await client.runs(job_id) for job_id in jobs}
-        code, output = await horae("cluster", "backup", str(tmp_path / "backup"), "--server", urls, "-o", "json")
-        assert code == 0, output
-        assert (tmp_path / "backup").stat().st_mode & 0o077 == 0
-        await client.create_job({"name": "later"} | YEARLY)
-    await cluster.kill(*cluster.places)
-
-    root = tmp_path / "new"
-    restored = LocalCluster(root)
-    for place in restored.places.values():
-        code, output = await horae("cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(place.data_dir))
-        assert code == 0, output
-    code, output = await horae("cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(place.data_dir))
-    assert (code, f"{place.data_dir} is not empty" in output) == (1, True), output
-    async with restored, Client(",".join(restored.urls.values())) as client, Api(restored.urls) as api:
-        names = {job["name"] async for job in client.all_jobs()}
-        assert names == {"beat", *(f"job-{n}" for n in range(20))}
-        assert {job_id: await client.runs(job_id) for job_id in jobs} == before
-        await client.create_job({"name": "after"} | YEARLY)
-        assert (await client.run_job(jobs[0]))["run_id"]
-        [beat] = [job async for job in client.all_jobs(name="beat")]
-        newest = (await client.runs(beat["job_id"], limit=1))["items"][0]["due_at"]
-        assert (await client.preview_resume())["pause"]["restored"]
-        await client.resume_cluster()
-        await until("ticks continue", lambda: has_newer(client, beat["job_id"], newest), 30)
-        assert len(set((await digests_at_one_index(restored, api)).values())) == 1
+YEARLY: dict[str, Any] = {"schedule": "@every 365d", "target": {"type": "noop"}}
+PAGE = (ROOT / "docs/runbooks/backup.md").read_text().replace("horae-backups", BUCKET)
 
 
-async def all_succeeded(client: Client, jobs: list[str]) -> bool:
-    pages = [await client.runs(job_id) for job_id in jobs]
-    return all(run["state"] == "succeeded" for page in pages for run in page["items"])
+async def test_backup_runbook(tmp_path: Path) -> None:
+    settings, status, online, offline, verify, restore, resume = (text for _, text in docs_shell.BLOCKS.findall(PAGE))
+    store = tomllib.loads(settings)["backup_store"]
+    (tmp_path / "horae.toml").write_text(settings)
+    flags = ["--config", str(tmp_path / "horae.toml"), "--backup-interval-s", "2", "--backup-keep", "2"]
+    with s3_server(tmp_path / "s3") as endpoint:
+        s3 = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
+        s3["HORAE_BACKUP_STORE_ENDPOINT"] = endpoint
+        async with LocalCluster(tmp_path, flags=flags, environment=s3) as cluster, Api(cluster.urls) as api:
+
+            async def shell(script: str, node: str = "n1", **variables: str) -> str:
+                script = script.replace("/var/lib/horae", str(cluster.places[node].data_dir))
+                return await docs_shell.run(script, tmp_path, cluster.urls["n1"], **s3, **variables)
+
+            beat = (await create(api, "beat", schedule="@every 1s", target={"type": "noop"}))["job_id"]
+            job = (await create(api, "yearly", **YEARLY))["job_id"]
+            await api.call("POST", f"/v1/jobs/{job}:run", json={})
+            history = await final_runs_of(api, job)
+            await next_backup(api)  # It may have started before the run.
+            await next_backup(api)
+            await shell(online)
+            assert (tmp_path / "horae.backup").stat().st_mode & 0o077 == 0
+            assert store in await shell(status)
+            old = await api.call("GET", "/v1/cluster")
+            await cluster.kill(*cluster.places)
+
+            await shell(offline)
+            assert '"jobs":2' in (await shell(verify)).replace(" ", "")
+            files = sorted((tmp_path / "s3" / store.removeprefix("s3://")).glob("horae-*.backup"))
+            assert 2 <= len(files) <= 3, "a node may have been killed between writing and deleting"
+            assert "is not empty" in await shell(f"! {restore}", BACKUP="horae.backup")
+            for name, place in cluster.places.items():
+                shutil.rmtree(place.data_dir)
+                await shell(restore, name, BACKUP=f"{store}/{files[-1].name}")
+            cluster.start(*cluster.places)
+            await cluster.wait_ready(*cluster.places)
+
+            new = await api.call("GET", "/v1/cluster")
+            assert new["pause"]["restored"] and new["cluster_id"] not in ("", old["cluster_id"])
+            assert await runs_of(api, job) == history
+            ran = len(await runs_of(api, beat, "&state=succeeded"))
+            await shell(resume)
+            await until("ticks continue", lambda: has_more_runs(api, beat, ran), 30)
+            assert new["cluster_id"] in await next_backup(api)
+            assert all(file.exists() for file in files), "the old cluster's backups are kept"
+            assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
 
-async def has_newer(client: Client, job_id: str, due_at: str) -> bool:
-    page = await client.runs(job_id, limit=10)
-    return any(run["due_at"] > due_at and run["state"] == "succeeded" for run in page["items"])
+async def next_backup(api: Api) -> str:
+    """Wait for the next scheduled backup and return its location."""
+
+    async def last() -> Any:
+        return (await api.call("GET", "/v1/cluster"))["backups"]["last_location"]
+
+    async def changed() -> str | None:
+        return location if (location := await last()) != before else None
+
+    before = await last()
+    return await until("a scheduled backup", changed, 30)
+
+
+async def has_more_runs(api: Api, job_id: str, count: int) -> bool:
+    return len(await runs_of(api, job_id, "&state=succeeded")) > count

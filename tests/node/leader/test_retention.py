@@ -65,6 +65,12 @@ def steps_of(scan: RetentionScan, view: FakeView) -> list[dict[str, int]]:
     return steps
 
 
+def test_history_of_deleted_jobs_is_not_kept_while_the_disk_is_low() -> None:
+    view = FakeView([job("J")], deleted=[job("D", deleted_ms=NOW_MS)])
+    steps_of(RetentionScan(keep_days=1, disk_low=True), view)
+    assert {job_id: rule.after_ms for job_id, rule in view.queries} == {"J": NOW_MS - DAY_MS, "D": NOW_MS}
+
+
 def test_scan_visits_every_live_and_deleted_job_once() -> None:
     view = FakeView([job(f"J{number:03d}") for number in range(130)], deleted=[job("D1"), job("D2")])
     steps_of(RetentionScan(keep_days=90), view)

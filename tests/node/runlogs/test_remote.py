@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.base.config import ConfigError, check_log_store
+from node.base.config import ConfigError, check_s3_store
 from node.runlogs.remote import LogStore, StoreError
 from node.runlogs.s3 import open_store
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, MemoryStore, s3_server
@@ -92,5 +92,5 @@ async def test_store_error_is_one_line_without_secrets(
 )
 def test_invalid_store_address_is_rejected(address: str, endpoint: str | None) -> None:
     with pytest.raises(ConfigError, match="log-store") as error:
-        check_log_store(address, endpoint)
+        check_s3_store(address, endpoint, "log-store")
     assert "secret" not in str(error.value)

@@ -99,7 +99,7 @@ def test_disk_usage_grows_within_the_map_size(driver: Driver) -> None:
     for number in range(50):
         driver.put(f"J{number}", args=b"x" * 4000)
     after = driver.reader.space()
-    assert before.used_bytes + 50 * 4000 < after.used_bytes < after.map_bytes == before.map_bytes
+    assert before.live_bytes + 50 * 4000 < after.live_bytes <= after.file_bytes < after.max_bytes == before.max_bytes
 
 
 def test_a_reader_opens_a_snapshot_of_the_whole_state(driver: Driver, tmp_path: Path) -> None:

@@ -56,6 +56,7 @@ class Bench:
         config: RaftConfig | None = None,
         bootstrap: bool = True,
         cluster_id: str = "bench",
+        database: str = "",
         make_applier: MAKE_APPLIER = ChainApplier,
         started: Iterable[str] | None = None,
         startup_wait_s: float = 0.0,
@@ -65,6 +66,8 @@ class Bench:
         self.config = replace(config or RaftConfig(), startup_wait_s=startup_wait_s)
         self.bootstrap = bootstrap
         self.cluster_id = cluster_id
+        self.database = database
+        """The LMDB directory within each node's directory."""
         self.make_applier = make_applier
         self.members = tuple(f"n{number}" for number in range(1, size + 1))
         self.disks: dict[str, LmdbDisk] = {}
@@ -81,7 +84,7 @@ class Bench:
 
     def start(self, name: str, *, bootstrap: bool | None = None, peers: tuple[str, ...] = ()) -> RaftNode:
         peers = peers or self.members
-        disk = LmdbDisk(self.root / name, map_bytes=MAP_BYTES, synchronous=False)
+        disk = LmdbDisk(self.root / name / self.database, map_bytes=MAP_BYTES, synchronous=False)
         self.disks[name] = disk
         self.appliers[name] = self.make_applier(disk)
         self.nodes[name] = RaftNode(

@@ -78,5 +78,7 @@ COMMANDS: list[c.Command] = [
     c.ClearAlarm(now_ms=1, node="n1"),
     c.PauseCluster(now_ms=1, reason="r"),
     c.ResumeCluster(now_ms=1, skip_missed=True),
+    c.ClaimBackup(now_ms=1, node="n1", due_ms=0),
+    c.ReportBackup(now_ms=1, node="n1", due_ms=0, location="/backups/a", size_bytes=5),
     c.NoteAction(now_ms=1, verb="drain", about="n1"),
 ]

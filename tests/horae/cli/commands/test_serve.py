@@ -154,7 +154,7 @@ def test_flag_defaults_match_the_settings_defaults(served: list[ServeSettings]) 
         (("--log-level", "loud"), "--log-level"),
         (("--log-mib", "0"), "--log-mib"),
         (("--log-store", "logs"), "s3://bucket"),
-        (("--log-store-endpoint", "https://s3.example"), "requires --log-store"),
+        (("--log-store-endpoint", "https://s3.example"), "address in --log-store"),
     ],
 )
 def test_invalid_settings_are_usage_errors(served: list[ServeSettings], more: tuple[str, ...], message: str) -> None:

@@ -19,6 +19,8 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
         "applied_index",
         "quorum",
         "tzdata",
+        "database",
+        "backups",
         "nodes",
         "pause",
         "cluster_version",

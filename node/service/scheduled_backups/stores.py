@@ -1,0 +1,135 @@
+"""Destinations for backups: a folder or an S3 prefix. A backup gets its name only once it is complete."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO, Protocol
+
+from node.base.config import ConfigError
+from node.runlogs.remote import StoreError
+from node.runlogs.s3 import describe_s3_error, open_bucket
+from raftlog.offline import sync_path
+
+S3_SCHEME = "s3://"
+PARTIAL = ".partial"
+PART_BYTES = 16 * 1024 * 1024
+"""Size of one S3 request. An upload holds a few parts in memory, and S3's limit of 10,000 parts allows 156 GiB."""
+PARTS_IN_FLIGHT_MAX = 2
+PART_TIMEOUT_S = 120
+
+
+class BackupStore(Protocol):
+    """A place for backup files. Every method may raise StoreError."""
+
+    address: str
+
+    async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
+        """Store a file. After a failure or cancellation, no incomplete file has this name."""
+        ...
+
+    async def names(self) -> list[str]: ...
+
+    async def delete(self, names: Sequence[str]) -> None: ...
+
+
+def open_backup_store(address: str, endpoint: str | None) -> BackupStore:
+    """Return the store for a folder or 's3://bucket/prefix', without accessing it. Raises ConfigError."""
+    if "://" in address:
+        return S3BackupStore(address, endpoint, "backup-store")
+    if not Path(address).is_absolute():
+        raise ConfigError("backup-store: must be the absolute path of a folder, or like s3://bucket/prefix")
+    return FolderBackupStore(Path(address))
+
+
+class FolderBackupStore:
+    """A folder. All file access runs in threads, because a network mount may block."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.address = str(folder)
+
+    async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
+        partial = self._folder / f"{name}.{os.urandom(4).hex()}{PARTIAL}"  # Nodes may share the folder.
+        with _file_errors():
+            await asyncio.to_thread(self._folder.mkdir, mode=0o700, parents=True, exist_ok=True)
+            file = await asyncio.to_thread(create_private, partial)
+            try:
+                async for part in parts:
+                    await asyncio.to_thread(file.write, part)
+                await asyncio.to_thread(publish, file, partial, self._folder / name)
+            finally:
+                await asyncio.to_thread(_discard, file, partial)
+
+    async def names(self) -> list[str]:
+        with _file_errors():
+            return await asyncio.to_thread(lambda: [path.name for path in self._folder.glob("*")])
+
+    async def delete(self, names: Sequence[str]) -> None:
+        with _file_errors():
+            for name in names:
+                await asyncio.to_thread((self._folder / name).unlink, missing_ok=True)
+
+
+class S3BackupStore:
+    """A prefix in an S3 bucket. `setting` names the option in errors. The constructor raises ConfigError."""
+
+    def __init__(self, address: str, endpoint: str | None, setting: str) -> None:
+        self._bucket = open_bucket(address, endpoint, setting=setting, request_s=PART_TIMEOUT_S)
+        self.address = address.rstrip("/")
+
+    async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
+        with _s3_errors():
+            await self._bucket.put_async(name, parts, chunk_size=PART_BYTES, max_concurrency=PARTS_IN_FLIGHT_MAX)
+
+    async def names(self) -> list[str]:
+        with _s3_errors():
+            return [found["path"] for found in (await self._bucket.list_with_delimiter_async())["objects"]]
+
+    async def delete(self, names: Sequence[str]) -> None:
+        with _s3_errors():
+            await self._bucket.delete_async(list(names))
+
+    def read(self, name: str) -> Iterator[bytes]:
+        """Yield a file in parts. Blocks."""
+        with _s3_errors():
+            size = self._bucket.head(name)["size"]
+            for start in range(0, size, PART_BYTES):
+                yield bytes(self._bucket.get_range(name, start=start, end=min(start + PART_BYTES, size)))
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Create a new file that only its owner can read. Raises OSError."""
+    return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")
+
+
+def publish(file: BinaryIO, partial: Path, target: Path) -> None:
+    """Durably rename the open file `partial` to `target`. Raises OSError."""
+    file.flush()
+    os.fsync(file.fileno())
+    partial.replace(target)
+    sync_path(target.parent)
+
+
+def _discard(file: BinaryIO, partial: Path) -> None:
+    partial.unlink(missing_ok=True)
+    file.close()
+
+
+@contextmanager
+def _file_errors() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise StoreError(error.strerror or str(error)) from None
+
+
+@contextmanager
+def _s3_errors() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # obstore's exceptions have no common base class
+        raise StoreError(describe_s3_error(error)) from None

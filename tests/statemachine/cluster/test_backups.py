@@ -1,0 +1,47 @@
+"""Claims on scheduled backups."""
+
+from __future__ import annotations
+
+from statemachine.model.limits import BACKUP_MS_MAX
+from statemachine.protocol.commands import ClaimBackup, ExpireSession, ReportBackup
+from tests.support.statemachine.driver import NOW_MS, Driver
+
+
+def claim(driver: Driver, node: str, due_ms: int = NOW_MS, now_ms: int = NOW_MS) -> str:
+    return driver.apply(ClaimBackup(now_ms=now_ms, node=node, due_ms=due_ms)).reply.code
+
+
+def report(driver: Driver, node: str, due_ms: int = NOW_MS, error: str | None = None) -> str:
+    command = ReportBackup(now_ms=NOW_MS, node=node, due_ms=due_ms, location=None if error else "/a", error=error)
+    return driver.apply(command).reply.code
+
+
+def test_interval_gets_one_backup(owned: Driver) -> None:
+    assert (claim(owned, "n1"), claim(owned, "n2"), claim(owned, "n1")) == ("ok", "not_due", "ok")
+    assert (report(owned, "n2"), report(owned, "n1")) == ("not_due", "ok")
+    assert (claim(owned, "n1"), claim(owned, "n2"), claim(owned, "n2", NOW_MS + 1)) == ("not_due", "not_due", "ok")
+
+
+def test_failure_releases_the_claim(owned: Driver) -> None:
+    claim(owned, "n1")
+    report(owned, "n1", error="disk full")
+    assert claim(owned, "n2") == "ok"
+
+
+def test_claim_ends_with_the_session(owned: Driver) -> None:
+    claim(owned, "n1")
+    owned.apply(ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
+    assert claim(owned, "n2") == "ok"
+
+
+def test_claim_of_a_stuck_node_times_out(owned: Driver) -> None:
+    claim(owned, "n1")
+    later_ms = NOW_MS + BACKUP_MS_MAX + 1
+    owned.renew(renewal=1, now_ms=later_ms)
+    assert claim(owned, "n2", now_ms=later_ms) == "ok"
+
+
+def test_backup_dated_in_the_future_does_not_block_backups(owned: Driver) -> None:
+    claim(owned, "n1", 2 * NOW_MS)
+    report(owned, "n1", 2 * NOW_MS)
+    assert claim(owned, "n2") == "ok"
