@@ -39,7 +39,17 @@ KINDS = (
     "rotate-secret",
     "readdress",
 )
-EXCLUSIVE = ("kill-supervisor", "long-restart", "long-outage", "wipe", "rolling", "upgrade", "readdress", "lose-majority", "defrag")
+EXCLUSIVE = (
+    "kill-supervisor",
+    "long-restart",
+    "long-outage",
+    "wipe",
+    "rolling",
+    "upgrade",
+    "readdress",
+    "lose-majority",
+    "defrag",
+)
 """Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
 whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """

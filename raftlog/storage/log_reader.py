@@ -76,7 +76,11 @@ class LogReader:
             with transaction.cursor(db=self._log) as cursor:
                 first = _KEY.unpack(cursor.key())[0] if cursor.first() else 0
                 last = _KEY.unpack(cursor.key())[0] if cursor.last() else 0
-                commit = last if whole_log else min(0 if stored is None else int(decode_value(b"commit_index", stored)), last)
+                commit = (
+                    last
+                    if whole_log
+                    else min(0 if stored is None else int(decode_value(b"commit_index", stored)), last)
+                )
                 entries: list[LoggedEntry] = []
                 found = cursor.set_range(_KEY.pack(from_index))
                 while found and len(entries) < entries_max and _KEY.unpack(cursor.key())[0] <= commit:
