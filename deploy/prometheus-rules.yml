@@ -66,7 +66,7 @@ groups:
         expr: max(increase(horae_lease_expired_total{job="horae"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A node's lease expired and its runs were redelivered
+          summary: A node's session expired and its unstarted runs were reassigned
       - alert: HoraeClockSkew
         expr: abs(horae_clock_skew_seconds{job="horae"}) > 0.5
         for: 2m
@@ -165,6 +165,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is paused, so no job runs"
+      - alert: HoraeAttemptsDisconnected
+        expr: max(horae_attempts_disconnected{job="horae"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Started attempts are waiting for a node that is down
       - alert: HoraeJobsOverdue
         expr: max(horae_jobs_overdue{job="horae"}) > 0 unless max(horae_cluster_paused{job="horae"}) > 0
         for: 1m

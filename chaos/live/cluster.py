@@ -18,7 +18,7 @@ import aiohttp
 
 from bench.harness.local_cluster import ENTRY, NodePlace
 from bench.harness.ports import PortBlock
-from chaos.history.events import LeaderObserved, Sample
+from chaos.history.events import LeaderObserved, Operation, Sample
 from chaos.live import sink
 from chaos.live.auth import log_in
 from chaos.live.clock import delete_stale_faketime_files, libfaketime
@@ -68,6 +68,8 @@ class LiveCluster:
         self.clock_offsets: dict[str, float] = {}
         self.shared = SharedLog()
         self.errors: list[str] = []
+        self.operations: list[Operation] = []
+        """Requests of the nemeses that the clients can observe."""
         self.leaders: list[LeaderObserved] = []
         self.samples: list[Sample] = []
         self.transfers = 0

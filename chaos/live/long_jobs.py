@@ -7,8 +7,10 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from chaos.history.events import Operation
 from chaos.live.node import LiveNode
 from chaos.live.plan import PlannedFault
 from chaos.workload.requests import NodeUnreachable
@@ -82,12 +84,16 @@ async def start_command(cluster: LiveCluster, script: str, path: Path, **fields:
     """Run a shell script once with `path` as $0, and return its job's ID, or None if the cluster is not healthy."""
     if not await cluster.wait_ready(WAIT_S):
         return None
-    http = cluster.http(next(iter(cluster.nodes)))
+    node, now_s = next(iter(cluster.nodes)), cluster.now()
+    http, number = cluster.http(node), len(cluster.operations)
+    sent = Operation(kind="create", node=node, name=path.name, invoked_s=now_s, ended_s=now_s, result="info")
+    cluster.operations.append(sent)
     target = {"type": "command", "argv": ["/bin/sh", "-c", script, str(path)]}
     job = {"name": path.name, "team": TEAM, "schedule": "@every 365d", "target": target, "timeout_s": 3600}
     with suppress(HoraeError, NodeUnreachable):
         await http.request("PUT", f"/v1/teams/{TEAM}", body={"target_types": ["command"]})
         created, _ = await http.request("POST", "/v1/jobs", body=job | fields)
+        cluster.operations[number] = replace(sent, subject=created["job_id"], ended_s=cluster.now(), result="ok")
         await http.request("POST", f"/v1/jobs/{created['job_id']}:run", body={})
         return str(created["job_id"])
     return None

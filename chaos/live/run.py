@@ -263,7 +263,7 @@ class LiveRun:
         replayed = replay(cluster.shared, self._root / "replay", {state.applied_index for state in states})
         calls, ends = self._recorded_calls(replayed.truth)
         return History(
-            operations=[operation for client in self._clients for operation in client.operations],
+            operations=[operation for source in (*self._clients, cluster) for operation in source.operations],
             truth=replayed.truth,
             calls=calls,
             call_ends=ends,

@@ -10,13 +10,12 @@ from dataclasses import dataclass, replace
 from chaos.sim.executor import FAILED, SUCCEEDED, TIMED_OUT, RecordingTarget
 from chaos.sim.network import NO_PROCESS
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, SurvivingAttempt
+from executor.supervisor.lease import KILL_MARGIN_S
 
 LOST = Outcome(kind=OutcomeKind.LOST)
 CANCELLED = Outcome(kind=OutcomeKind.CANCELLED)
 POLL_S = 0.1
 """Interval at which the supervisor checks an attempt, and the node checks for its outcome."""
-KILL_MARGIN_S = 0.2
-"""Time before the end of its lease at which an attempt is killed. The real supervisor leaves more."""
 FAILURE_RATE = 0.2
 
 

@@ -27,7 +27,9 @@ async def run_long_job(client: Client, *, as_command: bool = False) -> None:
     """Create a job whose attempts hang until their timeout. Pause it when the faults end, so that the run settles."""
     job = _definition("long", STALL)
     await client.create(
-        replace(job, name="command", target=CommandTarget(argv=("sleep", "3600"))) if as_command else job
+        replace(job, name="command", schedule="@every 3s", target=CommandTarget(argv=("sleep", "3600")))
+        if as_command
+        else job
     )
     while not client.stopping:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
         await asyncio.sleep(CHANGE_EVERY_S)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -110,4 +111,4 @@ async def test_drain_deadline_stops_a_command_gracefully(cluster: LocalCluster, 
     assert (lost["outcome"], lost["detail"].partition(":")[0]) == ("lost", "node_drained")
     assert (await log_of(api, first)).endswith("cleaned up\n")
     assert (await running(api, job["job_id"], attempt=2))["node"] != first["node"]
-    assert "active" in await docs_shell.run(UNDO, tmp_path, url, NODE=first["node"])
+    assert not json.loads(await docs_shell.run(UNDO, tmp_path, url, NODE=first["node"]))["draining"]
