@@ -104,6 +104,5 @@ def test_command_survives_a_restart_an_upgrade_and_a_crash(machine: Systemd) -> 
     assert [(attempt["outcome"], attempt["status"]) for attempt in attempts] == [("failed", 3)]
     assert machine.output(f"cat /{STATE}/starts") == "started"
     assert machine.output(f"{HORAE} run logs {run_id}").split() == lines()
-    print(machine.journal())
     machine.output("systemctl stop horae")
     machine.wait_until("all processes have exited", lambda: machine.run("pgrep -u horae").returncode == 1)

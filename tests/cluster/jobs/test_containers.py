@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from collections.abc import AsyncIterator
 from hashlib import sha256
@@ -51,6 +52,38 @@ async def test_killed_nodes_run_is_redelivered_after_its_container_is_killed(
     assert run["node"] != killed
     assert [one["outcome"] for one in run["attempts"]] == ["lost", "succeeded"]
     assert await poll() is None, "the container outlived its lease"
+
+
+@pytest.mark.long
+async def test_container_survives_a_restart_and_a_crash_of_its_node(
+    cluster: LocalCluster, api: Api, docker_socket: str
+) -> None:
+    line = "trap 'echo away' USR1; trap 'echo back; exit 3' USR2; echo up; while :; do sleep 600 & wait; done"
+    target = {"type": "container", "image": IMAGE, "command": ["sh", "-c", line], "network": "none"}
+    job = await create(api, "long", schedule="@every 1h", target=target, timeout_s=3600, max_retries=0)
+
+    async def send(signal: str) -> None:
+        await asyncio.to_thread(engine_request, docker_socket, "POST", f"/containers/{held['Id']}/kill?signal={signal}")
+
+    async with Client(",".join(cluster.urls.values())) as client:
+        run_id = (await client.run_job(job["job_id"]))["run_id"]
+
+        async def has_output() -> bytes | None:
+            with contextlib.suppress(Exception):  # the run has no attempt yet
+                return await client.run_log(run_id) or None
+            return None
+
+        await until("the container has printed a line", has_output, 30)
+        [held] = await asyncio.to_thread(engine_request, docker_socket, "GET", "/containers/json")
+        node = held["Labels"]["horae.node"]
+        for stop, signal in ((cluster.stop, "USR1"), (cluster.kill, "USR2")):
+            await stop(node)
+            await send(signal)
+            cluster.start(node)
+            await cluster.wait_ready(node)
+        [run] = await final_runs_of(api, job["job_id"])
+        assert [(one["outcome"], one["status"]) for one in run["attempts"]] == [("failed", 3)]
+        assert await client.run_log(run_id) == b"up\naway\nback\n"
 
 
 async def test_secret_reaches_its_container_and_does_not_leak(

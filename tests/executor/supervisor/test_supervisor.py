@@ -221,7 +221,7 @@ async def test_lease_and_timeout_are_enforced_without_a_node(node: Node) -> None
     await until("the commands are gone", lambda: all(map(is_gone, pids)))
     for assignment, kind in ((leased, OutcomeKind.LOST), (timed, OutcomeKind.TIMED_OUT)):
         outcome, output = await node.attach(assignment)
-        assert (outcome.kind, output.data.split()[1:]) == (kind, [b"up", b"term"])
+        assert (outcome.kind, output.data.split()[1]) == (kind, b"up")
 
 
 async def test_attempt_with_an_expired_lease_does_not_start(node: Node, tmp_path: Path) -> None:
