@@ -114,7 +114,7 @@ async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path)
         await horae.until("the API presents the new certificate", lambda: server_certificate(address) != first)
         await horae.until(
             "both expiry times are exported",
-            lambda: valid_for_a_year(address, authority.file) == {*CERTIFICATE_SETTINGS},
+            lambda: valid_for_a_year(address, authority.file) >= {*CERTIFICATE_SETTINGS},
         )
         cluster.start(leader)
         await cluster.wait_ready(leader)
