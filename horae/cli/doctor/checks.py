@@ -18,7 +18,9 @@ SKEW_WARNING_S = 0.5
 """Matches the alert rule in deploy/."""
 SKEW_ERROR_S = 2.0
 """Beyond this, a node stops using its own clock."""
-DISK_WARNING_BYTES = 1024**3
+MIB, GIB = 1024**2, 1024**3
+DATABASE_WARNING_FRACTION = 0.8
+DISK_WARNING_BYTES = GIB
 """Four times the reserve at which a node rejects writes."""
 CERTIFICATE_WARNING_S = 14 * 86_400
 PROBLEMS_SHOWN_MAX = 5
@@ -132,12 +134,12 @@ def check_raft(facts: Facts) -> Iterator[Note]:
 def check_versions(facts: Facts) -> Iterator[Note]:
     nodes = [node for node in facts.status["nodes"] if node["version"] and (node["live"] or node["role"] != "worker")]
     releases = _groups((node["node"], node["version"]) for node in nodes)
-    supported = _groups((node["node"], node["cluster_version_max"]) for node in nodes)
+    newer = [node["node"] for node in nodes if (node["cluster_version_max"] or 0) > facts.status["cluster_version"]]
     remedy = f"Finish the rolling upgrade ({RUNBOOKS}/upgrade.md)."
     if len(releases) > 1:
         yield Note("warning", f"Mixed releases: {', '.join(releases)}", remedy)
-    elif len(supported) > 1:
-        yield Note("warning", f"Mixed cluster version support: {', '.join(supported)}", remedy)
+    elif newer:
+        yield Note("warning", f"A newer cluster version is supported by {', '.join(newer)}, but not in use", remedy)
     if len(zones := _groups((node, status["tzdata"]) for node, status in facts.statuses.items())) > 1:
         yield Note("warning", f"Mixed time zone data: {', '.join(zones)}", "Install the same tzdata on every node.")
     yield Note("ok", f"Release {', '.join(releases) or 'unknown'}, cluster version {facts.status['cluster_version']}")
@@ -170,14 +172,14 @@ def check_disk(facts: Facts) -> Iterator[Note]:
         yield Note("error", f"The disk of {node} is nearly full, and the node rejects writes", remedy)
     for node, free_bytes in free.items():
         if free_bytes < DISK_WARNING_BYTES and node not in low:
-            yield Note("warning", f"{node} has only {free_bytes // 1024**2} MiB free", remedy)
+            yield Note("warning", f"{node} has only {free_bytes // MIB} MiB free", remedy)
     if free:
-        yield Note("ok", f"At least {min(free.values()) / 1024**3:.1f} GiB is free on each responding node")
+        yield Note("ok", f"At least {min(free.values()) / GIB:.1f} GiB is free on each responding node")
     yield Note("skipped", "Free space has not been measured yet")
 
 
 def check_certificates(facts: Facts) -> Iterator[Note]:
-    remedy = "Replace the file. No restart is needed."
+    remedy = "Replace the file, for example with `horae cluster renew-certs`. No restart is needed."
     for node, report in facts.reports.items():
         for setting, expires_s in report["certificates"].items():
             if expires_s <= report["clock_s"]:
@@ -186,6 +188,70 @@ def check_certificates(facts: Facts) -> Iterator[Note]:
                 yield Note("warning", f"The {setting} of {node} expires on {_date(expires_s)}", remedy)
     times_s = [expires_s for report in facts.reports.values() for expires_s in report["certificates"].values()]
     yield Note("ok", f"The first certificate expires on {_date(min(times_s))}" if times_s else "TLS is not in use")
+
+
+def check_digests(facts: Facts) -> Iterator[Note]:
+    for name, status in facts.statuses.items():
+        for node in status["nodes"]:
+            if node["digest_matches"] is False and node["live"] is not False:
+                detail = f"The state of {node['node']} differs from that of {name} at log index {node['digest_index']}"
+                yield Note("error", detail, f"See {RUNBOOKS}/corruption.md.")
+    if len(matching := [node["node"] for node in facts.status["nodes"] if node["digest_matches"]]) > 1:
+        yield Note("ok", f"The states of {', '.join(matching)} matched when they were last compared")
+    yield Note("skipped", "No two states have been compared yet")
+
+
+def check_alarms(facts: Facts) -> Iterator[Note]:
+    for alarm in facts.status["alarms"]:
+        node, cause = alarm["node"], f"at {alarm['raised_at']} ({alarm['reason']})"
+        if alarm["rebuilt"]:
+            remedy = f"Check its disk and memory, then run `horae cluster alarm clear {node}`."
+            yield Note("warning", f"{node} found corruption {cause} and was rebuilt", remedy)
+        else:
+            yield Note("error", f"{node} found corruption {cause} and is rebuilding", f"See {RUNBOOKS}/corruption.md.")
+    yield Note("ok", "No corruption alarms")
+
+
+def check_database(facts: Facts) -> Iterator[Note]:
+    sizes = {node: status["database"] for node, status in facts.statuses.items()}
+    for node, size in sizes.items():
+        if size["live_bytes"] > DATABASE_WARNING_FRACTION * size["max_bytes"]:
+            detail = f"The database of {node} is {size['live_bytes'] / size['max_bytes']:.0%} full"
+            yield Note("warning", detail, "Keep fewer runs (--keep-days), or raise --db-max-mib.")
+        elif (unused := size["file_bytes"] - size["live_bytes"]) > max(size["live_bytes"], GIB):
+            detail = f"The database file of {node} has {unused / GIB:.1f} GiB of unused space"
+            yield Note("warning", detail, "Reclaim it with `horae cluster defrag`.")
+    yield Note("ok", f"The largest database holds {max(size['live_bytes'] for size in sizes.values()) // MIB:,} MiB")
+
+
+def check_backups(facts: Facts) -> Iterator[Note]:
+    intervals_s = [item["backups"]["interval_s"] for item in facts.statuses.values() if item["backups"]["interval_s"]]
+    if not intervals_s:
+        yield Note("skipped", "No responding node takes scheduled backups")
+        return
+    backups, remedy = facts.status["backups"], "Check the backup location, and the log of the leader."
+    if (last_at := backups["last_success_at"]) is None:
+        yield Note("warning", "No scheduled backup has succeeded yet", remedy)
+    elif facts.reports[facts.status["node"]]["clock_s"] - datetime.fromisoformat(last_at).timestamp() > 2 * max(intervals_s):
+        yield Note("error", f"The last backup, at {last_at}, is more than two intervals old", remedy)
+    if backups["last_error"]:
+        yield Note("warning", f"The backup at {backups['last_error_at']} failed: {backups['last_error']}", remedy)
+    yield Note("ok", f"The last backup was at {last_at}")
+
+
+def check_keys(facts: Facts) -> Iterator[Note]:
+    remedy = f"Run `horae cluster keys status`, and see {RUNBOOKS}/rotate-keys.md."
+    for node, status in facts.statuses.items():
+        if missing := status["keys"]["secrets_without_key"]:
+            yield Note("error", f"{node} lacks the encryption key of {missing} of the stored secrets", remedy)
+    keys = {node["node"]: node["keys"] for node in facts.status["nodes"] if node["live"] is not False and node["keys"]}
+    for node in (node for node, item in keys.items() if item["file_invalid"]):
+        yield Note("warning", f"The secret file of {node} is invalid, so the node could not restart", remedy)
+    if len(versions := _groups((node, item["version"]) for node, item in keys.items())) > 1:
+        yield Note("warning", f"The nodes have different versions of the secret file: {', '.join(versions)}", remedy)
+    if any(len(item[kind]) > 1 for item in keys.values() for kind in ("cluster_secrets", "encryption_keys")):
+        yield Note("warning", "A key rotation is unfinished", remedy)
+    yield Note("ok", "No key rotation is in progress")
 
 
 def check_pause(facts: Facts) -> Iterator[Note]:
@@ -219,7 +285,12 @@ CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
     "versions": check_versions,
     "clocks": check_clocks,
     "disk": check_disk,
+    "database": check_database,
     "certificates": check_certificates,
+    "digests": check_digests,
+    "alarms": check_alarms,
+    "backups": check_backups,
+    "keys": check_keys,
     "pause": check_pause,
     "jobs": check_jobs,
 }

@@ -1,0 +1,86 @@
+"""Each check of `horae doctor` passes on the real diagnostics of two healthy nodes, and fails when they show a fault."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from horae.cli.doctor.checks import CHECKS, GIB, Facts, run_checks
+from tests.support.httpapi.fixtures import Pair, api, backend, pair  # noqa: F401
+
+NOW_S = 1_800_000_000.0
+KEYS = {"version": 1, "cluster_secrets": ["a"], "encryption_keys": ["b"], "file_invalid": False}
+ALARM = {"node": "n2", "raised_at": "2027-01-15T08:00:00.000Z", "reason": "bad checksum", "rebuilt": False}
+N1, N2 = "reports.n1", "reports.n2"
+N2_SEEN = "reports.n1.status.nodes.1"
+BACKUPS = "reports.n1.status.backups"
+HOURLY = {f"{BACKUPS}.interval_s": 3600, f"{BACKUPS}.last_success_at": "2027-01-15T07:00:00.000Z"}
+
+# (check, result, a part of its detail, changes to the diagnostics by path)
+CASES: list[tuple[str, str, str, dict[str, Any]]] = [
+    ("api", "warning", "n1 cannot call n3", {"errors": {"n3": "cannot connect"}}),
+    ("quorum", "error", "node n2", {f"{N2}.status.quorum": False}),
+    ("quorum", "error", "different clusters", {f"{N2}.status.cluster_id": "other"}),
+    ("quorum", "warning", "1 of 2", {f"{N2_SEEN}.reachable": False}),
+    ("nodes", "error", "stalled", {f"{N2}.not_ready": "scheduling has stalled"}),
+    ("nodes", "error", "n3 is down", {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.reachable": False}),
+    ("nodes", "ok", "", {f"{N2_SEEN}.node": "w1", f"{N2_SEEN}.role": "worker", f"{N2_SEEN}.live": False}),
+    ("nodes", "warning", "n2 is draining", {f"{N2_SEEN}.draining": True}),
+    ("raft", "warning", "expired", {f"{N2_SEEN}.connection_error": "certificate has expired"}),
+    ("versions", "warning", "9.0.0 (n2)", {f"{N2_SEEN}.version": "9.0.0"}),
+    ("versions", "warning", "supported by n2", {f"{N2_SEEN}.cluster_version_max": 99}),
+    ("versions", "warning", "2020a (n2)", {f"{N2}.status.tzdata": "2020a"}),
+    ("clocks", "warning", "n2 is 1.0 s ahead", {f"{N2}.clock_s": NOW_S + 1}),
+    ("clocks", "error", "n2 is 30.0 s ahead", {f"{N2}.clock_s": NOW_S + 30}),
+    ("clocks", "ok", "", {f"{N2}.clock_s": NOW_S + 1, f"{N2}.clock_error_s": 0.9}),
+    ("disk", "warning", "n2 has only 512 MiB", {f"{N2}.status.disk_free_bytes": GIB // 2}),
+    ("disk", "error", "n2", {f"{N2_SEEN}.disk_low": True}),
+    ("database", "warning", "90% full", {f"{N2}.status.database": {"file_bytes": 9, "live_bytes": 9, "max_bytes": 10}}),
+    ("database", "warning", "unused", {f"{N2}.status.database.file_bytes": 2 * GIB}),
+    ("certificates", "warning", "tls-ca of n2", {f"{N2}.certificates": {"tls-ca": NOW_S + 13 * 86_400}}),
+    ("certificates", "error", "tls-cert of n2", {f"{N2}.certificates": {"tls-cert": NOW_S - 1}}),
+    ("digests", "error", "n2 differs", {f"{N2_SEEN}.digest_matches": False}),
+    ("alarms", "error", "bad checksum", {f"{N1}.status.alarms": [ALARM]}),
+    ("alarms", "warning", "was rebuilt", {f"{N1}.status.alarms": [ALARM | {"rebuilt": True}]}),
+    ("backups", "ok", "07:00", HOURLY),
+    ("backups", "error", "two intervals", HOURLY | {f"{BACKUPS}.interval_s": 1700}),
+    ("backups", "warning", "denied", HOURLY | {f"{BACKUPS}.last_error": "access denied"}),
+    ("backups", "warning", "yet", {f"{BACKUPS}.interval_s": 3600}),
+    ("keys", "error", "n2 lacks", {f"{N2}.status.keys.secrets_without_key": 1}),
+    ("keys", "warning", "unfinished", {f"{N2_SEEN}.keys": KEYS | {"encryption_keys": ["b", "c"]}}),
+    ("keys", "warning", "invalid", {f"{N2_SEEN}.keys": KEYS | {"file_invalid": True}}),
+    ("keys", "warning", "2 (n2)", {f"{N1}.status.nodes.0.keys": KEYS, f"{N2_SEEN}.keys": KEYS | {"version": 2}}),
+    ("pause", "warning", "repairs", {f"{N1}.status.pause": {"since_at": "noon", "reason": "repairs"}}),
+]
+
+
+def change(document: Any, path: str, value: Any) -> None:
+    *parents, last = path.split(".")
+    for name in parents:
+        document = document[int(name) if name.isdigit() else name]
+    assert last in document, path
+    document[last] = value
+
+
+@pytest.mark.parametrize(("check", "result", "detail", "changes"), CASES)
+async def test_check(pair: Pair, check: str, result: str, detail: str, changes: dict[str, Any]) -> None:  # noqa: F811
+    for client in pair.clients.values():
+        await client.get("/v1/cluster")  # Confirm the quorum, as a running node does every second.
+    diagnostics = await (await pair.clients["n1"].get("/v1/cluster/diagnostics")).json()
+    for report in diagnostics["reports"].values():
+        report.update(clock_s=NOW_S, clock_error_s=0.0)
+        report["status"]["disk_free_bytes"] = 2 * GIB
+    jobs = await (await pair.clients["n1"].get("/v1/cluster/unrunnable-jobs")).json()
+    facts = Facts(diagnostics={"n1": diagnostics}, jobs=jobs)
+    assert [item for item in run_checks(facts) if item.result not in ("ok", "skipped")] == []
+    for path, value in changes.items():
+        change(diagnostics, path, value)
+    [finding] = [item for item in run_checks(facts) if item.check == check]
+    assert finding.result == result
+    assert detail in finding.detail
+    assert (finding.remedy is None) == (result == "ok")
+
+
+def test_every_check_has_a_failing_case() -> None:
+    assert {check for check, result, _, _ in CASES if result != "ok"} == set(CHECKS) - {"jobs"}  # see test_command.py
