@@ -91,7 +91,7 @@ def check_api(facts: Facts) -> Iterator[Note]:
 
 def check_quorum(facts: Facts) -> Iterator[Note]:
     if not facts.has_quorum:
-        remedy = f"Start or reconnect the missing members. If they are lost for good, see {RUNBOOKS}/diagnose.md."
+        remedy = f"Start or reconnect the missing members. If they are lost for good, see {RUNBOOKS}/recover.md."
         yield Note("error", describe_lost_quorum(facts.status), remedy)
         return
     for status in facts.statuses.values():
@@ -111,7 +111,7 @@ def check_quorum(facts: Facts) -> Iterator[Note]:
 def check_nodes(facts: Facts) -> Iterator[Note]:
     for node in facts.status["nodes"]:
         name, report = node["node"], facts.reports.get(node["node"])
-        if report is not None and report["not_ready"] and facts.has_quorum:
+        if report is not None and report["not_ready"]:
             yield Note("error", f"{name} is not ready: {report['not_ready']}", "Read its log.")
         elif report is None and node["role"] != "worker" and not (node["live"] and node["reachable"]):
             yield Note("error", f"{name} is down or unreachable", "Start it, or replace it (docs/members.md).")
@@ -119,7 +119,7 @@ def check_nodes(facts: Facts) -> Iterator[Note]:
             yield Note("warning", f"Worker {name} is unreachable", "Read its log.")
         elif node["draining"]:
             yield Note("warning", f"{name} is draining", f"Run `horae cluster drain {name} --undo` when it is done.")
-    yield Note("ok", f"Ready: {', '.join(node for node, report in facts.reports.items() if not report['not_ready'])}")
+    yield Note("ok", f"Ready: {', '.join(facts.reports)}")
 
 
 def check_raft(facts: Facts) -> Iterator[Note]:
@@ -220,7 +220,7 @@ def check_database(facts: Facts) -> Iterator[Note]:
             yield Note("warning", detail, "Keep fewer runs (--keep-days), or raise --db-max-mib.")
         elif (unused := size["file_bytes"] - size["live_bytes"]) > max(size["live_bytes"], GIB):
             detail = f"The database file of {node} has {unused / GIB:.1f} GiB of unused space"
-            yield Note("warning", detail, "Reclaim it with `horae cluster defrag`.")
+            yield Note("warning", detail, "Reclaim it with `horae cluster defrag` (docs/runbooks/disk-space.md).")
     yield Note("ok", f"The largest database holds {max(size['live_bytes'] for size in sizes.values()) // MIB:,} MiB")
 
 
@@ -232,7 +232,9 @@ def check_backups(facts: Facts) -> Iterator[Note]:
     backups, remedy = facts.status["backups"], "Check the backup location, and the log of the leader."
     if (last_at := backups["last_success_at"]) is None:
         yield Note("warning", "No scheduled backup has succeeded yet", remedy)
-    elif facts.reports[facts.status["node"]]["clock_s"] - datetime.fromisoformat(last_at).timestamp() > 2 * max(intervals_s):
+    elif facts.reports[facts.status["node"]]["clock_s"] - datetime.fromisoformat(last_at).timestamp() > 2 * max(
+        intervals_s
+    ):
         yield Note("error", f"The last backup, at {last_at}, is more than two intervals old", remedy)
     if backups["last_error"]:
         yield Note("warning", f"The backup at {backups['last_error_at']} failed: {backups['last_error']}", remedy)
