@@ -2,6 +2,28 @@
 rule_files: [prometheus-rules.yml]
 evaluation_interval: 15s
 tests:
+  - interval: 15s
+    input_series:
+      - {series: 'horae_raft_quorum{job="horae", instance="a"}', values: "1x4 0x16"}
+      - {series: 'horae_peer_reachable{job="horae", instance="a", peer="n2"}', values: "1x4 0x16"}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: HoraeNoQuorum
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: HoraeNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, job: horae, instance: a}
+            exp_annotations:
+              summary: Node a cannot reach a majority
+              description: Its cluster-wide metrics are stale. Run `horae doctor`.
+      - eval_time: 4m
+        alertname: HoraePeerUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, job: horae, instance: a, peer: n2}
+            exp_annotations:
+              summary: Node a cannot connect to member n2
+              description: Run `horae doctor` to see the connection error.
   - interval: 1m
     input_series:
       - {series: 'horae_keyring_version{job="horae", instance="a"}', values: "4x70"}

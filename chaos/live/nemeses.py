@@ -391,10 +391,15 @@ async def readdress(cluster: LiveCluster, planned: PlannedFault, rng: random.Ran
         yield "skipped: not all nodes were ready"
         return
     async with cluster.moved(node.name) as address:
-        await asyncio.sleep(RETRY_S)  # Let the entries that it has already received be applied.
-        if not await cluster.wait_applied(node.name, cluster.applied_max() + 1, REJOIN_S):
-            cluster.errors.append(f"{node.name} was not reached at its new address within {REJOIN_S:g} s")
+        await _wait_reached(cluster, node.name)
         yield f"{node.name} to {address}"
+    await _wait_reached(cluster, node.name)
+
+
+async def _wait_reached(cluster: LiveCluster, name: str) -> None:
+    await asyncio.sleep(RETRY_S)  # Let the node apply the entries that it received before it moved.
+    if not await cluster.wait_applied(name, cluster.applied_max() + 1, REJOIN_S):
+        cluster.errors.append(f"{name} was not reached at its new address within {REJOIN_S:g} s")
 
 
 NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], AbstractAsyncContextManager[str]]] = {

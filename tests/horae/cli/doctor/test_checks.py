@@ -1,4 +1,4 @@
-"""Each check of `horae doctor` passes on the real diagnostics of two healthy nodes, and fails when they show a fault."""
+"""Each check of `horae doctor` passes on the diagnostics of two healthy nodes, and fails when they show a fault."""
 
 from __future__ import annotations
 
