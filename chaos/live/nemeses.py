@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import random
+import shutil
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING
@@ -15,6 +17,10 @@ from typing import TYPE_CHECKING
 from chaos.history.events import Fault
 from chaos.live.disasters import defrag, lose_majority
 from chaos.live.long_jobs import long_outage, long_restart
+from chaos.live.damage import flip_bits, truncate
+from raftlog.process import database_path
+from raftlog.storage.corruption import DATA_NAME
+from raftlog.storage.damage import pending_damage
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
@@ -221,6 +227,67 @@ async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
 
 
 @asynccontextmanager
+async def corrupt(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Flip bits in a running node's data file, or truncate it, until the node notices. It must then rebuild itself."""
+    [node] = victims_of(cluster, planned, rng)[:1]
+    if not await cluster.wait_ready(READY_S):
+        yield "skipped: not all nodes were ready"
+        return
+    data, target, rounds = database_path(node.place.data_dir) / DATA_NAME, cluster.applied_max(), 0
+    inode = data.stat().st_ino
+    cluster.replica(node.name).wait_for_rebuild()
+
+    def is_unnoticed() -> bool:
+        return pending_damage(node.place.data_dir) is None and data.exists() and data.stat().st_ino == inode
+
+    try:
+        while is_unnoticed():
+            (truncate if planned.variant else flip_bits)(data, rng)
+            rounds += 1
+            await asyncio.sleep(RETRY_S)
+    finally:
+        if is_unnoticed():  # The run is ending, and the harness cannot read a file that may be damaged.
+            os.truncate(data, 0)
+    await _wait_rebuilt(cluster, node, target)
+    yield f"{node.name} {'truncated' if planned.variant else 'bits flipped'} {rounds} times"
+
+
+@asynccontextmanager
+async def stale_disk(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Put back a copy of a node's database from a few seconds ago. The node must notice and rebuild itself."""
+    [node] = victims_of(cluster, planned, rng)[:1]
+    if not await cluster.wait_ready(READY_S):
+        yield "skipped: not all nodes were ready"
+        return
+    database, copy = database_path(node.place.data_dir), cluster.root / f"stale-{planned.number}"
+    node.pause()
+    try:
+        shutil.copytree(database, copy)
+    finally:
+        node.resume()
+    await asyncio.sleep(rng.uniform(1.0, 3.0))
+    await cluster.wait_applied(node.name, cluster.applied_max() + 1, READY_S)
+    target = cluster.applied_max()
+    node.wanted.clear()
+    node.kill()
+    try:
+        await node.wait_down()
+        cluster.replica(node.name).close()
+        shutil.rmtree(database)
+        shutil.move(copy, database)
+        cluster.replica(node.name).wait_for_rebuild()
+    finally:
+        node.up()
+    await _wait_rebuilt(cluster, node, target)
+    yield node.name
+
+
+async def _wait_rebuilt(cluster: LiveCluster, node: LiveNode, index: int) -> None:
+    if not (await cluster.wait_applied(node.name, index, REJOIN_S) and await cluster.wait_ready(READY_S)):
+        cluster.errors.append(f"{node.name} had not rebuilt its database {REJOIN_S:g} s after it was damaged")
+
+
+@asynccontextmanager
 async def disk_full(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Fill the disks of the victims."""
     victims = victims_of(cluster, planned, rng)
@@ -419,6 +486,8 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "upgrade": upgrade,
     "transfer": transfer,
     "wipe": wipe,
+    "corrupt": corrupt,
+    "stale-disk": stale_disk,
     "members": members,
     "long-restart": long_restart,
     "long-outage": long_outage,

@@ -31,6 +31,8 @@ KINDS = (
     "upgrade",
     "transfer",
     "wipe",
+    "corrupt",
+    "stale-disk",
     "members",
     "long-restart",
     "long-outage",
@@ -40,7 +42,7 @@ KINDS = (
     "readdress",
 )
 EXCLUSIVE = (
-    "kill-supervisor",
+    "corrupt", "stale-disk", "kill-supervisor",
     "long-restart",
     "long-outage",
     "wipe",
@@ -50,7 +52,7 @@ EXCLUSIVE = (
     "lose-majority",
     "defrag",
 )
-"""Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
+"""Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault would hide
 whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """
 
@@ -84,7 +86,8 @@ class PlannedFault:
     """The offset in seconds for `clock`; the period for `flap` and `transfer`."""
     variant: bool
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
-    drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
+    drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader. `corrupt`: truncate
+    the data file instead of flipping bits.
     """
 
 
@@ -134,6 +137,6 @@ def _lengths(kind: str) -> Sequence[float]:
         return (OUTAGE_S,)
     if kind == "pause":
         return PAUSES_S
-    if kind in ("kill-supervisor", "restart", "long-restart", "rolling", "rotate-secret", "upgrade", "wipe"):
+    if kind in ("corrupt", "stale-disk", "kill-supervisor", "restart", "long-restart", "rolling", "rotate-secret", "upgrade", "wipe"):
         return (0.0,)
     return CUTS_S

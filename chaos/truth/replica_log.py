@@ -24,6 +24,7 @@ class Replica:
         """The first index that has not been compared."""
         self._path = database_path(data_dir)
         self._inode: int | None = None
+        self._damaged_inode: int | None = None
         self._log: LogReader | None = None
         self._state: StateReader | None = None
 
@@ -65,8 +66,16 @@ class Replica:
         self._inode = None
         self.next_index = 1
 
+    def wait_for_rebuild(self) -> None:
+        """Stop reading until the data file has been replaced. Call it before damaging the file, or LMDB could crash."""
+        self.close()
+        self._damaged_inode = _inode_of(self._path / "data.mdb")
+
     def _open(self) -> bool:
         inode = _inode_of(self._path / "data.mdb")
+        if self._damaged_inode is not None and inode in (None, self._damaged_inode):
+            return False
+        self._damaged_inode = None
         if inode != self._inode:
             self.close()
         if self._log is None and inode is not None:

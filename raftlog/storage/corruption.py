@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import struct
 from pathlib import Path
 from typing import Any, Final
@@ -30,7 +31,7 @@ ErrorTypes = tuple[type[Exception], ...]
 
 _CORRUPTION_ERRORS = (
     LogCorrupted,
-    *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError),
+    *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError),
     *(lmdb.PanicError, lmdb.BadChecksumError, lmdb.BadTxnError),  # BadTxnError follows earlier corruption
     *(lmdb.BadDbiError, lmdb.IncompatibleError, lmdb.NotFoundError),  # a named database has changed or vanished
     *(lmdb.CursorFullError, lmdb.PageFullError, lmdb.ProblemError, lmdb.KeyExistsError),  # an inconsistent B-tree
@@ -42,7 +43,10 @@ _DATABASE_RECORD = struct.Struct("=4xH42x")
 """LMDB's `MDB_db`, which describes a named database. Only the flags are unpacked."""
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _UNREADABLE = (errno.EIO, errno.EBADMSG)
-_HEADER_BYTES = 8192
+_HEADER_BYTES = 128 * 1024
+"""Covers both meta pages at any page size."""
+_META_VERSION = re.compile(re.escape(struct.pack("=I", 0xBEEFC0DE)) + b"(.{4})", re.DOTALL)
+"""LMDB's magic number and the format version that follows it."""
 
 
 def check_files(database: Path) -> None:
@@ -69,6 +73,8 @@ def _check_header(data: Path) -> None:
         raise LogCorrupted(f"{DATA_NAME} is unreadable: {error.strerror}") from error
     if not header:
         raise LogCorrupted(f"{DATA_NAME} is empty")
+    if len(set(_META_VERSION.findall(header)[:2])) > 1:  # If they agree, another LMDB release wrote the file.
+        raise LogCorrupted(f"the meta pages of {DATA_NAME} have different format versions")
 
 
 def _preallocate_locks(locks: Path) -> None:

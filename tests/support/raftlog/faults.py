@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 from typing import TYPE_CHECKING
 
 from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected
@@ -17,10 +18,13 @@ class Faults:
         self._simulator = simulator
         self._rng = simulator.fault_rng
         self.member_changes = 0
+        self._stale: str | None = None
 
     def start(self) -> None:
         self._simulator.after(self._rng.expovariate(1 / self._simulator.plan.fault_every_s), self.inject)
         self.change_member()
+        if self._simulator.plan.stale_disks:
+            self._simulator.after(2.0, self.save_disk)
 
     def change_member(self) -> None:
         """Request a random membership change on every node, so that any node that believes it leads will try."""
@@ -35,6 +39,31 @@ class Faults:
                     machine.node.change_member(name, None if name in machine.node.status.members else f"{name}:1")
                     self.member_changes += 1
                     simulator.wake(machine)
+
+    def save_disk(self) -> None:
+        """Copy a node's disk and put the copy back later. One node at a time, because a majority must keep its data."""
+        simulator = self._simulator
+        if simulator.healing:
+            return
+        simulator.after(self._rng.uniform(2.0, 4.0), self.save_disk)
+        if self._stale is None and all(machine.is_healthy for machine in simulator.machines.values()):
+            self._stale = self._rng.choice(simulator.members)
+            shutil.copytree(simulator.root / self._stale, simulator.root / "copy")
+            simulator.after(self._rng.uniform(0.0, 2.0), self._put_back)
+
+    def _put_back(self) -> None:
+        """Roll the disk back once every other node can know, which is when Raft's guarantees must hold."""
+        simulator, name = self._simulator, self._stale
+        assert name is not None
+        if simulator.healing:
+            return
+        if not all(simulator.knows_of_later_writes(other, name) for other in simulator.members if other != name):
+            simulator.after(0.01, self._put_back)
+            return
+        simulator.crash(name)
+        shutil.rmtree(simulator.root / name)
+        (simulator.root / "copy").rename(simulator.root / name)
+        simulator.machines[name].is_suspect, self._stale = True, None
 
     def inject(self) -> None:
         if self._simulator.healing:

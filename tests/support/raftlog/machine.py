@@ -46,6 +46,8 @@ class Plan:
     chunk_bytes: int
     member_every_s: float | None = None
     """Mean interval between membership changes, or None for none."""
+    stale_disks: bool = False
+    """True to put older copies of the disks back."""
 
     @classmethod
     def draw(cls, seed: int, duration_s: float) -> Plan:
@@ -99,6 +101,13 @@ class Machine:
         self.outstanding: dict[int, Proposal] = {}
         self.read_floors: dict[int, int] = {}
         self.next_read_id = 1
+        self.rebuilds = 0
+        self.is_suspect = False
+        """True if the disk was replaced by a copy, and the node has not rebuilt it."""
+
+    @property
+    def is_healthy(self) -> bool:
+        return self.node is not None and self.node.status.joined and not self.is_suspect
 
     def clock(self) -> float:
         return self.offset + (self.world.now + self.charged_s) * self.rate
@@ -108,7 +117,7 @@ class Machine:
         self.charged_s = 0.0
         self.disk = LmdbDisk(root / self.name, map_bytes=MAP_BYTES, synchronous=False)
         self.node = RaftNode(
-            identity=Identity(node=self.name, members=members, cluster_id="simulated", bootstrap=True),
+            identity=Identity(node=self.name, members=members, cluster_id="simulated", bootstrap=not self.rebuilds),
             config=config,
             disk=self.disk,
             applier=ChainApplier(self.disk, self.observe),

@@ -11,17 +11,22 @@ from __future__ import annotations
 
 import heapq
 import random
+import shutil
 from collections.abc import Callable
+from contextlib import closing
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
 from raftlog.base.config import RaftConfig
+from raftlog.base.errors import LogCorrupted
 from raftlog.base.interface import Proposal, Role
 from raftlog.base.wire import Message
 from raftlog.replica.ready import Ready
+from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.meta import MetaStore
 from tests.support.raftlog.faults import Faults
-from tests.support.raftlog.machine import AFTER_COMMIT, BEFORE_COMMIT, Machine, Plan
+from tests.support.raftlog.machine import AFTER_COMMIT, BEFORE_COMMIT, MAP_BYTES, Machine, Plan
 from tests.support.raftlog.network import Network
 from tests.support.raftlog.safety_checker import SafetyChecker
 
@@ -123,9 +128,16 @@ class Simulator:
         if self.now < machine.busy_until:
             self.schedule(machine, machine.busy_until)
             return
-        for source, number, message in self.take_inbox(machine):
-            machine.node.receive(source, message, connection=number)
-        ready = machine.node.step()
+        try:
+            for source, number, message in self.take_inbox(machine):
+                machine.node.receive(source, message, connection=number)
+            ready = machine.node.step()
+        except LogCorrupted as error:
+            assert machine.is_suspect, f"{machine.name} has an intact disk but reported: {error}"
+            self.crash(machine.name)
+            shutil.rmtree(self.root / machine.name)
+            machine.rebuilds, machine.is_suspect = machine.rebuilds + 1, False
+            return
         machine.stepping = True
         status = ready.status
         self.note("step", machine.name, status.role, status.term, status.commit_index, status.last_index)
@@ -135,6 +147,15 @@ class Simulator:
         took = machine.charged_s + self._disks.expovariate(1 / self.plan.commit_s)
         machine.charged_s = 0.0
         self.after(took, self.commit, machine, life, ready)
+
+    def knows_of_later_writes(self, observer: str, name: str) -> bool:
+        """Return True if `observer` has stored a position of `name` that is later than the saved copy of its disk."""
+        with closing(LmdbDisk(self.root / "copy", map_bytes=MAP_BYTES, synchronous=False)) as copy:
+            saved = MetaStore(copy).writes()
+        machine = self.machines[observer]
+        if machine.node is None or machine.stepping:
+            return False
+        return machine.node._meta.peer_positions().get(name, [0, 0, 0])[2] > saved
 
     def take_inbox(self, machine: Machine) -> list[tuple[str, int, Message]]:
         taken = list(machine.inbox)
@@ -202,7 +223,7 @@ class Simulator:
         else:
             self.after(0.5, self.propose)
         machine = self.machines[self._workload.choice(self.members)]
-        if machine.node is None or len(machine.outstanding) >= self.config.proposals_in_flight_max:
+        if machine.node is None or not machine.node.status.joined or len(machine.outstanding) >= self.config.proposals_in_flight_max:
             return
         seq, machine.next_seq = machine.next_seq, machine.next_seq + 1
         size = self._workload.randrange(1, 2 * self.plan.command_bytes)
@@ -223,7 +244,7 @@ class Simulator:
             return
         self.after(self._workload.expovariate(1 / self.plan.read_every_s), self.request_read)
         machine = self.machines[self._workload.choice(self.members)]
-        if machine.node is not None and len(machine.read_floors) < 100:
+        if machine.node is not None and machine.node.status.joined and len(machine.read_floors) < 100:
             number, machine.next_read_id = machine.next_read_id, machine.next_read_id + 1
             machine.read_floors[number] = self.checker.acknowledged_index
             machine.node.request_read_index(number)
