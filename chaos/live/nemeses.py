@@ -15,18 +15,18 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING
 
 from chaos.history.events import Fault
+from chaos.live.damage import flip_bits, truncate
 from chaos.live.disasters import defrag, lose_majority
 from chaos.live.long_jobs import long_outage, long_restart
-from chaos.live.damage import flip_bits, truncate
-from raftlog.process import database_path
-from raftlog.storage.corruption import DATA_NAME
-from raftlog.storage.damage import pending_damage
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, PlannedFault
 from chaos.live.rotation import rotate_secret
 from chaos.live.supervisor import kill_supervisor
+from raftlog.process import database_path
+from raftlog.storage.corruption import DATA_NAME
+from raftlog.storage.damage import pending_damage
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster

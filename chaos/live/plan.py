@@ -42,7 +42,9 @@ KINDS = (
     "readdress",
 )
 EXCLUSIVE = (
-    "corrupt", "stale-disk", "kill-supervisor",
+    "corrupt",
+    "stale-disk",
+    "kill-supervisor",
     "long-restart",
     "long-outage",
     "wipe",
@@ -137,6 +139,16 @@ def _lengths(kind: str) -> Sequence[float]:
         return (OUTAGE_S,)
     if kind == "pause":
         return PAUSES_S
-    if kind in ("corrupt", "stale-disk", "kill-supervisor", "restart", "long-restart", "rolling", "rotate-secret", "upgrade", "wipe"):
+    if kind in (
+        "corrupt",
+        "stale-disk",
+        "kill-supervisor",
+        "restart",
+        "long-restart",
+        "rolling",
+        "rotate-secret",
+        "upgrade",
+        "wipe",
+    ):
         return (0.0,)
     return CUTS_S

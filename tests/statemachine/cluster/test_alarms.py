@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from statemachine.model.limits import ALARMS_MAX
-from statemachine.protocol.commands import Audited, ClearAlarm, RaiseAlarm
 from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import Audited, ClearAlarm, RaiseAlarm
 from tests.support.statemachine.driver import NOW_MS, Driver
 
 

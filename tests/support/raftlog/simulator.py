@@ -223,7 +223,11 @@ class Simulator:
         else:
             self.after(0.5, self.propose)
         machine = self.machines[self._workload.choice(self.members)]
-        if machine.node is None or not machine.node.status.joined or len(machine.outstanding) >= self.config.proposals_in_flight_max:
+        if (
+            machine.node is None
+            or not machine.node.status.joined
+            or len(machine.outstanding) >= self.config.proposals_in_flight_max
+        ):
             return
         seq, machine.next_seq = machine.next_seq, machine.next_seq + 1
         size = self._workload.randrange(1, 2 * self.plan.command_bytes)
