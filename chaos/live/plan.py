@@ -54,7 +54,8 @@ EXCLUSIVE = (
     "lose-majority",
     "defrag",
 )
-"""Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault would hide
+"""Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault
+would hide
 whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """
 
@@ -88,7 +89,8 @@ class PlannedFault:
     """The offset in seconds for `clock`; the period for `flap` and `transfer`."""
     variant: bool
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
-    drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader. `corrupt`: truncate
+    drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
+    `corrupt`: truncate
     the data file instead of flipping bits.
     """
 
