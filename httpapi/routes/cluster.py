@@ -151,7 +151,7 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
 async def add_member(api: Scheduler, request: web.Request, body: MemberBody) -> web.Response:
     """Add a member.
 
-    Promotes a learner that has caught up to a voter. Start the node first, without `--bootstrap` and with the current
+    Promotes a learner that has caught up to a voter. Start the node first, with an empty data directory and the current
     members and itself as `--peers`. The request is safe to retry.
     """
     leader = await _leader(api, request)

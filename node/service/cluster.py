@@ -280,7 +280,7 @@ def _check_learner(node: str, raft: str, session: Session | None) -> None:
     """Raise Conflict unless the node is running at that address. An unreachable voter would weaken the quorum."""
     if session is None or not session.live:
         raise Conflict(
-            f"Node {node!r} is not running. Start it with `horae serve`, without --bootstrap, and list the current "
+            f"Node {node!r} is not running. Start it with `horae serve`, and list the current "
             "members and the new node in --peers."
         )
     if not session.raft:

@@ -355,7 +355,8 @@ class RaftNode:
 
     def _check_incarnation(self) -> None:
         if self._needs_incarnation:
-            raise LogOverloaded("this node has a new data directory and is still catching up")
+            catching_up = "this node has a new data directory and is still catching up"
+            raise LogOverloaded(self._status.waiting_reason or catching_up)
 
     def _maybe_renew_incarnation(self) -> None:
         """Skip to an unused incarnation (restart counter) once a node that lost its disk has caught up.

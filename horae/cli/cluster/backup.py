@@ -160,6 +160,8 @@ def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]
             yield Path(click.Path(exists=True, dir_okay=False).convert(file, None, None))  # type: ignore[arg-type]
             return
         prefix, _, name = file.rpartition("/")
+        if not name or not prefix.startswith(S3_SCHEME):
+            raise click.UsageError("FILE: must name a backup, like s3://bucket/prefix/horae-ID-TIME.backup")
         with tempfile.NamedTemporaryFile(prefix="horae-backup-") as download:
             download.writelines(S3BackupStore(prefix, endpoint, "FILE").read(name))
             download.flush()

@@ -38,8 +38,8 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
 def add(node: str, server: str, output: str | None, raft: str) -> None:
     """Add a voting member to the cluster.
 
-    First start NODE without --bootstrap, with --peers listing the current members and itself, and wait until it is
-    ready. To add capacity without adding a voter, use `horae serve --worker` instead.
+    First start NODE with an empty data directory and with --peers listing the current members and itself. Wait until it
+    is ready. To add capacity without adding a voter, use `horae serve --worker` instead.
 
     \b
     Example:

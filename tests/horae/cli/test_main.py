@@ -141,7 +141,7 @@ VERBS = {
     "schedule": "preview",
     "crontab": "import",
     "k8s": "import",
-    "cluster": "status transfer drain add remove backup restore",
+    "cluster": "status transfer drain add remove backup restore recover defrag verify-backup",
     "token": "create list revoke bootstrap",
     "team": "set list",
     "calendar": "set list delete",

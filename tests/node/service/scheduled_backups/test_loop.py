@@ -1,19 +1,23 @@
-"""Scheduled backups to a folder, by several nodes that share one log."""
+"""Scheduled backups by several nodes that share one log, and their stores."""
 
 from __future__ import annotations
 
 import asyncio
+import random
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from node.runlogs.remote import StoreError
 from node.service.backup import check
 from node.service.cluster import Cluster
 from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
-from node.service.scheduled_backups.stores import FolderBackupStore
+from node.service.scheduled_backups.stores import PART_BYTES, FolderBackupStore, S3BackupStore
 from statemachine.model.records import BackupStatus
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
 
 YEAR_S = 365 * 86_400
 """An interval so long that the real clock does not end it during a test."""
@@ -74,7 +78,7 @@ async def test_retention_deletes_only_own_old_files_and_only_after_a_success(
 async def test_cancelled_backup_leaves_no_file(tmp_path: Path) -> None:
     started = asyncio.Event()
 
-    async def parts():  # type: ignore[no-untyped-def]
+    async def parts() -> AsyncIterator[bytes]:
         yield b"first"
         started.set()
         await asyncio.Event().wait()
@@ -85,3 +89,27 @@ async def test_cancelled_backup_leaves_no_file(tmp_path: Path) -> None:
     writing.cancel()
     await asyncio.wait([writing])
     assert names_in(tmp_path) == set()
+
+
+@pytest.mark.slow
+async def test_s3_upload_in_several_parts_is_complete_or_absent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = random.randbytes(2 * PART_BYTES + 5)
+
+    async def parts(*, fail: bool) -> AsyncIterator[bytes]:
+        for start in range(0, len(data), 2**17):
+            yield data[start : start + 2**17]
+        if fail:
+            raise TimeoutError
+
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+    with s3_server(tmp_path) as endpoint:
+        store = S3BackupStore(f"s3://{BUCKET}/a/b", endpoint, "backup-store")
+        assert await store.names() == []
+        await store.put("complete", parts(fail=False))
+        with pytest.raises(StoreError):
+            await store.put("interrupted", parts(fail=True))
+        assert await store.names() == ["complete"]
+        assert b"".join(store.read("complete")) == data
