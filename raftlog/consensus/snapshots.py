@@ -58,7 +58,7 @@ class Snapshots(Elections):
         self._snapshots_in = SnapshotReceiver(disk=disk, meta=meta, applier=applier)
         self.snapshots_received = 0
         self.durable_applied_index = 0
-        joining = Joining(meta, context.clock, config.startup_wait_s)
+        joining = Joining(meta, context.clock, 0.0 if identity.learner else config.startup_wait_s)
         super().__init__(
             identity=identity, config=config, context=context, journal=journal, joining=joining, outbox=outbox
         )

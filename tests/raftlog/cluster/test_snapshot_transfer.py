@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import lmdb
-import msgpack
 import pytest
 
 from raftlog.ipc.client import LogClient
 from raftlog.process import database_path
+from raftlog.storage.meta import decode_value
 from tests.support.raftlog.log_cluster import LogCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -107,7 +107,7 @@ def receiving(cluster: LogCluster, node: str) -> list[int] | None:
             stored = transaction.get(b"receiving", db=database)
     finally:
         environment.close()
-    fields: list[int] | None = None if stored is None else msgpack.unpackb(stored)
+    fields: list[int] | None = None if stored is None else decode_value(b"receiving", stored)
     return fields
 
 

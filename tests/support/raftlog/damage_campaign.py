@@ -15,6 +15,7 @@ import signal
 import sys
 import traceback
 from collections import defaultdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -92,7 +93,7 @@ def start(data_dir: Path, jobs: range, seen: list[int] | None) -> int:
         signal.alarm(HANG_S)
         session = Session(data_dir, jobs, seen)
         Driver.run = lambda driver: session.run(driver)  # type: ignore[method-assign,assignment]
-        process.LmdbDisk = lambda path: LmdbDisk(path, synchronous=False)  # type: ignore[attr-defined,misc,assignment]
+        process.LmdbDisk = partial(LmdbDisk, synchronous=False)  # type: ignore[attr-defined,misc,assignment]
         settings = process.RaftProcessSettings(
             data_dir=data_dir,
             node="n1",
