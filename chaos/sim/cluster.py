@@ -28,7 +28,7 @@ from chaos.truth.recorder import TruthLog
 from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.completions import CompletingTarget
 from chaos.workload.hostile import HostileWorkload
-from chaos.workload.leases import EDITOR_CLIENTS, keep_changing, run_long_job
+from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job
 from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
@@ -182,10 +182,11 @@ class SimulatedCluster:
         return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
-        owner, *editors, commander = (self._client(number) for number in range(2 + EDITOR_CLIENTS))
-        self.clients += [owner, *editors, commander]
-        changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(editors))
-        return [run_long_job(owner), run_long_job(commander, as_command=True), *changes]
+        clients = [self._client(number) for number in range(LONG_JOBS + EDITOR_CLIENTS)]
+        self.clients += clients
+        long_jobs = (run_long_job(owner, number) for number, owner in enumerate(clients[:LONG_JOBS]))
+        changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(clients[LONG_JOBS:]))
+        return [*long_jobs, *changes]
 
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
         rng = random.Random(f"hostile {self.seed}")

@@ -17,20 +17,20 @@ from node.interface import CommandTarget, HttpTarget, JobRequest
 
 LONG_ATTEMPT_S = 15.0
 """Attempt duration. It exceeds the attempt lease plus an election, so a partitioned node must kill the attempt."""
+LONG_JOBS = 10
+"""Number of long jobs, half of them commands. A job's runs go to one node, so it takes many to reach all nodes."""
 CHANGE_EVERY_S = 1.3
 """Interval between job changes. It lets the next tick be claimed, and is not a multiple of the tick interval."""
 EDITOR_CLIENTS = 4
 """Number of clients that change jobs. Several are needed, because a call to the isolated node blocks its client."""
 
 
-async def run_long_job(client: Client, *, as_command: bool = False) -> None:
+async def run_long_job(client: Client, number: int) -> None:
     """Create a job whose attempts hang until their timeout. Pause it when the faults end, so that the run settles."""
-    job = _definition("long", STALL)
-    await client.create(
-        replace(job, name="command", schedule="@every 3s", target=CommandTarget(argv=("sleep", "3600")))
-        if as_command
-        else job
-    )
+    job = replace(_definition(f"long-{number}", STALL), schedule="@every 3s")
+    if number % 2:
+        job = replace(job, schedule="@every 5s", target=CommandTarget(argv=("sleep", "3600")))
+    await client.create(job)
     while not client.stopping:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
         await asyncio.sleep(CHANGE_EVERY_S)
     await client.pause()

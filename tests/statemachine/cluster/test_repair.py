@@ -28,15 +28,16 @@ PROPOSAL_TABLES = ("results", "proposers")
 def tables_after(driver: Driver, sent: list[c.Command]) -> dict[str, dict[bytes, bytes]]:
     """Return all tables as these commands would leave them, without committing."""
     proposal = Proposal(seq=driver.seq + 1, acknowledged=driver.seq, commands=[encode_command(item) for item in sent])
-    with driver.machine.begin(write=True) as transaction:
-        driver.machine.apply(transaction, index=driver.index + 1, proposal=proposal)
+    with driver.environment.begin(write=True) as raw:
+        driver.machine.apply(raw, index=driver.index + 1, proposal=proposal)
+        transaction = driver.machine.wrap(raw)
         tables = transaction.tables
         found = {
             name: dict(transaction.cursor(db=getattr(tables, name)))
             for name in TABLE_NAMES
             if name not in PROPOSAL_TABLES
         }
-        transaction.abort()
+        raw.abort()
     return found
 
 

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import AttemptOutcome, Calendar, Job, Team
+from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Team
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import parse_run_id
@@ -68,7 +68,13 @@ def _finish(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
 
 
 def _start(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    if "lease" in fields:
+        fields["lease"] = AttemptLease(length_ms=fields["lease"])
     return _plain(tag, names, {"started_ms": fields["now_ms"]} | fields)
+
+
+def _expire_leases(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    return c.ExpireLeases(run_ids=tuple(map(long_run_id, names)), **fields)
 
 
 def _complete(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
@@ -185,6 +191,7 @@ _PARSERS = {
     "fire": _fire,
     "finish": _finish,
     "start": _start,
+    "expire_leases": _expire_leases,
     "detach": _start,
     "complete": _complete,
     "assign_buckets": _assign_buckets,
