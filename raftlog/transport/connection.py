@@ -94,7 +94,8 @@ class Connection:
     def __str__(self) -> str:
         if isinstance(self._handshake, DialerHandshake):
             return f"to {self._handshake.peer} at {self._remote}"
-        return f"from {self.peer or 'an unauthenticated peer'} at {self._remote}"
+        session = self._handshake.session  # set before the version check, which can still refuse the peer
+        return f"from {session.peer if session else 'an unauthenticated peer'} at {self._remote}"
 
     def send(self, message: Message) -> None:
         """Queue a message until `flush`. Closes the connection if its buffer is full. Raises FrameTooLarge."""

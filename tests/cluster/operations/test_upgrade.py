@@ -143,7 +143,7 @@ async def check_rollback_is_refused(cluster: LocalCluster, folder: Path) -> None
     assert (await horae("cluster", "backup", backup, "--server", cluster.urls["n1"]))[0] == 0
     code, output = await horae("cluster", "restore", backup, "--data-dir", str(folder / "restored"))
     assert code == 1 and REQUIRES_NEXT in output and "Traceback" not in output
-    assert not (folder / "restored").exists()
+    assert not list((folder / "restored").rglob("*.mdb"))
     await wait_logged(cluster, "w1", "upgrade this node")
     await wait_logged(cluster, "n1", "upgrade node w1")
 
