@@ -17,7 +17,7 @@ import shutil
 from importlib.metadata import version
 from pathlib import Path
 
-from statemachine.model.cluster_version import VERSION_MAX
+from node.interface import VERSION_MAX
 
 NEXT_VERSION = VERSION_MAX + 1
 NEXT_RELEASE = f"{version('horae')}+next"

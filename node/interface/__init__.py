@@ -83,6 +83,7 @@ from node.interface.secrets import SECRET_VALUE_BYTES_MAX, SECRET_VALUE_CHARS_MI
 from node.interface.services import Scheduler
 from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Tenant
 from node.interface.teams import TeamRequest, TeamView
+from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.job_spec import (
     DEFINITION_FIELDS,
