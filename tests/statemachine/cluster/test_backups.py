@@ -1,10 +1,11 @@
-"""Claims on scheduled backups."""
+"""Claims on scheduled backups, and fencing tokens after a restore."""
 
 from __future__ import annotations
 
-from statemachine.model.limits import BACKUP_MS_MAX
+from statemachine.model.limits import BACKUP_MS_MAX, FENCING_TOKENS_SKIPPED
 from statemachine.protocol.commands import ClaimBackup, ExpireSession, ReportBackup
-from tests.support.statemachine.driver import NOW_MS, Driver
+from statemachine.store.keys import run_id_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 
 
 def claim(driver: Driver, node: str, due_ms: int = NOW_MS, now_ms: int = NOW_MS) -> str:
@@ -25,7 +26,9 @@ def test_interval_gets_one_backup(owned: Driver) -> None:
 def test_failure_releases_the_claim(owned: Driver) -> None:
     claim(owned, "n1")
     report(owned, "n1", error="disk full")
-    assert claim(owned, "n2") == "ok"
+    with owned.read_view() as view:
+        assert (view.backup_status().last_error, view.backup_status().last_success_ms) == ("disk full", None)
+        assert view.may_claim_backup("n2", NOW_MS, NOW_MS)
 
 
 def test_claim_ends_with_the_session(owned: Driver) -> None:
@@ -45,3 +48,12 @@ def test_backup_dated_in_the_future_does_not_block_backups(owned: Driver) -> Non
     claim(owned, "n1", 2 * NOW_MS)
     report(owned, "n1", 2 * NOW_MS)
     assert claim(owned, "n2") == "ok"
+
+
+def test_each_restore_skips_more_fencing_tokens(owned: Driver) -> None:
+    owned.put("A")
+    for _ in range(2):
+        with owned.environment.begin(write=True) as transaction:
+            owned.machine.skip_fencing_tokens(transaction)
+    owned.apply(fire(tick(NOW_MS + 1000)))
+    assert owned.run(run_id_of("A", NOW_MS + 1000)).token == 2 * FENCING_TOKENS_SKIPPED + 1
