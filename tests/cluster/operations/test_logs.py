@@ -68,7 +68,8 @@ async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
         == "attempt 1 output\nattempt 2 output\n"
     )
     assert any(holder in event.data["detail"] for event in received if event.name == "notice")
-    assert received[-1].data == {"state": "succeeded", "attempt": 2, "outcome": "succeeded", "reason": None}
+    result = {"state": "succeeded", "attempt": 2, "outcome": "succeeded", "reason": None}
+    assert received[-1].data == result | {"incomplete_attempts": [1]}
     cluster.start(holder)
     await cluster.wait_ready(holder)
 
