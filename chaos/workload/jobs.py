@@ -18,8 +18,8 @@ LATER = "later"
 SCRIPTS = ("quick", "quick", "slow", "hang", "failing", "deadly", LATER, LATER)
 ATTEMPT_S = 4.0
 """Attempt timeout."""
-COMMANDS_S = {"slow": "2.5", "hang": "3600", "failing": "0.5"}
-"""Duration of the command that replaces a script in every other job."""
+COMMANDS_S = {"slow": "1.5", "hang": "1.1", "failing": "0.05"}
+"""Duration of the command that replaces a script in every other job. It adds no load, because slots can be few."""
 WITH_HEARTBEATS = 0.4
 """Fraction of asynchronous jobs that require heartbeats."""
 HEARTBEAT_S = 5.0
@@ -144,7 +144,7 @@ class JobGenerator:
             keep_days=self._dice.choice(KEEP_DAYS),
             **self._times(now_s),
         )
-        if self._commands and script in COMMANDS_S and serial % 2:
+        if self._commands and not noop and script in COMMANDS_S and serial % 2:
             return msgspec.structs.replace(definition, target=CommandTarget(argv=("sleep", COMMANDS_S[script])))
         return self._maybe_with_heartbeats(definition)
 
