@@ -27,9 +27,15 @@ from raftlog.ipc.server import LogServer
 from raftlog.parent_death import die_with_parent
 from raftlog.replica.disk_pressure import DiskGauge, DiskLimits, DiskMonitor
 from raftlog.replica.node import RaftNode
-from raftlog.storage.corruption import ErrorTypes, corruption_message, damage_reason, describe_storage_error
+from raftlog.storage.corruption import (
+    ErrorTypes,
+    corruption_message,
+    damage_behind_write_error,
+    damage_reason,
+    describe_storage_error,
+)
 from raftlog.storage.crash_handler import on_database_crash
-from raftlog.storage.damage import DATABASE_NAME, pending_damage, report_damage, select_database
+from raftlog.storage.damage import DATABASE_NAME, database_in_use, pending_damage, report_damage, select_database
 from raftlog.storage.disk import LmdbDisk
 from raftlog.transport.auth import Credentials
 from raftlog.transport.peers import PeerInput, Peers
@@ -119,25 +125,26 @@ def run_raft_process(
     _ignore_termination_signals()
     die_with_parent(os.getppid() if settings.parent is None else settings.parent)
     on_database_crash(settings.data_dir, lambda reason: _report_damage(settings, reason))
-    try:
-        with ExitStack() as stack:
-            try:
-                driver = _started(settings, applier_factory, monotonic, stack)
-            except (LogStartError, ValueError, OSError, lmdb.Error) as error:
-                if damage_reason(error) is not None:
-                    raise
-                return reject_start(describe_storage_error(error, database_path(settings.data_dir)) or str(error))
+    driver = None
+    with (
+        ExitStack() as stack
+    ):  # A failure is recorded first: once the socket closes, the node process may kill this one.
+        try:
+            driver = _started(settings, applier_factory, monotonic, stack)
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
             return EXIT_DONE
-    except version_errors as error:
-        logger.critical("Raft process of %s is halting: %s", settings.node, error)
-        return EXIT_UNSUPPORTED_VERSION
-    except Exception as error:
-        if (reason := damage_reason(error, damage_errors)) is not None:
-            _report_damage(settings, reason)
-            return EXIT_DAMAGED
-        return _broken(settings, error)
+        except version_errors as error:
+            logger.critical("Raft process of %s is halting: %s", settings.node, error)
+            return EXIT_UNSUPPORTED_VERSION
+        except Exception as error:
+            database = database_in_use(settings.data_dir)
+            if reason := damage_reason(error, damage_errors) or damage_behind_write_error(error, database):
+                _report_damage(settings, reason)
+                return EXIT_DAMAGED
+            if driver is None and isinstance(error, LogStartError | ValueError | OSError | lmdb.Error):
+                return reject_start(describe_storage_error(error, database) or str(error))
+            return _broken(settings, error)
 
 
 def _started(

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import lmdb
+import lmdb.verify
 
 from raftlog.base.errors import LogCorrupted, LogStartError
 
@@ -116,6 +117,22 @@ def damage_reason(error: BaseException, also: ErrorTypes = ()) -> str | None:
         return str(error)
     related = [*(error.exceptions if isinstance(error, BaseExceptionGroup) else ()), error.__cause__]
     return next(filter(None, (damage_reason(other, also) for other in related if other is not None)), None)
+
+
+def damage_behind_write_error(error: BaseException, database: Path) -> str | None:
+    """Return the reason if a commit failed with an I/O error because the file is damaged. This reads the whole file.
+
+    A damaged page header can make LMDB write past the end of a buffer, which it reports like a failing disk.
+    """
+    if not isinstance(error, lmdb.Error) or getattr(error, "code", None) != errno.EIO or is_disk_full(database):
+        return None
+    try:
+        problems = lmdb.verify.verify(str(database))
+    except lmdb.verify.VerifyError as unreadable:
+        problems = [str(unreadable)]
+    except OSError:
+        return None
+    return f"a commit failed, and {DATA_NAME} is inconsistent: {problems[0]}" if problems else None
 
 
 def corruption_message(database: Path, reason: str) -> str:

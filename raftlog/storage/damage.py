@@ -50,6 +50,11 @@ def repaired_damage(data_dir: Path) -> Damage | None:
     return _read(data_dir / REBUILT_MARKER)
 
 
+def database_in_use(data_dir: Path) -> Path:
+    """Return the LMDB directory that a running Raft process has open."""
+    return data_dir / (REBUILD_NAME if os.path.exists(data_dir / DAMAGED_MARKER) else DATABASE_NAME)  # noqa: PTH110
+
+
 def select_database(data_dir: Path) -> Path:
     """Return the LMDB directory to open, after activating a completed rebuild. Hold the data directory's lock."""
     database, rebuild, replaced = (data_dir / name for name in (DATABASE_NAME, REBUILD_NAME, REPLACED_NAME))

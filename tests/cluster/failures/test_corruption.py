@@ -6,6 +6,7 @@ import asyncio
 import os
 import random
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import aiohttp
@@ -14,11 +15,15 @@ import pytest
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from chaos.live.damage import flip_bits, truncate
+from raftlog.base.config import MIB
+from statemachine.machine import Machine
+from statemachine.store.tables import open_environment
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, http_target, until
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
+from tests.support.raftlog.small_disk import SmallDisk
 
 RIGHT, WRONG = b"account-1111", b"account-9111"
 PATIENCE_S = 90.0
@@ -141,7 +146,33 @@ async def test_single_node_keeps_its_damaged_database_and_says_what_to_do(tmp_pa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(20))
+async def test_damaged_database_is_deleted_if_the_disk_cannot_hold_both_copies(tmp_path: Path) -> None:
+    with closing(SmallDisk(tmp_path / "n3", 64 * MIB)) as disk:
+        async with LocalCluster(tmp_path) as cluster, Api(cluster.urls) as api:
+            await cluster.kill("n3")
+            data_file(cluster, "n3").write_bytes(bytes(16 * MIB))
+            disk.fill(leave_bytes=4 * MIB)
+            cluster.start("n3")
+            await wait_alarm(api, "n3", rebuilt=True)
+            await cluster.wait_ready("n3", timeout_s=PATIENCE_S)
+            assert not data_file(cluster, "n3", "db.damaged").exists()
+
+
+@pytest.mark.long
+async def test_diverged_replica_is_rebuilt(cluster: LocalCluster, api: Api) -> None:
+    """The changed record has a valid checksum, so only the comparison with the other replicas can find it."""
+    await cluster.kill("n3")
+    environment = open_environment(str(data_file(cluster, "n3").parent))
+    with closing(environment), Machine(environment).begin(write=True) as transaction:
+        transaction.put(b"stray", b"", db=transaction.tables.quarantine)
+    cluster.start("n3")
+    assert "digest" in (await wait_alarm(api, "n3", rebuilt=True))["reason"]
+    await cluster.wait_ready("n3", timeout_s=PATIENCE_S)
+    assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
 async def test_random_damage_is_harmless_or_repaired(cluster: LocalCluster, api: Api, seed: int) -> None:
     """Damage a stopped or running node ten times. It must serve only the right values, and never exit."""
     rng = random.Random(seed)

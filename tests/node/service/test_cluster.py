@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import pytest
 
+from node.base.clock import SystemClock
 from node.interface import (
+    CALLER,
+    Caller,
     Conflict,
     DiskFull,
     Invalid,
+    NotFound,
     Unavailable,
 )
+from node.session.alarms import alarm_of, record_alarm
 from raftlog.base import errors as log_errors
+from raftlog.base.interface import Damage
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 
@@ -106,3 +112,20 @@ async def test_node_with_low_disk_is_not_ready(live: LiveNode) -> None:
     assert live.service.cluster.ready() is None
     live.log.disk_low = True
     assert "5 MiB" in (live.service.cluster.ready() or "")
+
+
+async def test_alarm_is_cleared_only_after_the_rebuild(idle: LiveNode) -> None:
+    cluster, damage = idle.service.cluster, Damage(5, "state table jobs: checksum mismatch")
+    with pytest.raises(NotFound):
+        await cluster.clear_alarm("n2")
+    idle.log.damaged_peers["n2"] = damage
+    assert (await cluster.status()).alarms == [alarm_of("n2", damage, rebuilt=False)]
+    with pytest.raises(Conflict):
+        await cluster.clear_alarm("n2")
+    assert await record_alarm(idle.log, SystemClock(), alarm_of("n2", damage, rebuilt=True))
+    idle.log.damaged_peers.clear()
+    token = CALLER.set(Caller(caller_id="T", name="ci", address="::1", role="viewer", team="a"))
+    assert [(alarm.rebuilt, alarm.reason) for alarm in (await cluster.status()).alarms] == [(True, "")]
+    CALLER.reset(token)
+    await cluster.clear_alarm("n2")
+    assert (await cluster.status()).alarms == []

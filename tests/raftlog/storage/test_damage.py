@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import signal
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import lmdb
@@ -13,7 +15,8 @@ import pytest
 
 from raftlog.base.errors import LogCorrupted, LogFatalError
 from raftlog.storage import damage
-from raftlog.storage.corruption import damage_reason
+from raftlog.storage.corruption import damage_behind_write_error, damage_reason
+from raftlog.storage.disk import LmdbDisk
 from tests.support.paths import ROOT
 
 CRASH = """
@@ -75,6 +78,21 @@ def test_only_a_crash_in_the_database_is_damage(tmp_path: Path, crash: str, numb
 def test_other_failures_are_not_damage(error: Exception) -> None:
     assert damage_reason(ExceptionGroup("runtime", [error])) is None
     assert damage_reason(ExceptionGroup("runtime", [error, LogCorrupted("entry 7")])) == "entry 7"
+
+
+def test_write_error_is_damage_only_if_the_file_is_inconsistent(tmp_path: Path) -> None:
+    with closing(LmdbDisk(tmp_path, synchronous=False)) as disk:
+        handle = disk.database("x")
+        disk.transaction.put(b"key", b"value", db=handle)
+        disk.commit()
+        last_page = disk.environment.info()["last_pgno"]
+    error = lmdb.Error("mdb_txn_commit: Input/output error")
+    error.code = errno.EIO
+    assert damage_behind_write_error(error, tmp_path) is None
+    with (tmp_path / "data.mdb").open("r+b") as file:
+        file.seek(last_page * 4096)
+        file.write(bytes(4096))
+    assert "inconsistent" in str(damage_behind_write_error(error, tmp_path))
 
 
 def database(directory: Path, content: str) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftlog.base.errors import DiskFull, LogError, NoQuorum
-from raftlog.base.interface import EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from raftlog.base.interface import Damage, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
 from statemachine.machine import Machine
 
 
@@ -31,6 +31,7 @@ class DirectLog:
         self.cut: LogError | None = None
         self.disk_low = False
         self.events_lost = False
+        self.damaged_peers: dict[str, Damage] = {}
         self.transfers: list[int] = []
         """Log indexes at which a leadership transfer was requested. There is no other member to take over."""
         self.commands: list[bytes] = []
@@ -56,6 +57,7 @@ class DirectLog:
             disk_free_bytes=5 * 1024 * 1024,
             low_disks=(self.node,) if self.disk_low else (),
             rejects_clients=self.disk_low,
+            damaged_peers=self.damaged_peers,
         )
 
     async def propose(
