@@ -117,7 +117,7 @@ def expressions_of_dashboard() -> list[str]:
 def test_alert_rules_are_valid_and_fire() -> None:
     tool = program("promtool")
     assert "SUCCESS" in run(tool, "check", "rules", str(RULES))
-    assert "SUCCESS" in run(tool, "test", "rules", "prometheus-rules.test.yml")
+    assert "SUCCESS" in run(tool, "test", "rules", "prometheus-rules.test.yml", "prometheus-rules-daily.test.yml")
 
 
 def test_documented_scrape_config_is_valid(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ import re
 import secrets
 import shutil
 import tempfile
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
@@ -34,6 +35,8 @@ from node.base.ulid import UlidSource
 
 HTTP_PORT, RAFT_PORT = 8101, 7101
 CA, CA_KEY, SECRET, TOKEN, INVENTORY = "ca.pem", "ca.key", "secret", "admin.token", "cluster.json"
+CONFIG = "horae.toml"
+FOUNDING_SETTINGS = ("bootstrap", "first_token_digest")
 NODE_SPEC = re.compile(r"([^=]+)=(\[[^\]]+\]|[^:]+)(?::([0-9]{1,5})(?::([0-9]{1,5}))?)?")
 HOST_NAME = re.compile(
     r"(?!.{254})([a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?\.)*(?![0-9]+\Z)[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?"
@@ -88,6 +91,11 @@ class Inventory(msgspec.Struct, kw_only=True):
         return name
 
     @property
+    def urls(self) -> tuple[str, ...]:
+        """The members' API URLs."""
+        return tuple(f"https://{node.address(node.http_port)}" for node in self.members.values())
+
+    @property
     def members(self) -> dict[str, NodeEntry]:
         return {name: node for name, node in self.nodes.items() if not node.worker}
 
@@ -120,7 +128,8 @@ def create_cluster(directory: Path, inventory: Inventory, lifetime: timedelta) -
 
 def create_node(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> None:
     """Write the directory of a node that joins an existing cluster, and save `inventory`. Raises CommandFailed."""
-    files = _certificate(_authority(directory), inventory, name, lifetime) | _config(inventory, name, {})
+    files = _certificate(_authority(directory), inventory, name, lifetime)
+    files |= _config(inventory, name, _common_settings(directory, inventory))
     try:
         files |= {SECRET: read_keyring(directory / SECRET).encode(), CA: _read(directory / CA)}
     except KeyringError as error:
@@ -158,14 +167,37 @@ def _config(inventory: Inventory, name: str, more: Mapping[str, object]) -> dict
     settings |= {"auth": "tokens", "cluster_secret_file": SECRET}
     for prefix in ("tls", "raft_tls"):
         settings |= {f"{prefix}_cert": "node.pem", f"{prefix}_key": "node.key", f"{prefix}_ca": CA}
+    settings["peers"] = {peer: entry.address(entry.raft_port) for peer, entry in inventory.members.items()}
     lines = [
         "# Start this node with: horae serve --config horae.toml",
         "# Add --print-config to list all settings. Relative paths start at the directory of this file.",
-        *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in {**settings, **more}.items()),
-        "\n[peers]",
-        *(f'"{peer}" = "{entry.address(entry.raft_port)}"' for peer, entry in inventory.members.items()),
+        *(f"{key} = {_toml(value)}" for key, value in {**settings, **more}.items()),
     ]
-    return {"horae.toml": "".join(f"{line}\n" for line in lines).encode()}
+    return {CONFIG: "".join(f"{line}\n" for line in lines).encode()}
+
+
+def _toml(value: object) -> str:
+    """Format a TOML value. Tables are inline, so that a setting appended to the file does not end up in one."""
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{_toml(key)} = {_toml(item)}" for key, item in value.items()) + " }"
+    return json.dumps(value, ensure_ascii=False)
+
+
+def _common_settings(directory: Path, inventory: Inventory) -> dict[str, object]:
+    """Return the settings that the administrator added, with the same value, to every member's file in `directory`."""
+    added: list[dict[str, object]] = []
+    for name in inventory.members:
+        path = directory / name / CONFIG
+        if path.exists():
+            try:
+                settings = tomllib.loads(_read(path).decode())
+            except ValueError as error:
+                raise CommandFailed(f"{path} is invalid: {error}") from None
+            generated = {*tomllib.loads(_config(inventory, name, {})[CONFIG].decode()), *FOUNDING_SETTINGS}
+            added.append({key: value for key, value in settings.items() if key.replace("-", "_") not in generated})
+    return {
+        key: value for one in added[:1] for key, value in one.items() if all(other.get(key) == value for other in added)
+    }
 
 
 def _certificate(

@@ -89,7 +89,7 @@ def init(
         click.echo(f"  horae serve --config {directory / node / 'horae.toml'}    # on {entry.host}")
     context = Context(
         name=name,
-        servers=tuple(f"https://{node.address(node.http_port)}" for node in inventory.members.values()),
+        servers=inventory.urls,
         token_file=str(directory.resolve() / TOKEN),
         ca_file=str(directory.resolve() / CA),
     )
@@ -108,8 +108,8 @@ def init(
 def init_node(node: str, worker: bool, replaces: str | None, directory: Path, days: int) -> None:
     """Write the directory for one more node of an existing cluster.
 
-    Uses the CA and the cluster secret that `horae cluster init` wrote. The node joins as a learner; make it a member
-    with `horae cluster add`.
+    Uses the CA and the cluster secret that `horae cluster init` wrote, and the settings that you added to every
+    member's horae.toml in that directory. The node joins as a learner; make it a member with `horae cluster add`.
 
     \b
     Examples:
@@ -119,17 +119,29 @@ def init_node(node: str, worker: bool, replaces: str | None, directory: Path, da
     from horae.cli.cluster.directory import create_node, read_inventory
 
     inventory = read_inventory(directory)
+    former_urls = inventory.urls
     if replaces is not None and inventory.nodes.pop(replaces, None) is None:
         raise click.UsageError(f"--replaces: there is no node {replaces!r}; the nodes are {', '.join(inventory.nodes)}")
     if not inventory.members:
         raise click.UsageError(f"--replaces: {replaces} is the only member, so the new node would have no peers")
     name = inventory.add(node, worker=worker)
     create_node(directory, inventory, name, timedelta(days=days))
+    _update_contexts(former_urls, inventory.urls)
     entry = inventory.nodes[name]
+    if replaces is not None:
+        click.echo(f"If {replaces} is a member that is gone, remove it first:\n  horae cluster remove {replaces}")
     click.echo(f"Copy {directory / name} to {entry.host}, and start the node:")
     click.echo(f"  horae serve --config {directory / name / 'horae.toml'}")
     if not worker:
         click.echo(f"Then make it a member:\n  horae cluster add {name} --raft {entry.address(entry.raft_port)}")
+
+
+def _update_contexts(former_urls: tuple[str, ...], urls: tuple[str, ...]) -> None:
+    """Point the CLI contexts that list exactly the former members to the new ones."""
+    contexts = read_contexts(contexts_path())
+    changed = {name: replace(one, servers=urls) for name, one in contexts.known.items() if one.servers == former_urls}
+    if changed:
+        write_contexts(contexts_path(), replace(contexts, known={**contexts.known, **changed}))
 
 
 @click.command("renew-certs")

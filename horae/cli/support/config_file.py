@@ -49,6 +49,14 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
             raise click.UsageError(f"--config {path}: unknown setting {name}; {hint}")
         if key in found:
             raise click.UsageError(f"--config {path}: duplicate setting {name}")
+        if (
+            key == "peers"
+            and isinstance(value, dict)
+            and (misplaced := [one for one in value if "_" in one and one in options])
+        ):
+            raise click.UsageError(
+                f"--config {path}: {misplaced[0]} is inside the table [peers]; move it above that line"
+            )
         found[key] = _checked(f"--config {path}: {name}", key, options[key], value)
         if isinstance(options[key].type, click.Path):
             found[key] = str(path.absolute().parent / found[key])

@@ -131,6 +131,23 @@ def test_added_node_joins_without_bootstrap() -> None:
     handshake("n1", "n4", "10.0.0.4")
 
 
+def test_replacement_gets_the_common_settings_and_enters_the_context() -> None:
+    cluster(*INIT)
+    for name in ("n1", "n2", "n3"):
+        with (DIRECTORY / name / "horae.toml").open("a") as file:
+            file.write(f'allow_commands = true\ntags = {{ rack = "{name}" }}\n')
+    assert "horae cluster remove n3" in cluster("init-node", "n4=10.0.0.4", "--replaces", "n3")
+    n4 = settings(DIRECTORY / "n4")
+    assert (n4["allow_commands"], n4.get("tags", {})) == (True, {})
+    assert read_contexts(contexts_path()).known["horae"].servers[2:] == ("https://10.0.0.4:8101",)
+
+
+def test_setting_below_a_peers_table_is_named(tmp_path: Path) -> None:
+    (tmp_path / "horae.toml").write_text('[peers]\nn1 = "10.0.0.1:7101"\nallow_commands = true\n')
+    result = CliRunner().invoke(main, ["serve", "--config", str(tmp_path / "horae.toml")])
+    assert (result.exit_code, "allow_commands" in result.output) == (2, True)
+
+
 def test_renewal_replaces_only_the_certificate_and_key() -> None:
     cluster("renew-certs", exit_code=1)
     cluster(*INIT)
