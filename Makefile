@@ -60,6 +60,7 @@ chaos: test-tools  ## Inject faults into simulated clusters and a real one (abou
 	$(VENV)/bin/horae chaos sim --seeds 25 --nodes 5
 	$(VENV)/bin/horae chaos sim --seeds 6 --hostile
 	$(VENV)/bin/horae chaos sim --seeds 8 --leases --faults isolate,one-way
+	$(VENV)/bin/horae chaos sim --seeds 2 --leases --faults leave
 	$(VENV)/bin/horae chaos sim --seeds 8 --faults kill-chain
 	$(VENV)/bin/horae chaos live --duration 3m
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause

@@ -18,6 +18,7 @@ from chaos.sim.campaign import STEPS, Campaign
 ORDINARY = Campaign(first_seed=0, seeds=110, nodes=3, steps=STEPS)
 HOSTILE = replace(ORDINARY, seeds=6, hostile=True)
 LEASES = replace(ORDINARY, seeds=8, leases=True, faults=("isolate", "one-way"))
+RESTARTS = replace(LEASES, seeds=2, faults=("leave",))
 KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
 
 
@@ -68,7 +69,7 @@ MUTANTS: dict[str, Mutant] = {
     "completion-not-fenced": Mutant(
         "statemachine.runs.async_completion:_attempted_run", "run.token != command.token or ", ""
     ),
-    "token-reused": Mutant("statemachine.dispatch.dispatcher:claim", "run.token + 1", "max(run.token, 1)"),
+    "token-reused": Mutant("statemachine.dispatch.dispatcher:claim", "token_floor) + 1", "token_floor, 1)"),
     "lease-never-lapses": Mutant("node.base.config:ClusterSettings.kill_s", "self.session_ttl_s *", "1e6 *", LEASES),
     "attempt-lease-never-lapses": Mutant(
         "node.base.config:ClusterSettings.lease_kill_s", "lease_s * (", "1e6 * (", LEASES
@@ -80,7 +81,9 @@ MUTANTS: dict[str, Mutant] = {
     "lost-session-kills-commands": Mutant(
         "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "False", LEASES
     ),
-    "survivors-ignored": Mutant("node.worker.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None"),
+    "survivors-ignored": Mutant(
+        "node.worker.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None", RESTARTS
+    ),
     # Delivery
     "loss-consumes-retry": Mutant("statemachine.runs.losses:lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
     "lost-last-attempt-is-dead": Mutant(
