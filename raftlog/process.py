@@ -30,7 +30,7 @@ from raftlog.replica.node import RaftNode
 from raftlog.storage.corruption import (
     ErrorTypes,
     corruption_message,
-    damage_behind_write_error,
+    damage_behind_system_error,
     damage_reason,
     describe_storage_error,
 )
@@ -139,7 +139,7 @@ def run_raft_process(
             return EXIT_UNSUPPORTED_VERSION
         except Exception as error:
             database = database_in_use(settings.data_dir)
-            if reason := damage_reason(error, damage_errors) or damage_behind_write_error(error, database):
+            if reason := damage_reason(error, damage_errors) or damage_behind_system_error(error, database):
                 _report_damage(settings, reason)
                 return EXIT_DAMAGED
             if driver is None and isinstance(error, LogStartError | ValueError | OSError | lmdb.Error):

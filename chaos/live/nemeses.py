@@ -24,9 +24,6 @@ from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, PlannedFault
 from chaos.live.rotation import rotate_secret
 from chaos.live.supervisor import kill_supervisor
-from raftlog.process import database_path
-from raftlog.storage.corruption import DATA_NAME
-from raftlog.storage.damage import pending_damage
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -233,12 +230,12 @@ async def corrupt(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     if not await cluster.wait_ready(READY_S):
         yield "skipped: not all nodes were ready"
         return
-    data, target, rounds = database_path(node.place.data_dir) / DATA_NAME, cluster.applied_max(), 0
+    data, target, rounds = node.place.data_dir / "db" / "data.mdb", cluster.applied_max(), 0
     inode = data.stat().st_ino
     cluster.replica(node.name).wait_for_rebuild()
 
     def is_unnoticed() -> bool:
-        return pending_damage(node.place.data_dir) is None and data.exists() and data.stat().st_ino == inode
+        return not (node.place.data_dir / "damaged").exists() and data.exists() and data.stat().st_ino == inode
 
     try:
         while is_unnoticed():
@@ -259,7 +256,7 @@ async def stale_disk(cluster: LiveCluster, planned: PlannedFault, rng: random.Ra
     if not await cluster.wait_ready(READY_S):
         yield "skipped: not all nodes were ready"
         return
-    database, copy = database_path(node.place.data_dir), cluster.root / f"stale-{planned.number}"
+    database, copy = node.place.data_dir / "db", cluster.root / f"stale-{planned.number}"
     node.pause()
     try:
         shutil.copytree(database, copy)

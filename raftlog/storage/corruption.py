@@ -44,6 +44,7 @@ _DATABASE_RECORD = struct.Struct("=4xH42x")
 """LMDB's `MDB_db`, which describes a named database. Only the flags are unpacked."""
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _UNREADABLE = (errno.EIO, errno.EBADMSG)
+_AMBIGUOUS = (errno.EIO, errno.EINVAL, errno.ENOMEM)
 _HEADER_BYTES = 128 * 1024
 """Covers both meta pages at any page size."""
 _META_VERSION = re.compile(re.escape(struct.pack("=I", 0xBEEFC0DE)) + b"(.{4})", re.DOTALL)
@@ -74,8 +75,9 @@ def _check_header(data: Path) -> None:
         raise LogCorrupted(f"{DATA_NAME} is unreadable: {error.strerror}") from error
     if not header:
         raise LogCorrupted(f"{DATA_NAME} is empty")
-    if len(set(_META_VERSION.findall(header)[:2])) > 1:  # If they agree, another LMDB release wrote the file.
-        raise LogCorrupted(f"the meta pages of {DATA_NAME} have different format versions")
+    versions = _META_VERSION.findall(header)[:2]
+    if len(versions) == 1 or len(set(versions)) > 1:  # If they agree, another LMDB release wrote the file.
+        raise LogCorrupted(f"the meta pages of {DATA_NAME} do not match")
 
 
 def _preallocate_locks(locks: Path) -> None:
@@ -119,20 +121,20 @@ def damage_reason(error: BaseException, also: ErrorTypes = ()) -> str | None:
     return next(filter(None, (damage_reason(other, also) for other in related if other is not None)), None)
 
 
-def damage_behind_write_error(error: BaseException, database: Path) -> str | None:
-    """Return the reason if a commit failed with an I/O error because the file is damaged. This reads the whole file.
+def damage_behind_system_error(error: BaseException, database: Path) -> str | None:
+    """Return the reason if a system call in LMDB failed because the file is damaged. This reads the whole file.
 
-    A damaged page header can make LMDB write past the end of a buffer, which it reports like a failing disk.
+    A damaged page header can make LMDB write past the end of a buffer, or map an impossible size.
     """
-    if not isinstance(error, lmdb.Error) or getattr(error, "code", None) != errno.EIO or is_disk_full(database):
+    if not isinstance(error, lmdb.Error) or getattr(error, "code", None) not in _AMBIGUOUS or is_disk_full(database):
         return None
     try:
-        problems = lmdb.verify.verify(str(database))
+        problems = lmdb.verify.verify(str(database))  # type: ignore[no-untyped-call]
     except lmdb.verify.VerifyError as unreadable:
         problems = [str(unreadable)]
     except OSError:
         return None
-    return f"a commit failed, and {DATA_NAME} is inconsistent: {problems[0]}" if problems else None
+    return f"LMDB failed ({error}), and {DATA_NAME} is inconsistent: {problems[0]}" if problems else None
 
 
 def corruption_message(database: Path, reason: str) -> str:

@@ -15,7 +15,7 @@ import pytest
 
 from raftlog.base.errors import LogCorrupted, LogFatalError
 from raftlog.storage import damage
-from raftlog.storage.corruption import damage_behind_write_error, damage_reason
+from raftlog.storage.corruption import damage_behind_system_error, damage_reason
 from raftlog.storage.disk import LmdbDisk
 from tests.support.paths import ROOT
 
@@ -88,11 +88,11 @@ def test_write_error_is_damage_only_if_the_file_is_inconsistent(tmp_path: Path) 
         last_page = disk.environment.info()["last_pgno"]
     error = lmdb.Error("mdb_txn_commit: Input/output error")
     error.code = errno.EIO
-    assert damage_behind_write_error(error, tmp_path) is None
+    assert damage_behind_system_error(error, tmp_path) is None
     with (tmp_path / "data.mdb").open("r+b") as file:
         file.seek(last_page * 4096)
         file.write(bytes(4096))
-    assert "inconsistent" in str(damage_behind_write_error(error, tmp_path))
+    assert "inconsistent" in str(damage_behind_system_error(error, tmp_path))
 
 
 def database(directory: Path, content: str) -> None:
