@@ -17,7 +17,7 @@ from node.service.core.scans import in_turns
 from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
-from statemachine.model.records import Job, RunState
+from statemachine.model.records import DISCONNECTED, Job, Run, RunState
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
 from statemachine.queries.read_view import ReadView
 
@@ -64,9 +64,11 @@ async def _has_unstarted_claim(view: ReadView) -> bool:
 async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
     """Examine up to JOBS_MAX overdue jobs and RUNS_MAX waiting runs, and list the `limit` jobs with the most runs."""
     timers = [run_id for _, _, run_id, _ in view.timers_until(now_ms, RUNS_MAX + 1)]
-    run_ids = [*islice(view.waiting_run_ids(), RUNS_MAX + 1), *timers]
+    claims = list(islice(view.claimed_run_ids(), RUNS_MAX + 1))
+    run_ids = [*claims, *islice(view.waiting_run_ids(), RUNS_MAX + 1), *timers]
+    is_restored = view.scheduling().is_restored
     runs = [view.run(run_id) async for run_id in in_turns(run_ids[:RUNS_MAX])]
-    waiting = Counter(run.job_id for run in runs if run is not None and run.state is not RunState.RUNNING)
+    waiting = Counter(run.job_id for run in runs if run is not None and _may_start(run, is_restored))
     due = [(job_id, due_ms) async for due_ms, _, job_id, _ in in_turns(view.due_until(now_ms, JOBS_MAX + 1))]
     first_missed: dict[str, int | None] = dict.fromkeys(waiting) | dict(due[:JOBS_MAX])
     jobs = []
@@ -95,6 +97,11 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
         waiting_runs=sum(job.waiting_runs for job in jobs),
         jobs=jobs[:limit],
     )
+
+
+def _may_start(run: Run, is_restored: bool) -> bool:
+    """Return whether a new attempt may start. A running attempt is repeated if its node is gone or was replaced."""
+    return run.state is not RunState.RUNNING or is_restored or run.session == DISCONNECTED
 
 
 def _count_missed(view: ReadView, job: Job, first_ms: int, now_ms: int) -> tuple[int, int]:

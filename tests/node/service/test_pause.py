@@ -88,6 +88,17 @@ def test_running_attempt_finishes_and_a_manual_run_waits_through_a_crash(cluster
     assert "paused" in cluster.call(lambda api: api.runs.get(waiting.run_id))[0].reason
 
 
+def test_preview_counts_a_run_whose_node_is_gone(cluster: MemoryCluster) -> None:
+    job_id = create(cluster, "long", takes_ms=600_000, schedule="@every 365d")
+    cluster.call(lambda api: api.jobs.run_now(job_id))
+    cluster.run(2)
+    cluster.call(lambda api: api.pause.pause())
+    assert cluster.call(lambda api: api.pause.preview(limit=1)).waiting_runs == 0
+    cluster.crash(cluster.attempts[0].node, 600)
+    cluster.run(15)
+    assert cluster.call(lambda api: api.pause.preview(limit=1)).waiting_runs == 1
+
+
 def test_preview_of_a_large_backlog_is_marked_incomplete(
     cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
