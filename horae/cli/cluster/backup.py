@@ -41,7 +41,7 @@ def backup(file: Path, data_dir: Path | None, server: str, output: str | None) -
     \b
     Examples:
       horae cluster backup horae-$(date +%F).backup
-      horae cluster backup horae.backup --data-dir /var/lib/horae
+      horae cluster backup horae.backup --data-dir /var/lib/horae/data
     """
     from node.service.backup import BadBackup, check
     from node.service.scheduled_backups.stores import create_private, publish

@@ -36,8 +36,8 @@ def recover(data_dir: Path, dry_run: bool, no_pause: bool, ignore_alarm: bool, o
 
     \b
     Examples:
-      horae cluster recover --data-dir /var/lib/horae --dry-run
-      horae cluster recover --data-dir /var/lib/horae
+      horae cluster recover --data-dir /var/lib/horae/data --dry-run
+      horae cluster recover --data-dir /var/lib/horae/data
     """
     from node.service import offline
 
@@ -86,7 +86,7 @@ def defrag(data_dir: Path, output: str | None) -> None:
 
     \b
     Example:
-      horae cluster defrag --data-dir /var/lib/horae
+      horae cluster defrag --data-dir /var/lib/horae/data
     """
     from node.service.offline import defragment
 

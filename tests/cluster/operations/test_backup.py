@@ -30,7 +30,7 @@ async def test_backup_runbook(tmp_path: Path) -> None:
         async with LocalCluster(tmp_path, flags=flags, environment=s3) as cluster, Api(cluster.urls) as api:
 
             async def shell(script: str, node: str = "n1", **variables: str) -> str:
-                script = script.replace("/var/lib/horae", str(cluster.places[node].data_dir))
+                script = script.replace("/var/lib/horae/data", str(cluster.places[node].data_dir))
                 return await docs_shell.run(script, tmp_path, cluster.urls["n1"], **s3, **variables)
 
             beat = (await create(api, "beat", schedule="@every 1s", target={"type": "noop"}))["job_id"]

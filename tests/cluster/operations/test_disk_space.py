@@ -20,7 +20,7 @@ MIB = 2**20
 async def test_disk_space_runbook(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster, Api(cluster.urls) as api:
         page = (ROOT / "docs/runbooks/disk-space.md").read_text()
-        page = page.replace("/var/lib/horae", str(cluster.places["n1"].data_dir))
+        page = page.replace("/var/lib/horae/data", str(cluster.places["n1"].data_dir))
         check, defrag = (text for _, text in docs_shell.BLOCKS.findall(page))
         jobs = {(await create(api, f"job-{number}", **LARGE))["job_id"] for number in range(100)}
         assert "MiB of data" in await docs_shell.run(check, tmp_path, cluster.urls["n1"])

@@ -28,7 +28,7 @@ async def test_recover_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_
     survivor = await leader_of(api)  # Only the leader is certain to have every acknowledged write.
     lost = [name for name in cluster.places if name != survivor]
     page = (ROOT / "docs/runbooks/recover.md").read_text()
-    page = page.replace("/var/lib/horae", str(cluster.places[survivor].data_dir))
+    page = page.replace("/var/lib/horae/data", str(cluster.places[survivor].data_dir))
     for number, name in enumerate(lost, 2):
         page = page.replace(f"n{number} --raft 10.0.0.{number}:7101", f"{name} --raft {cluster.places[name].raft}")
     dry_run, recover, add, resume = (text for _, text in docs_shell.BLOCKS.findall(page))
