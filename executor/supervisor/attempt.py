@@ -119,7 +119,8 @@ class Attempt:
 
     def _on_done(self, task: asyncio.Task[Outcome]) -> None:
         if not task.cancelled() and task.exception() is not None:
-            logger.error("attempt of run %s failed", self.assignment.run_id, exc_info=task.exception())
+            run_id = self.assignment.run_id
+            logger.error("attempt of run %s failed", run_id, exc_info=task.exception(), extra={"run_id": run_id})
             outcome = INTERNAL_ERROR
         else:
             outcome = self._stopped_as or task.result()

@@ -169,8 +169,8 @@ def _log_result(command: LeaderCommand, code: str) -> None:
     elif isinstance(command, SuspectSession):
         logger.info("marked node %s as suspect: its session renewal is overdue", command.node)
     elif isinstance(command, ExpireLeases):
-        logger.warning(
-            "%d attempts are lost: node %s did not return within lease_s", len(command.run_ids), command.node
-        )
+        for run_id in command.run_ids:
+            message = "the attempt of run %s is lost: node %s did not return within lease_s"
+            logger.warning(message, run_id, command.node, extra={"run_id": run_id})
     else:
         logger.info("expired session %d of node %s", command.incarnation, command.node)

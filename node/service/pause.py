@@ -17,9 +17,12 @@ from node.service.core.scans import in_turns
 from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
+from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import DISCONNECTED, Job, Run, RunState
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
 from statemachine.queries.read_view import ReadView
+
+CLOCK_WAIT_S = 8.0
 
 
 class Pause(BaseService):
@@ -31,6 +34,7 @@ class Pause(BaseService):
         return await read_after_commit("The cluster was paused", self._wait_effective())
 
     async def resume(self, *, skip_missed: bool = False) -> None:
+        await self._wait_for_cluster_clock()
         command = ResumeCluster(now_ms=self._clock.wall_ms(), skip_missed=skip_missed)
         expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
 
@@ -38,6 +42,15 @@ class Pause(BaseService):
         now_ms = self._clock.wall_ms()
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
             return await _preview(view, now_ms, limit)
+
+    async def _wait_for_cluster_clock(self) -> None:
+        """Give the cluster clock of a just-restored cluster a few seconds to jump to the present."""
+        deadline_s = self._clock.monotonic() + CLOCK_WAIT_S
+        while self._clock.monotonic() < deadline_s:
+            with self._reads.open_at(0) as (view, _):
+                if not is_clock_skewed(self._clock.wall_ms(), view.clock_ms()):
+                    return
+            await asyncio.sleep(EFFECTIVE_POLL_MAX_S)
 
     async def _wait_effective(self) -> bool:
         """Wait until every claim has been withdrawn or has started. Return False on timeout or after a resume."""

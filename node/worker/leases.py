@@ -134,7 +134,9 @@ class AttemptLeases:
         for key, survivor in list(self._survivors.items()):
             run = view.run(key.run_id)
             if run is None or run.attempt_lease is None or (run.node, run.token) != (self._config.node, key.token):
-                logger.info("discarding the attempt of run %s: its claim has ended", key.run_id)
+                logger.info(
+                    "discarding the attempt of run %s: its claim has ended", key.run_id, extra={"run_id": key.run_id}
+                )
                 self._durable[survivor.kind].forget(*key)
                 del self._survivors[key]
         self._check_settled()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -48,6 +48,7 @@ def backup(file: Path, data_dir: Path | None, server: str, output: str | None) -
 
     partial = file.with_name(f".{file.name}.partial")
     try:
+        _check_replaceable(file)
         partial.unlink(missing_ok=True)
         with create_private(partial) as opened:
             try:
@@ -67,6 +68,15 @@ def backup(file: Path, data_dir: Path | None, server: str, output: str | None) -
     size = file.stat().st_size
     summary = {"file": str(file), "bytes": size, "applied_index": header.applied_index}
     show(summary, output, lambda _: f"{file}: {size} bytes, applied index {header.applied_index}")
+
+
+def _check_replaceable(file: Path) -> None:
+    """Raise CommandFailed if `file` holds anything other than a backup, such as a node's database."""
+    from node.service.backup import MAGIC
+
+    with suppress(FileNotFoundError), file.open("rb") as existing:
+        if existing.read(len(MAGIC)) not in (b"", MAGIC):
+            raise CommandFailed(f"{file} exists and is not a backup, so it was not replaced. Choose another file.")
 
 
 async def _download(parts: AsyncIterator[bytes], file: BinaryIO) -> None:

@@ -89,6 +89,13 @@ def check_api(facts: Facts) -> Iterator[Note]:
     yield Note("ok", f"Responses from {', '.join(facts.reports)}")
 
 
+TWO_CLUSTERS = "Check --server. After a recovery or restore, stop the old cluster's nodes, or jobs run twice."
+
+
+def _cluster_ids(facts: Facts) -> set[str]:
+    return {status["cluster_id"] for status in facts.statuses.values()} - {""}
+
+
 def check_quorum(facts: Facts) -> Iterator[Note]:
     if not facts.has_quorum:
         remedy = f"Start or reconnect the missing members. If they are lost for good, see {RUNBOOKS}/recover.md."
@@ -97,8 +104,8 @@ def check_quorum(facts: Facts) -> Iterator[Note]:
     for status in facts.statuses.values():
         if not status["quorum"]:
             yield Note("error", describe_lost_quorum(status), "Restore that node's connections.")
-    if len(ids := {status["cluster_id"] for status in facts.statuses.values()} - {""}) > 1:
-        yield Note("error", f"The nodes belong to different clusters: {', '.join(sorted(ids))}", "Check --server.")
+    if len(ids := _cluster_ids(facts)) > 1:
+        yield Note("error", f"The nodes belong to different clusters: {', '.join(sorted(ids))}", TWO_CLUSTERS)
     members = [node for node in facts.status["nodes"] if node["role"] in ("leader", "follower")]
     up = sum(bool(node["reachable"]) for node in members)
     spare = max(up - len(members) // 2 - 1, 0)
@@ -191,6 +198,9 @@ def check_certificates(facts: Facts) -> Iterator[Note]:
 
 
 def check_digests(facts: Facts) -> Iterator[Note]:
+    if len(_cluster_ids(facts)) > 1:
+        yield Note("skipped", "The nodes belong to different clusters")
+        return
     for name, status in facts.statuses.items():
         for node in status["nodes"]:
             if node["digest_matches"] is False and node["live"] is not False:

@@ -69,6 +69,7 @@ def test_workers_die_with_the_campaign(number: signal.Signals) -> None:
         assert process.returncode == -number
 
 
+@pytest.mark.slow
 def test_ctrl_c_stops_the_campaign_and_its_workers() -> None:
     command = [sys.executable, "-m", "horae", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
     with subprocess.Popen(command, cwd=ROOT, start_new_session=True, stdout=subprocess.PIPE, text=True) as process:

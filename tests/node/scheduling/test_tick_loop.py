@@ -14,6 +14,7 @@ from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import RETRY_MS, SETTLE_MS
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Lane
+from statemachine.model.records import Scheduling
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, Release
 from tests.support.node.fixtures import CONFIG
@@ -28,6 +29,9 @@ class NoBackfills:
 class OwnedState(State):
     def run(self, run_id: str) -> None:
         return None
+
+    def scheduling(self) -> Scheduling:
+        return Scheduling()
 
     def owned_buckets(self, node: str) -> Mapping[int, int]:
         return self.epochs

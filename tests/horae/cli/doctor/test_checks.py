@@ -22,6 +22,7 @@ CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("api", "warning", "n1 cannot call n3", {"errors": {"n3": "cannot connect"}}),
     ("quorum", "error", "node n2", {f"{N2}.status.quorum": False}),
     ("quorum", "error", "different clusters", {f"{N1}.status.cluster_id": "a", f"{N2}.status.cluster_id": "b"}),
+    ("digests", "skipped", "clusters", {f"{N1}.status.cluster_id": "a", f"{N2}.status.cluster_id": "b"}),
     ("quorum", "warning", "1 of 2", {f"{N2_SEEN}.reachable": False}),
     ("nodes", "error", "stalled", {f"{N2}.not_ready": "scheduling has stalled"}),
     ("nodes", "error", "n3 is down", {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.reachable": False}),
