@@ -80,7 +80,7 @@ async def test_check(pair: Pair, check: str, result: str, detail: str, changes: 
     [finding] = [item for item in run_checks(facts) if item.check == check]
     assert finding.result == result
     assert detail in finding.detail
-    assert (finding.remedy is None) == (result == "ok")
+    assert (finding.remedy is None) == (result in ("ok", "skipped"))
 
 
 def test_every_check_has_a_failing_case() -> None:
