@@ -223,9 +223,9 @@ class Runtime:
             free_mib = (status.disk_free_bytes or 0) / MIB
             return f"the disk of this node is nearly full ({free_mib:.0f} MiB free)"
         if status.waiting_reason:
-            return status.waiting_reason
+            return status.waiting_reason + _connection_errors(status)
         if self.probe.stale_s > QUORUM_LOST_S:
-            return "this node cannot reach a majority of the cluster"
+            return "this node cannot reach a majority of the cluster" + _connection_errors(status)
         if not self.worker.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:
@@ -332,3 +332,12 @@ def _ticker(config: NodeConfig, plans: PlanCache, clock: Clock) -> Ticker:
         rescan_every_ms=round(config.rescan_every_s * 1000),
         monotonic=clock.monotonic,
     )
+
+
+def _connection_errors(status: LogStatus) -> str:
+    """Return a suffix for a one-line message, with each distinct reason why a peer is not connected."""
+    peers: dict[str, list[str]] = {}
+    for peer, error in sorted(status.peer_errors.items()):
+        if error is not None:
+            peers.setdefault(" ".join(error.split()), []).append(peer)
+    return "".join(f"; cannot connect to {', '.join(names)}: {error}" for error, names in peers.items())

@@ -172,10 +172,22 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
 def _damage_handler(settings: ServeSettings, stop_requested: asyncio.Event) -> DamageHandler:
     try:
         damage = DamageHandler(settings.data_dir, stop_requested)
+        if settings.bootstrap and damage.pending is None:
+            _check_not_nested(settings.data_dir.resolve())
     except OSError as error:
         raise StartError(f"cannot read the data directory {settings.data_dir}: {error.strerror}") from None
     on_database_crash(settings.data_dir, damage.restart)
     return damage
+
+
+def _check_not_nested(data_dir: Path) -> None:
+    """Raise StartError instead of founding an empty cluster when a backup was restored one level too high."""
+    misplaced = database_path(data_dir.parent)
+    if not database_path(data_dir).exists() and os.path.exists(misplaced / "data.mdb"):  # noqa: PTH110 - never raises
+        raise StartError(
+            f"refusing to start a new cluster in {data_dir}, because its parent is a Horae data directory; if you "
+            f"restored a backup there, move {misplaced} into {data_dir}, and otherwise choose another data_dir"
+        )
 
 
 async def _rebuild(

@@ -103,11 +103,12 @@ def problem_type(error: HoraeError) -> str:
 
 def problem(error: HoraeError, *, write: bool, instance: str | None = None) -> dict[str, Any]:
     """Return the problem document for an error."""
+    detail = str(error) if write else str(error).replace("; nothing was changed", "")
     members: dict[str, Any] = {
         "type": problem_type(error),
         "title": HTTPStatus(error.status).phrase,
         "status": error.status,
-        "detail": str(error)[:TEXT_LENGTH_MAX],
+        "detail": detail[:TEXT_LENGTH_MAX],
     }
     if error.errors:
         members["errors"] = [

@@ -19,6 +19,7 @@ UNPLACEABLE_COUNTED_MAX = 10_000
 NEEDS_READ_MAX = 1_000
 START_REPORTED_MS = 2_000
 """A run still marked as claimed this long after its release is really waiting: a start would be reported by now."""
+_ENABLED_BY = {"command": "allow_commands", "container": "docker_socket"}
 _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 
@@ -66,7 +67,8 @@ def unmet_requirement(live: Sequence[Session], run_on: Mapping[str, str], kind: 
         return f"no live node has the tags {_format_tags(run_on)}" if run_on else "no node is live"
     where = f" with the tags {_format_tags(run_on)}" if run_on else ""
     if all(session.kind_slots.get(kind) == 0 for session in with_tags):
-        return f"no live node{where} runs targets of type {kind}"
+        hint = f" (enable them with the node setting {_ENABLED_BY[kind]})" if kind in _ENABLED_BY else ""
+        return f"no live node{where} runs targets of type {kind}{hint}"
     if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
         return f"no live node{where} can run targets of type {kind} at the moment"
     return None

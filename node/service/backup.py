@@ -191,12 +191,22 @@ def restore(backup: Path, data_dir: Path) -> BackupHeader:
     return header
 
 
-def trial_restore(backup: Path) -> tuple[BackupHeader, int]:
-    """Restore into a temporary directory, and return the header and the number of jobs. Raise BadBackup or OSError."""
+def trial_restore(backup: Path) -> tuple[BackupHeader, int, list[str]]:
+    """Restore into a temporary directory. Return the header, the number of jobs and the `needed_keys`.
+
+    Raise BadBackup or OSError.
+    """
     with tempfile.TemporaryDirectory(prefix="horae-verify-") as folder:
         header = restore(backup, Path(folder))
         with closing(StateReader(str(database_path(Path(folder))))) as reader, reader.read_view() as view:
-            return header, view.counters().jobs
+            jobs = view.counters().jobs
+        return header, jobs, needed_keys(Path(folder))
+
+
+def needed_keys(data_dir: Path) -> list[str]:
+    """Return the fingerprints of the encryption keys that the secrets in a restored data directory need."""
+    with closing(StateReader(str(database_path(data_dir)))) as reader, reader.read_view() as view:
+        return sorted(view.secrets_by_key())
 
 
 def check(backup: Path) -> BackupHeader:

@@ -280,8 +280,8 @@ def _check_learner(node: str, raft: str, session: Session | None) -> None:
     """Raise Conflict unless the node is running at that address. An unreachable voter would weaken the quorum."""
     if session is None or not session.live:
         raise Conflict(
-            f"Node {node!r} is not running. Start it with `horae serve`, and list the current "
-            "members and the new node in --peers."
+            f"Node {node!r} is not running, or is not connected to the cluster. If it is running, see its log and "
+            "/readyz. Otherwise, start it with `horae serve`, and list the current members and the new node in --peers."
         )
     if not session.raft:
         raise Conflict(f"Node {node} is a worker and cannot vote. Start a node without --worker.")

@@ -62,6 +62,7 @@ class KeyCheck:
         if not missing:
             return None
         return (
-            f"stored secrets need encryption key {', '.join(missing)}, which is not in the cluster secret file; use a "
-            "file that has it, or set the secrets again"
+            f"stored secrets need encryption key {', '.join(missing)}, which is not in the cluster secret file; set "
+            "the secrets again, or, after a restore, restore again and give every node the backup's secret file before "
+            "it starts (docs/runbooks/backup.md)"
         )

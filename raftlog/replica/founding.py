@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from math import inf
 from typing import Annotated, Final
 
 import msgspec
@@ -26,6 +27,8 @@ from raftlog.storage.meta import MetaStore
 logger = logging.getLogger(__name__)
 
 MESSAGE: Final = "cluster"
+LOG_AFTER_S: Final = 5.0
+"""Time that a reason for waiting must last to be logged. A node that joins a healthy cluster finds it sooner."""
 _Name = Annotated[str, msgspec.Meta(pattern=r"^[\w.-]{0,64}\Z")]
 
 
@@ -58,7 +61,8 @@ class Founding:
         self._on_founded = on_founded
         self._peers: dict[str, Store] = {}
         self._changed = False
-        self._logged = ""
+        self._reason = ""
+        self._log_at_s = inf
         self._own = Store(
             cluster_id=meta.cluster_id(),
             store_id=meta.store_id(),
@@ -83,11 +87,15 @@ class Founding:
     def take_changed(self) -> bool:
         """Return True, once, if the peers need a new message. Send it only after the commit."""
         changed, self._changed = self._changed, False
-        if (reason := self.waiting_reason()) != self._logged:
-            self._logged = reason
-            if reason:
-                logger.info("%s", reason)
         return changed
+
+    def log_waiting(self, now_s: float) -> None:
+        """Log each lasting reason for waiting once. A rebuild has its own messages, with other remedies."""
+        if (reason := self.waiting_reason()) != self._reason:
+            self._reason, self._log_at_s = reason, now_s + LOG_AFTER_S
+        if reason and now_s >= self._log_at_s and not self._own.is_rebuilding:
+            self._log_at_s = inf
+            logger.info("%s", reason)
 
     def forget(self, peer: str) -> None:
         self._peers.pop(peer, None)

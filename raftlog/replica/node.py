@@ -302,6 +302,7 @@ class RaftNode:
                 raise LogFatalError("step() was called before the previous step was committed")
             self._stepped = True
             self._announce_cluster()
+            self._founding.log_waiting(self._clock())
             self._verify_incarnation()
             self._route_own()
             self._core.tick()

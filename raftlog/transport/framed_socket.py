@@ -111,7 +111,7 @@ class FramedSocket:
     def _connected(self, on_connected: Callable[[], None]) -> None:
         error = self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if error:
-            self.close(f"cannot connect: {os.strerror(error)}")
+            self.close(os.strerror(error))
             return
         self._on_connected = None
         on_connected()

@@ -25,7 +25,8 @@ from tests.support.cluster.conditions import until
 from tests.support.paths import ROOT
 from tests.support.programs import program, running
 
-BLOCKS = dict(docs_shell.BLOCKS.findall((ROOT / "docs/runbooks/reverse-proxy.md").read_text()))
+BLOCKS = dict(reversed(docs_shell.BLOCKS.findall((ROOT / "docs/runbooks/reverse-proxy.md").read_text())))
+"""The first block of each language."""
 
 
 @dataclass

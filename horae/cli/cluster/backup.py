@@ -13,7 +13,7 @@ import click
 from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import fields, output_option, show
+from horae.cli.support.output import fields, output_option, plural, sanitize, show
 
 endpoint_option = click.option(
     "--endpoint",
@@ -96,32 +96,54 @@ def _copy_stopped_node(data_dir: Path, file: BinaryIO) -> None:
                 raise CommandFailed(f"Cannot write the backup: {error.strerror or error}") from None
     if unapplied := position.last_index - position.applied_index:
         click.echo(
-            f"Warning: the backup omits {unapplied} log entries that the node had not applied yet. "
-            "`horae cluster recover` keeps them.",
+            f"Warning: the backup omits {plural(unapplied, 'log entry', 'log entries')} that the node had not applied "
+            "yet. `horae cluster recover` keeps them.",
             err=True,
         )
 
 
 @click.command("verify-backup")
 @click.argument("file")
+@click.option(
+    "--cluster-secret-file",
+    type=click.Path(path_type=Path),
+    help="Also check that this file has the encryption keys that the backup's secrets need.",
+)
 @endpoint_option
 @output_option
-def verify_backup(file: str, endpoint: str | None, output: str | None) -> None:
+def verify_backup(file: str, cluster_secret_file: Path | None, endpoint: str | None, output: str | None) -> None:
     """Check that a backup can be restored.
 
     FILE is a path or an s3:// address. It is restored into a temporary directory (under TMPDIR), which verifies every
-    record.
+    record. The output lists the fingerprints of the encryption keys that its secrets need.
 
     \b
     Example:
-      horae cluster verify-backup horae.backup
+      horae cluster verify-backup horae.backup --cluster-secret-file horae-cluster/secret
     """
     from node.service.backup import trial_restore
 
     with _backup_file(file, endpoint, f"Cannot verify {file}") as path:
-        header, jobs = trial_restore(path)
+        header, jobs, keys = trial_restore(path)
+    if cluster_secret_file is not None:
+        _check_keys(cluster_secret_file, keys)
     summary = {"cluster_id": header.cluster_id, "created_at": header.created_at, "applied_index": header.applied_index}
-    show(summary | {"jobs": jobs}, output, lambda found: f"{fields(list(found.items()))}\n\nThe backup is valid.")
+    text = fields([*summary.items(), ("jobs", jobs), ("encryption_keys", ", ".join(keys) or "none needed")])
+    show(summary | {"jobs": jobs, "encryption_keys": keys}, output, lambda _: f"{text}\n\nThe backup is valid.")
+
+
+def _check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
+    from node.base.keyring import KeyringError, read_keyring
+
+    try:
+        present = read_keyring(cluster_secret_file).encryption_key.fingerprints
+    except KeyringError as error:
+        raise click.UsageError(str(error)) from None
+    if missing := [key for key in needed if key not in present]:
+        raise CommandFailed(
+            f"The backup is valid, but its secrets need encryption key {sanitize(', '.join(missing))}, which is not in "
+            f"{cluster_secret_file}. Use the cluster secret file from the time of the backup."
+        )
 
 
 @click.command()
@@ -130,7 +152,7 @@ def verify_backup(file: str, endpoint: str | None, output: str | None) -> None:
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="Data directory to restore into. Must be empty or not exist.",
+    help="The node's data_dir setting, exactly. Must be empty or not exist.",
 )
 @endpoint_option
 @output_option
@@ -138,23 +160,31 @@ def restore(file: str, data_dir: Path, endpoint: str | None, output: str | None)
     """Restore a backup into a data directory for a new cluster.
 
     FILE is a path or an s3:// address. Stop all nodes, restore the same FILE for every member, then start them with
-    `horae serve`. The new cluster starts paused. To replace one node of a running cluster, do not restore: start it
-    with an empty data directory and it catches up from the others.
+    `horae serve`. Before the first start, every node needs the cluster secret file from the time of the backup. The new
+    cluster starts paused.
+
+    To replace one node of a running cluster, do not restore: start it with an empty data directory and it catches up
+    from the others.
 
     \b
     Example:
-      for n in 1 2 3; do horae cluster restore horae.backup --data-dir /var/lib/horae/n$n; done
+      horae cluster restore horae.backup --data-dir /var/lib/horae/data
     """
+    from node.service.backup import needed_keys
     from node.service.backup import restore as restore_backup
 
     with _backup_file(file, endpoint, f"Cannot restore {file}") as path:
         header = restore_backup(path, data_dir)
+        keys = needed_keys(data_dir)
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
+    with_keys = f", with encryption key {sanitize(', '.join(keys))}" if keys else ""
     text = (
-        f"restored {data_dir} as of {header.created_at}; repeat for the other members, start them all, and run "
-        "`horae cluster resume --dry-run`"
+        f"Restored {data_dir} as of {header.created_at}. Next:\n"
+        f"  1. Check that the node's data_dir setting is {data_dir.resolve()}.\n"
+        f"  2. Before the node first starts, give it the backup's cluster secret file{with_keys}.\n"
+        "  3. Repeat for the other members, start them all, and run `horae cluster resume --dry-run`."
     )
-    show(summary, output, lambda _: text)
+    show(summary | {"encryption_keys": keys}, output, lambda _: text)
 
 
 @contextmanager

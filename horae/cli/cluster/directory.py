@@ -150,6 +150,15 @@ def renew(directory: Path, inventory: Inventory, names: Sequence[str], lifetime:
         _write_all(directory / name, _certificate(authority, inventory, name, lifetime))
 
 
+def update_secret_copies(file: Path, keyring: Keyring) -> None:
+    """If `file` is the secret in a cluster's directory, update the nodes' copies beside it. Raises CommandFailed."""
+    directory = file.parent
+    if file.name == SECRET and (directory / INVENTORY).exists():
+        for name in read_inventory(directory).nodes:
+            if (directory / name / SECRET).exists():
+                write_private(directory / name / SECRET, keyring.encode())
+
+
 def read_inventory(directory: Path) -> Inventory:
     """Read cluster.json. Raises CommandFailed."""
     try:

@@ -9,7 +9,7 @@ import click
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import parse_duration_s
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.output import Json, output_option, plural, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -64,12 +64,12 @@ async def _wait_drained(client: Client, node: Json) -> Json:
     while node["claims"]:
         if not node["draining"]:
             raise CommandFailed(
-                f"Node {name} is no longer draining and holds {node['claims']} runs: it stopped, restarted or lost "
-                "contact with the cluster, or the drain was undone. Check `horae cluster status`."
+                f"Node {name} is no longer draining and holds {plural(node['claims'], 'run')}: it stopped, restarted "
+                "or lost contact with the cluster, or the drain was undone. Check `horae cluster status`."
             )
         if node["claims"] != shown:
             shown = node["claims"]
-            click.echo(f"waiting for {shown} runs on node {name}", err=True)
+            click.echo(f"waiting for {plural(shown, 'run')} on node {name}", err=True)
         await asyncio.sleep(POLL_S)
         try:
             nodes = (await client.cluster())["nodes"]
@@ -81,4 +81,5 @@ async def _wait_drained(client: Client, node: Json) -> Json:
 
 def _as_text(node: Json) -> str:
     state = "draining" if node["draining"] else "active"
-    return f"node {node['node']} is {state} and owns {node['buckets']} buckets and {node['claims']} runs"
+    owned = f"{plural(node['buckets'], 'bucket')} and {plural(node['claims'], 'run')}"
+    return f"node {node['node']} is {state} and owns {owned}"

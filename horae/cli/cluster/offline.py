@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from horae.cli.support.api import CommandFailed
-from horae.cli.support.output import Json, fields, output_option, show
+from horae.cli.support.output import Json, fields, output_option, plural, show
 
 data_dir_option = click.option(
     "--data-dir", required=True, type=click.Path(path_type=Path), help="Data directory of a stopped node."
@@ -69,9 +69,8 @@ def _recovery(result: Json, *, paused: bool) -> str:
         "Start each other node with an empty data directory, and run `horae cluster add` for each member.",
         *(["Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."] * paused),
     ]
-    lines.append(
-        f"Applied the remaining {unapplied} log entries. {node} is now the only member of a new cluster. Next:"
-    )
+    entries = plural(unapplied, "remaining log entry", "remaining log entries")
+    lines.append(f"Applied {entries}. {node} is now the only member of a new cluster. Next:")
     return "\n".join([*lines, *(f"  {number}. {step}" for number, step in enumerate(steps, 1))])
 
 

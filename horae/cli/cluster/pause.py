@@ -6,7 +6,7 @@ import click
 
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, sanitize, show, table
+from horae.cli.support.output import Json, output_option, plural, sanitize, show, table
 
 
 @click.command()
@@ -71,8 +71,9 @@ def _preview(preview: Json) -> str:
         return "The cluster is not paused."
     lines = [
         describe_pause(preview["pause"]),
-        f"A resume would run up to {preview['missed_to_run']} missed ticks and {preview['waiting_runs']} waiting runs, "
-        f"and skip {preview['missed_to_skip']} ticks, in {preview['jobs_affected']} jobs.",
+        f"A resume would run up to {plural(preview['missed_to_run'], 'missed tick')} and "
+        f"{plural(preview['waiting_runs'], 'waiting run')}, and skip {plural(preview['missed_to_skip'], 'tick')}, "
+        f"in {plural(preview['jobs_affected'], 'job')}.",
     ]
     if not preview["complete"]:
         lines.append("The backlog is too large to count completely, so the real numbers are higher.")

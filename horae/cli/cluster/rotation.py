@@ -24,6 +24,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from horae.cli.cluster.directory import update_secret_copies
 from horae.cli.cluster.files import write_private
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.connection import current_token
@@ -126,6 +127,7 @@ class Rotation:
 
     def _distribute(self, keyring: Keyring) -> None:
         """Have the file copied, and wait until the nodes use it."""
+        update_secret_copies(self.file, keyring)
         remedy = "Run this command again to continue."
         if all(len(keys.newest_first) == 1 for _, keys in _keys(keyring)):
             remedy = f"Copy {self.file} to the remaining nodes, then check with `horae cluster keys status`."

@@ -105,7 +105,8 @@ def _cluster(view: Json) -> str:
     )
     rows = [
         (
-            *(item["node"], item["role"], _YES_NO[item["live"]], _YES_NO[item["reachable"]]),
+            *(item["node"], item["role"] + (" (draining)" if item["draining"] else "")),
+            *(_YES_NO[item["live"]], _YES_NO[item["reachable"]]),
             *(item["http"], item["raft"], item["buckets"]),
             *(item["running"], item["slots"], item["applied_index"], item["skew_s"]),
             *("low" if item["disk_low"] else "ok", item["version"], _supported_versions(item)),

@@ -119,11 +119,12 @@ def check_nodes(facts: Facts) -> Iterator[Note]:
     for node in facts.status["nodes"]:
         name, report = node["node"], facts.reports.get(node["node"])
         if report is not None and report["not_ready"]:
-            yield Note("error", f"{name} is not ready: {report['not_ready']}", "Read its log.")
+            yield Note("error", f"{name} is not ready: {report['not_ready']}", "Read the log of each unready node.")
         elif report is None and node["role"] != "worker" and not (node["live"] and node["reachable"]):
-            yield Note("error", f"{name} is down or unreachable", "Start it, or replace it (docs/members.md).")
+            remedy = "Start or replace each node that is down (docs/members.md)."
+            yield Note("error", f"{name} is down or unreachable", remedy)
         elif report is None and node["live"] and node["reachable"] is False:
-            yield Note("warning", f"Worker {name} is unreachable", "Read its log.")
+            yield Note("warning", f"Worker {name} is unreachable", "Read the log of each unreachable worker.")
         elif node["draining"]:
             yield Note("warning", f"{name} is draining", f"Run `horae cluster drain {name} --undo` when it is done.")
     yield Note("ok", f"Ready: {', '.join(facts.reports)}")
@@ -135,6 +136,8 @@ def check_raft(facts: Facts) -> Iterator[Note]:
         for peer in status["nodes"]:
             if peer["connection_error"]:
                 yield Note("warning", f"{name} to {peer['node']} ({peer['raft']}): {peer['connection_error']}", remedy)
+    if facts.server_errors:  # A node that is not a member yet is the only one to know that it cannot connect.
+        yield Note("skipped", "Some servers did not report. Their /readyz and logs show their connection errors")
     yield Note("ok", "Every responding node is connected to every member")
 
 
@@ -279,7 +282,10 @@ def check_jobs(facts: Facts) -> Iterator[Note]:
     scope = f"{jobs['checked']:,} job{'' if jobs['checked'] == 1 else 's'}"
     if jobs["next_cursor"] is not None:
         scope = f"the first {jobs['checked']:,} of {jobs['total']:,} jobs (--jobs-max)"
-    remedy = "Start a node with those tags or target types, grant the target type to the team, or change the job."
+    remedy = (
+        "Start a node with those tags or target types (allow_commands, docker_socket), grant the target type to the "
+        "team (`horae team set TEAM --target-types`), or change the job."
+    )
     if jobs["unrunnable"]:
         yield Note("error", f"No node can run {jobs['unrunnable']:,} of {scope}", remedy)
     if jobs["queued_runs"]:

@@ -50,6 +50,11 @@ def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
     _print(msgspec.json.format(msgspec.json.encode(value), indent=2))
 
 
+def plural(count: int, noun: str, nouns: str | None = None) -> str:
+    """Return a count with its noun, as in "1 run" or "2 runs". Pass `nouns` for an irregular plural."""
+    return f"{count} {noun if count == 1 else nouns or noun + 's'}"
+
+
 def _print(text: str | bytes) -> None:
     try:
         click.echo(text)

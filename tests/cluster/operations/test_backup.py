@@ -17,10 +17,11 @@ from tests.support.paths import ROOT
 
 YEARLY: dict[str, Any] = {"schedule": "@every 365d", "target": {"type": "noop"}}
 PAGE = (ROOT / "docs/runbooks/backup.md").read_text().replace("horae-backups", BUCKET)
+BLOCKS = [text for _, text in docs_shell.BLOCKS.findall(PAGE)]
 
 
 async def test_backup_runbook(tmp_path: Path) -> None:
-    settings, status, online, offline, verify, restore, resume = (text for _, text in docs_shell.BLOCKS.findall(PAGE))
+    settings, status, online, offline, verify, restore, resume, _ = BLOCKS
     store = tomllib.loads(settings)["backup_store"]
     (tmp_path / "horae.toml").write_text(settings)
     flags = ["--config", str(tmp_path / "horae.toml"), "--backup-interval-s", "2", "--backup-keep", "2"]
@@ -65,6 +66,13 @@ async def test_backup_runbook(tmp_path: Path) -> None:
             assert new["cluster_id"] in await next_backup(api)
             assert all(file.exists() for file in files), "the old cluster's backups are kept"
             assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+
+async def test_new_machines_get_the_saved_secret_file_and_token(tmp_path: Path) -> None:
+    script = f"set -e\nhorae cluster init n1=10.0.0.1 --dir saved\n{BLOCKS[-1]}"
+    await docs_shell.run(script, tmp_path, "", XDG_CONFIG_HOME=str(tmp_path / "config"))
+    for file in ("admin.token", "secret", "n1/secret", "n2/secret", "n3/secret"):
+        assert (tmp_path / "horae-restored" / file).read_bytes() == (tmp_path / "saved" / Path(file).name).read_bytes()
 
 
 async def next_backup(api: Api) -> str:

@@ -168,6 +168,13 @@ async def test_install_and_rotation_runbooks(site: Site, sink: Sink) -> None:
         await site.run(rotate)
         site.serve(serve, 4)
         await site.wait_logged(4, "no cluster secret in common")
+
+        async def readyz_names_the_cause() -> bool:
+            async with aiohttp.ClientSession() as session:
+                response = await session.get(f"https://{site.address(4)}/readyz", ssl=site.tls())
+                return "no cluster secret in common" in await response.text()
+
+        await until("/readyz names the cause", readyz_names_the_cause, WAIT_S)
         await site.run(rotate_encryption_key)
         new = read_keyring(secret_file)
         [cluster_secret], [encryption_key] = new.cluster_secret.fingerprints, new.encryption_key.fingerprints

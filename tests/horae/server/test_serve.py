@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from executor.process.process_marks import pidfd_open
+from horae.server.serve import StartError, _check_not_nested
 from tests.support.horae.processes import LISTENING, WAIT_S, Node, child_of, children_of, read_until
 
 pytestmark = pytest.mark.cluster
@@ -168,3 +169,12 @@ def test_access_log_records_valid_and_malformed_requests(node: Node) -> None:
     code, lines = ended(process)
     assert code == 0
     assert "Traceback" not in "\n".join(lines)
+
+
+def test_no_cluster_is_founded_below_a_restored_directory(tmp_path: Path) -> None:
+    (tmp_path / "db").mkdir()
+    (tmp_path / "db" / "data.mdb").touch()
+    with pytest.raises(StartError, match="parent is a Horae data directory"):
+        _check_not_nested(tmp_path / "data")
+    (tmp_path / "data" / "db").mkdir(parents=True)
+    _check_not_nested(tmp_path / "data")

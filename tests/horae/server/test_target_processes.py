@@ -153,4 +153,5 @@ async def test_run_stays_queued_until_a_node_supports_its_target_type(live: Live
     await live.wait_for_session()
     created = await live.service.jobs.create(job_request("true"))
     run = await live.service.jobs.run_now(created.job_id)
-    assert (run.state, run.reason) == (RunState.QUEUED, "waiting: no live node runs targets of type command")
+    reason = "waiting: no live node runs targets of type command (enable them with the node setting allow_commands)"
+    assert (run.state, run.reason) == (RunState.QUEUED, reason)

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
+from httpapi.wire.problem import problem
 from node.interface import JobCreated, OutcomeUnknown, Overloaded, Unavailable
 from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import serve
@@ -222,6 +223,11 @@ async def test_failed_write_reports_whether_it_may_have_been_applied(
     response = await api.post("/v1/jobs", json=JOB)
     assert (await problem_of(response, status))["outcome"] == outcome
     assert response.headers["Retry-After"] == "1"
+
+
+def test_only_a_failed_write_says_that_nothing_was_changed() -> None:
+    assert problem(Unavailable(), write=True)["detail"].endswith("cluster; nothing was changed.")
+    assert problem(Unavailable(), write=False)["detail"].endswith("majority of the cluster.")
 
 
 async def test_too_many_concurrent_requests_return_429(backend: Backend) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Role
+from raftlog.replica.founding import LOG_AFTER_S
 from tests.support.raftlog.bench import Bench
 
 
@@ -50,6 +51,22 @@ def test_cluster_is_founded_only_when_every_initial_member_is_present(new: Bench
     [cluster_id] = set(ids(new).values())
     assert cluster_id and len(leaders(new)) == 1
     assert new.nodes["n1"].status.waiting_reason == ""
+
+
+def test_only_a_lasting_reason_for_waiting_is_logged(new: Bench, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "raftlog.replica.founding")
+    start(new, *new.members)
+    wipe(new, "n3")
+    new.run(4)
+    new.start("n3", bootstrap=False)
+    new.run(1)
+    start(new)
+    assert ids(new)["n3"] and "waiting" not in caplog.text
+    wipe(new, "n2", "n3")
+    new.run(4)
+    start(new, "n3")
+    new.run(2 * LOG_AFTER_S)
+    assert caplog.text.count("horae cluster recover") == 1
 
 
 def test_each_cluster_gets_its_own_id_and_keeps_it(new: Bench) -> None:

@@ -83,5 +83,9 @@ async def test_check(pair: Pair, check: str, result: str, detail: str, changes: 
     assert (finding.remedy is None) == (result in ("ok", "skipped"))
 
 
+def test_raft_check_does_not_pass_while_a_server_is_missing() -> None:
+    assert next(CHECKS["raft"](Facts(server_errors={"n2: 503": "Read its log."}))).result == "skipped"
+
+
 def test_every_check_has_a_failing_case() -> None:
     assert {check for check, result, _, _ in CASES if result != "ok"} == set(CHECKS) - {"jobs"}  # see test_command.py
