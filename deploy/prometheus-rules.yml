@@ -170,7 +170,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Started attempts are waiting for a node that is down
+          summary: Started attempts are waiting for a node that is down; if its machine is off, run horae cluster purge
       - alert: HoraeJobsOverdue
         expr: max(horae_jobs_overdue{job="horae"}) > 0 unless max(horae_cluster_paused{job="horae"}) > 0
         for: 1m

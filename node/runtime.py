@@ -161,9 +161,13 @@ class Runtime:
         try:
             await self._run()
         except (Exception, asyncio.CancelledError):  # Not `finally`: a coroutine that is being closed cannot await.
-            await self.worker.leave_attempts()
+            await self._exit()
             raise
+        await self._exit()
+
+    async def _exit(self) -> None:
         await self.worker.leave_attempts()
+        await self._logs.stop()
 
     async def _run(self) -> None:
         self._log.subscribe(self._config.node, self._on_events)

@@ -496,6 +496,10 @@ class Client:
             "POST", "/v1/cluster:drain", body={"node": node, "undo": undo, "deadline_s": deadline_s}
         )
 
+    async def purge(self, node: str) -> Json:
+        """Release the runs of a node whose machine is off. Attempts that still run there overlap their redelivery."""
+        return await self._json("POST", "/v1/cluster:purge", body={"node": node})
+
     async def clear_alarm(self, node: str) -> None:
         """Clear a node's corruption alarm. `cluster()` lists the alarms."""
         await self._transport.send("DELETE", "/v1/cluster/alarms", query=query_of(node=node))

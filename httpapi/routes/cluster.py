@@ -24,7 +24,7 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.decode import shorten
 from httpapi.wire.operations import BINARY, Response
-from httpapi.wire.responses import ClusterResponse, LeaderResponse, MembersResponse, NodeResponse
+from httpapi.wire.responses import ClusterResponse, LeaderResponse, MembersResponse, NodeResponse, PurgeResponse
 from node.interface import Consistency, NotFound, Scheduler, Unavailable, doc
 
 route = Routes(tag="cluster")
@@ -51,6 +51,12 @@ class DrainBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         Annotated[float, msgspec.Meta(ge=0, le=DEADLINE_S_MAX)] | None,
         doc("Seconds after which the remaining attempts are stopped and redelivered. Defaults to no deadline."),
     ] = None
+
+
+class PurgeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A statement that a node's machine is off."""
+
+    node: Annotated[str, msgspec.Meta(max_length=IDENTIFIER_LENGTH_MAX), doc("Node ID.")]
 
 
 class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -134,9 +140,31 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
         return json_response(render.node(await api.cluster.drain(undo=body.undo, deadline_s=body.deadline_s)))
     address = api.cluster.node_addresses().get(body.node)
     if address is None:
-        raise NotFound.of("live node", repr(shorten(body.node)))
+        raise NotFound(
+            f"There is no live node {shorten(body.node)!r}. See `horae cluster status`. If the node holds runs and its "
+            "machine is off, release them with `horae cluster purge`."
+        )
     unreachable = f"Node {body.node} is not responding."
     return await peers.request("POST", address, request.path, body=msgspec.json.encode(body), unreachable=unreachable)
+
+
+@route(
+    "POST",
+    "/v1/cluster:purge",
+    role="admin",
+    scope=scopes.all_teams,
+    example={"node": "n3"},
+    responses={200: Response("The node holds no more runs.", PurgeResponse)},
+    errors=(404, 409),
+)
+async def purge(api: Scheduler, body: PurgeBody) -> web.Response:
+    """Release the runs of a node whose machine is off.
+
+    Its attempts are recorded as lost at once, without waiting for `lease_s`, and their runs are redelivered unless they
+    are `at_most_once`. An attempt that still runs on that machine will overlap its redelivery. Fails with 409 if the
+    node has a live session. The members do not change. The request is safe to retry.
+    """
+    return json_response({"node": body.node, "revoked": await api.cluster.purge(body.node)})
 
 
 @route(

@@ -55,7 +55,7 @@ async def diagnostics(api: Scheduler, request: web.Request) -> web.Response:
         node.node: node.http
         for node in view.nodes
         if node.node != view.node
-        and (node.role != "worker" or node.live is not False)
+        and (node.role in ("leader", "follower") or node.live is not False)
         and FORWARDED_HEADER not in request.headers
     }
     started_s = asyncio.get_running_loop().time()

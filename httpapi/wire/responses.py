@@ -437,6 +437,13 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     keys: Annotated[NodeKeysResponse | None, doc("The keys that the node last reported, or null.")]
 
 
+class PurgeResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of purging a node."""
+
+    node: Annotated[str, doc("Node ID.")]
+    revoked: Annotated[int, doc("Number of runs that the node held.")]
+
+
 class AlarmResponse(ResponseBody, frozen=True, kw_only=True):
     """A corruption alarm. It stays until an operator clears it."""
 

@@ -308,6 +308,12 @@ class ClusterService(Protocol):
         Raise Conflict if no other node can take the buckets. A restart ends the drain.
         """
 
+    async def purge(self, node: str) -> int:
+        """Revoke the claims of a node whose machine is off, without waiting for their leases. Return their number.
+
+        Raise NotFound for an unknown node, and Conflict if the node has a live session.
+        """
+
     async def transfer_leadership(self, *, to: str | None = None) -> str:
         """Transfer leadership to `to`, or to the most up-to-date member, and return the new leader.
 

@@ -47,6 +47,7 @@ class LiveLog:
         self._writing: asyncio.Future[None] | None = None
         self._write_failed = False
         """True after a failed disk write. No more writes are tried until the attempt finishes."""
+        self._is_suspended = False
 
     def write(self, data: bytes) -> None:
         free_bytes = HEAD_BYTES_MAX - self._flushed - len(self._head)
@@ -75,6 +76,24 @@ class LiveLog:
         self._changed.set()
         if self._timer is not None:
             self._timer.cancel()
+
+    async def suspend(self) -> None:
+        """Stop writing in the background, because the process is exiting. From now on, only `save` writes."""
+        self._is_suspended = True
+        while self._writing is not None:
+            await asyncio.wait([self._writing])
+
+    def save(self) -> None:
+        """Write a suspended log to its live files, from which the next start recovers it. Blocks. Raises OSError."""
+        if self._write_failed:
+            raise OSError("an earlier write failed")
+        self._write_failed = True  # a partial append cannot be repeated
+        if self._head:
+            self.files.append_head(bytes(self._head))
+            self._on_flushed(len(self._head))
+        if tail := bytes(self._tail[-TAIL_BYTES_MAX:]):
+            self.files.save_tail(self.total_bytes - len(tail), tail)
+        self._write_failed = False
 
     @property
     def retained_bytes(self) -> int:
@@ -157,6 +176,9 @@ class LiveLog:
         self._saved = end
 
     def _write(self, operation: Callable[[], None], on_success: Callable[[], None]) -> None:
+        if self._is_suspended:
+            return
+
         def done(writing: asyncio.Future[None]) -> None:
             self._writing = None
             error = None if writing.cancelled() else writing.exception()

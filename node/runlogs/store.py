@@ -48,6 +48,7 @@ class RunLogs:
         self._live: dict[tuple[str, int], LiveLog] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_evicting = False
+        self._is_stopped = False
         self._batcher = LogBatcher(self._write_small)
         self._lost = 0
         with contextlib.suppress(OSError):
@@ -71,7 +72,9 @@ class RunLogs:
         if not live.total_bytes:
             self._discard_live(live)
             return None
-        if not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
+        if self._is_stopped:
+            self._save(live)
+        elif not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
             self._do_in_background(self._write_file(live))
         elif not self._batcher.add(live):
             self._discard_live(live)
@@ -79,6 +82,12 @@ class RunLogs:
         elif self._batcher.claim_writer():
             self._do_in_background(self._batcher.write_all())
         return live.retained_bytes
+
+    def _save(self, live: LiveLog) -> None:
+        try:
+            live.save()
+        except OSError as error:
+            self._on_lost([live.run_id], error)
 
     async def _write_file(self, live: LiveLog) -> None:
         try:
@@ -244,6 +253,19 @@ class RunLogs:
         await self.flush()
         if self._archive is not None and not await self._archive.wait_drained(timeout_s):
             logger.warning("%d run log uploads are pending and will resume after a restart", self.stats.waiting)
+
+    async def stop(self) -> None:
+        """Finish all writes, and save the unfinished logs for the next start. Call on every exit.
+
+        Attempts can still write and finish while the event loop closes, when no thread or task can be started.
+        """
+        for live in list(self._live.values()):
+            await live.suspend()
+        self._is_stopped = True
+        for live in self._live.values():
+            if not live.ended:
+                self._save(live)
+        await self.flush()
 
     def _maybe_evict(self) -> None:
         if self._folder.is_too_large and not self._is_evicting:

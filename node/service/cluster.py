@@ -1,4 +1,4 @@
-"""The cluster service: status, draining, leadership transfer, membership and backups."""
+"""The cluster service: status, draining, purging, leadership transfer, membership and backups."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from contextlib import (
     suppress,
 )
 from dataclasses import replace
+from itertools import islice
 
 from msgspec import structs
 
@@ -39,9 +40,10 @@ from node.session.quorum_probe import QUORUM_LOST_S
 from raftlog.base.errors import LogError, MembershipChangeRejected
 from raftlog.base.interface import Lane, LogStatus
 from statemachine.model.records import (
+    DISCONNECTED,
     Session,
 )
-from statemachine.protocol.commands import ClearAlarm
+from statemachine.protocol.commands import REAP_SLICE_MAX, ClearAlarm, ExpireLeases
 from statemachine.queries.read_view import ReadView
 
 ANNOUNCE_TIMEOUT_S = 5.0
@@ -161,6 +163,38 @@ class Cluster(BaseService):
             )
         return next(member for member in (await self.status()).nodes if member.node == self._node)
 
+    async def purge(self, node: str) -> int:
+        session = await self._session_of(node)
+        if session is None:
+            raise NotFound(f"There is no node {node!r}. See `horae cluster status`.")
+        if session.live:
+            raise Conflict(
+                f"Node {node} has a live session. If it is running, use `horae cluster drain {node}`. If it has just "
+                "stopped, retry in a few seconds."
+            )
+        await self._proposer.audit("purge", node)
+        # The leader files an ended session's claims as disconnected in batches.
+        if not await self._wait(ANNOUNCE_TIMEOUT_S, lambda view: node not in dict(view.ended_sessions())):
+            raise Unavailable(f"The session of node {node} is still being expired. Retry the request.")
+        revoked = 0
+        while True:
+            with await self._reads.open() as (view, _):
+                run_ids = tuple(run_id for run_id, _ in islice(view.claims_of(node, DISCONNECTED), REAP_SLICE_MAX))
+            command = ExpireLeases(
+                now_ms=self._clock.wall_ms(),
+                node=node,
+                incarnation=session.incarnation,
+                renewal=session.renewal,
+                run_ids=run_ids,
+            )
+            reply = await self._proposer.propose(command, lane=Lane.WORK)
+            if reply.code == "renewed":
+                raise Conflict(f"Node {node} has reconnected, so its machine is not off. It keeps its remaining runs.")
+            expect_ok(reply)
+            revoked += len(run_ids)
+            if len(run_ids) < REAP_SLICE_MAX:
+                return revoked
+
     async def transfer_leadership(self, *, to: str | None = None) -> str:
         members, leader = self._log.status.members, self._log.status.leader
         if to is not None and to not in members:
@@ -223,14 +257,17 @@ class Cluster(BaseService):
         return False
 
     def _node_views(self, status: LogStatus, view: ReadView, *, is_current: bool) -> list[NodeView]:
-        """Describe every member, every worker that ever had a session, and the live learners.
+        """Describe every member, every worker that ever had a session, the live learners, and any node with claims.
 
         Without a quorum, sessions cannot expire. So unless the state `is_current`, a session alone proves nothing.
         """
         sessions = {
             session.node: session
             for session in view.sessions()
-            if session.node in status.members or session.live or not session.raft
+            if session.node in status.members
+            or session.live
+            or not session.raft
+            or view.disconnected_claims(session.node)
         }
         for node in set(status.members) - set(sessions):
             sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))

@@ -246,6 +246,16 @@ class Attempts:
         self._killed.update(dict.fromkeys(victims, cause))
         return len(victims)
 
+    def is_killed(self, attempt: ClaimedAttempt) -> bool:
+        """Return whether `kill` has stopped the attempt and it has not exited yet."""
+        return attempt.key in self._killed
+
+    def end_grace_periods(self) -> None:
+        """Send SIGKILL to the commands and containers that are being stopped."""
+        for key, running in self._running.items():
+            if (key in self._killed or key in self._stopping) and self.is_durable(running.attempt):
+                running.task.cancel()
+
     def stop(self, keys: Set[ClaimKey]) -> list[ClaimedAttempt]:
         """Stop the attempts of these claims, and return those that had not started.
 

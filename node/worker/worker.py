@@ -60,6 +60,8 @@ HAND_OVER_AFTER_S = 3.0
 """Time that commands and containers get to finish at shutdown, so that short ones do not depend on a restart."""
 SHUTDOWN_STEP_S = 1.0
 """Time allowed at shutdown for each of: killed attempts to exit, reports to commit, and the session to end."""
+SIGKILL_WAIT_S = 3.0
+"""Time allowed at shutdown for commands and containers to exit after SIGKILL."""
 FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
 
@@ -442,14 +444,20 @@ class Worker:
             await self.attempts.wait_idle(max(timeout_s - HAND_OVER_AFTER_S, 0), self._ends_with_node)
         if killed := self.attempts.kill("node_shutdown", self._ends_with_node):
             logger.warning("killing %d attempts that did not finish before shutdown; their runs are requeued", killed)
-        await self.attempts.wait_idle(SHUTDOWN_STEP_S, self._ends_with_node)
+        if not self._config.stop_attempts_on_exit:
+            await self.attempts.wait_idle(SHUTDOWN_STEP_S, self._ends_with_node)
+        elif not await self.attempts.wait_idle(max(timeout_s, SHUTDOWN_STEP_S)):  # their kill_grace_s
+            self.attempts.end_grace_periods()
+            await self.attempts.wait_idle(SIGKILL_WAIT_S)
         await self._reporter.wait_idle(SHUTDOWN_STEP_S)
         if self._keeper.incarnation is not None:
             self._ending_session = True
             await self._session_client.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=SHUTDOWN_STEP_S)
 
     def _ends_with_node(self, attempt: ClaimedAttempt) -> bool:
-        return self._config.stop_attempts_on_exit or not self.attempts.is_durable(attempt)
+        """A killed attempt is included, so that its run does not have to wait for this node's next start."""
+        attempts = self.attempts
+        return self._config.stop_attempts_on_exit or not attempts.is_durable(attempt) or attempts.is_killed(attempt)
 
     async def leave_attempts(self) -> None:
         """Hand over or kill the commands and containers. Call on every exit, before their tasks are cancelled."""

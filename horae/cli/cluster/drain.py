@@ -1,4 +1,4 @@
-"""`horae cluster drain`."""
+"""`horae cluster drain` and `horae cluster purge`."""
 
 from __future__ import annotations
 
@@ -52,6 +52,35 @@ def drain(node: str, server: str, output: str | None, wait: bool, deadline_s: fl
         return await _wait_drained(client, result) if wait else result
 
     show(call(server, work), output, _as_text)
+
+
+@click.command()
+@click.argument("node")
+@server_option
+@output_option
+def purge(node: str, server: str, output: str | None) -> None:
+    """Release the runs of a node whose machine is off.
+
+    A node that is down holds its started runs for their lease_s, even after it is removed. This command records their
+    attempts as lost and redelivers the runs now. An at_most_once run is marked dead instead. A node with a live session
+    is refused. The members do not change.
+
+    Warning: make sure that the machine is off. Commands and containers outlive their node's process, and work that
+    still runs there will overlap its redelivery.
+
+    \b
+    Example:
+      horae cluster purge n3
+    """
+    result = call(server, lambda client: client.purge(node))
+    show(result, output, lambda body: f"released {plural(body['revoked'], 'run')} of node {body['node']}")
+
+
+def describe_held_runs(node: Json) -> str | None:
+    """Describe the runs that wait for a node that is down, or return None if there are none."""
+    if node["live"] is False and node["claims"]:
+        return f"{node['node']} is down and holds {plural(node['claims'], 'run')} until it returns or lease_s ends"
+    return None
 
 
 async def _wait_drained(client: Client, node: Json) -> Json:

@@ -6,7 +6,7 @@ import click
 
 from horae.cli.cluster.alarm import alarm
 from horae.cli.cluster.backup import backup, restore, verify_backup
-from horae.cli.cluster.drain import drain
+from horae.cli.cluster.drain import drain, purge
 from horae.cli.cluster.init import init, init_node, renew_certs
 from horae.cli.cluster.keys import keys
 from horae.cli.cluster.members import add, remove, transfer
@@ -34,6 +34,7 @@ cluster.add_command(pause)
 cluster.add_command(init)
 cluster.add_command(init_node)
 cluster.add_command(keys)
+cluster.add_command(purge)
 cluster.add_command(recover)
 cluster.add_command(remove)
 cluster.add_command(renew_certs)

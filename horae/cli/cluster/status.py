@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.cluster.alarm import describe_alarms
+from horae.cli.cluster.drain import describe_held_runs
 from horae.cli.cluster.offline import mib
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.support.api import ClusterUnavailable
@@ -118,4 +119,5 @@ def _cluster(view: Json) -> str:
         for item in view["nodes"]
         if item["connection_error"]
     ]
+    errors += [sanitize(held) for item in view["nodes"] if (held := describe_held_runs(item))]
     return "\n\n".join(filter(None, (head, table(columns, rows), describe_alarms(view["alarms"]), "\n".join(errors))))

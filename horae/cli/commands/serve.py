@@ -202,7 +202,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--stop-attempts-on-exit",
     is_flag=True,
-    help="Stop commands and containers after --shutdown-timeout, instead of leaving them running for the next start.",
+    help="Stop commands and containers after --shutdown-timeout, instead of leaving them running for the next start. "
+    "They then get their kill_grace_s, up to another --shutdown-timeout.",
 )
 @setting(
     "--keep-days",

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from statistics import median_low
 from typing import Literal, NamedTuple
 
+from horae.cli.cluster.drain import describe_held_runs
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
 from horae.cli.support.output import Json
@@ -118,6 +119,10 @@ def check_quorum(facts: Facts) -> Iterator[Note]:
 def check_nodes(facts: Facts) -> Iterator[Note]:
     for node in facts.status["nodes"]:
         name, report = node["node"], facts.reports.get(node["node"])
+        if held := describe_held_runs(node):
+            yield Note("warning", held, f"If its machine is off, release them with `horae cluster purge {name}`.")
+            if node["role"] == "learner":  # removed, and listed only because of its runs
+                continue
         if report is not None and report["not_ready"]:
             yield Note("error", f"{name} is not ready: {report['not_ready']}", "Read the log of each unready node.")
         elif report is None and node["role"] != "worker" and not (node["live"] and node["reachable"]):
@@ -142,7 +147,8 @@ def check_raft(facts: Facts) -> Iterator[Note]:
 
 
 def check_versions(facts: Facts) -> Iterator[Note]:
-    nodes = [node for node in facts.status["nodes"] if node["version"] and (node["live"] or node["role"] != "worker")]
+    voters = ("leader", "follower")
+    nodes = [node for node in facts.status["nodes"] if node["version"] and (node["live"] or node["role"] in voters)]
     releases = _groups((node["node"], node["version"]) for node in nodes)
     newer = [node["node"] for node in nodes if (node["cluster_version_max"] or 0) > facts.status["cluster_version"]]
     remedy = f"Finish the rolling upgrade ({RUNBOOKS}/upgrade.md)."

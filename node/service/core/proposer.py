@@ -42,8 +42,8 @@ T = TypeVar("T")
 WRITE_TIMEOUT_S = 10.0
 CLIENT_BYTES_MAX = 512 * 1024
 """Maximum bytes of client commands in the Raft log's queue. The rest wait outside it, where tenants take turns."""
-NOT_AUDITED = (commands.Complete, commands.Heartbeat)
-"""Reports from targets are too frequent to audit, and the run records them anyway."""
+NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
+"""Reports from targets are too frequent to audit, and the run records them. A purge has one entry for all batches."""
 
 
 class Proposer:

@@ -85,6 +85,7 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/cluster", "", None, 200),
     ("POST /v1/cluster:transfer", "", None, 403),
     ("POST /v1/cluster:drain", "", None, 403),
+    ("POST /v1/cluster:purge", "", {"node": "n2"}, 403),
     ("DELETE /v1/cluster/alarms", "node=n1", None, 403),
     ("POST /v1/cluster:pause", "", None, 403),
     ("POST /v1/cluster:resume", "", None, 403),

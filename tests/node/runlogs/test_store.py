@@ -51,6 +51,39 @@ async def followed(logs: RunLogs, offset: int = 0) -> bytes:
     return b"".join([piece.data async for piece in logs.follow(RUN_ID, 1, offset)])
 
 
+@pytest.mark.parametrize("output", [b"short", LONG * 200], ids=["short", "truncated"])
+@pytest.mark.parametrize("finishes", ["before", "after", "never"])
+def test_log_survives_an_exit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, output: bytes, finishes: str) -> None:
+    monkeypatch.setattr("node.runlogs.live_log.FLUSH_AFTER_S", 0)
+    errors: list[object] = []
+
+    async def exit_node() -> None:
+        loop, logs = asyncio.get_running_loop(), opened(tmp_path)
+        loop.set_exception_handler(lambda _, context: errors.append(context))
+        live = logs.open(RUN_ID, 1)
+        live.write(output)
+        if finishes == "before":
+            logs.close(live)
+        await logs.stop()
+        await loop.shutdown_default_executor()
+        if finishes != "before":
+            live.write(b"late")
+            await asyncio.sleep(0.01)
+        if finishes == "after":
+            logs.close(live)
+
+    async def restart_node() -> TruncatedLog | None:
+        logs = opened(tmp_path)
+        await logs.start()
+        return await logs.read(RUN_ID, 1)
+
+    asyncio.run(exit_node())
+    log = asyncio.run(restart_node())
+    expected = output + b"late" if finishes == "after" else output
+    assert not errors and log is not None and log.total_bytes == len(expected)
+    assert expected.startswith(log.head) and expected.endswith(log.tail)
+
+
 @pytest.mark.parametrize(
     ("output", "file"), [(b"short", f"{RUN_ID[:12]}.000001.segment"), (LONG, f"{RUN_ID}.1.log.gz")]
 )

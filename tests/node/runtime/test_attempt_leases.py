@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -13,9 +14,9 @@ import pytest
 from chaos.fuzz import cluster as in_memory
 from chaos.sim.executor import RecordingTarget
 from chaos.sim.supervisor import ScriptedCommands, Supervisor
-from executor.base.interface import Executor
+from executor.base.interface import Assignment, Executor, Outcome, OutputSink
 from node.base.config import NodeConfig
-from node.interface import CommandTarget, HttpTarget, JobRequest, Run
+from node.interface import CommandTarget, Conflict, HttpTarget, JobRequest, Run
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
 HOLDER = "n3"
@@ -24,6 +25,20 @@ HOLDER = "n3"
 class NeverFails(random.Random):
     def random(self) -> float:
         return 1.0
+
+
+class IgnoresSigterm(ScriptedCommands):
+    """Commands that exit only on SIGKILL: after their grace period, or on a second cancellation."""
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        running = asyncio.create_task(super().run(assignment, output))
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(assignment.kill_grace_s)
+            running.cancel()
+            return await running
 
 
 class Cluster(MemoryCluster):
@@ -37,9 +52,10 @@ class Cluster(MemoryCluster):
             for name in NAMES
         }
         self.executors = self._executors
+        self.command_executor = ScriptedCommands
 
     def _executors(self, node: str) -> dict[str, Executor]:
-        return {"http": Target(node, self), "command": ScriptedCommands(self.supervisors[node])}
+        return {"http": Target(node, self), "command": self.command_executor(self.supervisors[node])}
 
     def begin(self, kind: str, takes_s: float, *, after_s: float = 2.0, **fields: Any) -> Run:
         """Start a run, let it run for `after_s`, and return it."""
@@ -214,3 +230,52 @@ def test_undo_cancels_the_deadline_and_restores_the_node(cluster: Cluster) -> No
     cluster.drain(HOLDER, deadline_s=0)
     cluster.drain(HOLDER, undo=True)
     assert cluster.begin("command", 1, name="next").state == "succeeded"
+
+
+@pytest.mark.parametrize(("kill_grace_s", "killed_after_s"), [(3, 5 + 3), (60, 5 + 5)])
+def test_stop_attempts_on_exit_gives_the_grace_and_requeues(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, kill_grace_s: float, killed_after_s: float
+) -> None:
+    options: dict[str, Any] = {"stop_attempts_on_exit": True, "shutdown_timeout_s": 5}
+    monkeypatch.setattr(in_memory, "NodeConfig", lambda **fields: NodeConfig(**options, **fields))
+    cluster.command_executor = IgnoresSigterm
+    cluster.crash(HOLDER, 0)
+    cluster.run(2)
+    run = cluster.begin("command", 3600, kill_grace_s=kill_grace_s)
+    cluster.stop(HOLDER, 100)
+    cluster.run(killed_after_s - 0.5)
+    assert not cluster.commands.ends and not cluster.outcomes(run)
+    cluster.run(2)
+    assert (len(cluster.commands.ends), cluster.outcomes(run)) == (1, ["node_shutdown"])
+
+
+def test_shutdown_waits_for_an_attempt_that_the_drain_deadline_stopped(cluster: Cluster) -> None:
+    cluster.command_executor = IgnoresSigterm
+    cluster.crash(HOLDER, 0)
+    cluster.run(2)
+    run = cluster.begin("command", 3600)
+    cluster.drain(HOLDER, deadline_s=0)
+    cluster.stop(HOLDER, 100)
+    cluster.run(12)
+    assert (cluster.outcomes(run), cluster.nodes[HOLDER].is_up) == (["node_drained"], False)
+
+
+def test_purge_releases_the_runs_of_a_removed_node(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def claims() -> dict[str, int]:
+        status = cluster.call(lambda service: service.cluster.status())
+        assert status is not None
+        return {node.node: node.claims for node in status.nodes}
+
+    monkeypatch.setattr("node.service.cluster.REAP_SLICE_MAX", 2)
+    runs = [cluster.begin("command", 3600, after_s=0.1, name=name, lease_s=86_400) for name in "abc"]
+    leader = cluster.nodes["n1"].node
+    assert leader is not None
+    with pytest.raises(Conflict, match="live session"):
+        cluster.wait_for(leader.service.cluster.purge(HOLDER))
+    cluster.crash(HOLDER, 1000)
+    monkeypatch.setattr(in_memory, "NAMES", ("n1", "n2"))  # the members
+    cluster.run(8)
+    assert claims()[HOLDER] == 3
+    assert [cluster.wait_for(leader.service.cluster.purge(HOLDER)) for _ in range(2)] == [3, 0]
+    assert [(cluster.latest(run).state, cluster.outcomes(run)) for run in runs] == [("queued", ["lease_expired"])] * 3
+    assert HOLDER not in claims()

@@ -52,6 +52,7 @@ ROUTE_ROLES = {
     "DELETE /v1/tokens/{token_id}": "admin",
     "POST /v1/cluster:transfer": "admin",
     "POST /v1/cluster:drain": "admin",
+    "POST /v1/cluster:purge": "admin",
     "DELETE /v1/cluster/alarms": "admin",
     "POST /v1/cluster:pause": "admin",
     "POST /v1/cluster:resume": "admin",

@@ -14,6 +14,7 @@ KEYS = {"version": 1, "cluster_secrets": ["a"], "encryption_keys": ["b"], "file_
 ALARM = {"node": "n2", "raised_at": "2027-01-15T08:00:00.000Z", "reason": "bad checksum", "rebuilt": False}
 N1, N2 = "reports.n1", "reports.n2"
 N2_SEEN = "reports.n1.status.nodes.1"
+REMOVED = {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.role": "learner", f"{N2_SEEN}.live": False}
 BACKUPS = "reports.n1.status.backups"
 HOURLY = {f"{BACKUPS}.interval_s": 3600, f"{BACKUPS}.last_success_at": "2027-01-15T07:00:00.000Z"}
 
@@ -27,6 +28,8 @@ CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("nodes", "error", "stalled", {f"{N2}.not_ready": "scheduling has stalled"}),
     ("nodes", "error", "n3 is down", {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.reachable": False}),
     ("nodes", "ok", "", {f"{N2_SEEN}.node": "w1", f"{N2_SEEN}.role": "worker", f"{N2_SEEN}.live": False}),
+    ("nodes", "warning", "n3 is down and holds 2 runs", REMOVED | {f"{N2_SEEN}.claims": 2}),
+    ("versions", "ok", "", REMOVED | {f"{N2_SEEN}.version": "0.0.1"}),
     ("nodes", "warning", "n2 is draining", {f"{N2_SEEN}.draining": True}),
     ("raft", "warning", "expired", {f"{N2_SEEN}.connection_error": "certificate has expired"}),
     ("versions", "warning", "9.0.0 (n2)", {f"{N2_SEEN}.version": "9.0.0"}),

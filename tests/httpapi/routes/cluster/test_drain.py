@@ -1,4 +1,4 @@
-"""Draining a node."""
+"""Draining and purging a node."""
 
 from __future__ import annotations
 
@@ -28,6 +28,12 @@ async def test_drain_defaults_to_the_receiving_node(pair: Pair) -> None:
 async def test_draining_an_unknown_node_returns_404(api: TestClient) -> None:
     response = await api.post("/v1/cluster:drain", json={"node": "n9"})
     assert response.status == 404
+    assert "horae cluster purge" in (await response.json())["detail"]
+
+
+@pytest.mark.parametrize(("node", "status"), [("n1", 409), ("n9", 404)])
+async def test_purge_refuses_a_live_or_unknown_node(pair: Pair, node: str, status: int) -> None:
+    assert (await pair.clients["n2"].post("/v1/cluster:purge", json={"node": node})).status == status
 
 
 @pytest.mark.parametrize(
