@@ -16,7 +16,13 @@ from tests.support.docker_engine import running_engine
 from tests.support.paths import ROOT
 
 THREAD_EXIT_TIMEOUT_S = 20
-UNTIMED = (ROOT / "tests/cluster/docs", ROOT / "tests/cluster/security/test_secrets.py")
+UNTIMED = [
+    ROOT / "tests/cluster" / path
+    for path in (
+        *("docs", "failures/test_corruption.py", "security/test_secrets.py"),
+        *("operations/test_backup.py", "operations/test_diagnose.py", "operations/test_disk_space.py"),
+    )
+]
 """Real-cluster tests that make no assertion about timing, and so may run beside another cluster."""
 
 

@@ -81,6 +81,8 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "max_concurrent": _one_of(1, 2),
     "start_deadline_s": _one_of(0.001, 1, 5),
     "run_timeout_s": _one_of(0.001, 2, 8),
+    "lease_s": _one_of(10, 15),
+    "kill_grace_s": _one_of(0, 2),
     "misfire_policy": _one_of(*get_args(MisfirePolicy)),
     "misfire_grace_s": _one_of(0, 1, 4),
     "misfire_window_s": _one_of(0, 3, 10),

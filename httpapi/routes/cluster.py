@@ -87,6 +87,7 @@ async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
     role="admin",
     scope=scopes.all_teams,
     responses={204: Response("The alarm was cleared.")},
+    errors=(404, 409),
 )
 async def clear_alarm(api: Scheduler, node: Annotated[str, NODE]) -> web.Response:
     """Clear a corruption alarm.

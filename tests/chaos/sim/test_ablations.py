@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from chaos.sim.campaign import Campaign, run_seed
-from chaos.workload import jobs
 from node.base.clock import SystemClock
 from node.base.config import ClusterSettings
 from node.leader import repair
@@ -33,13 +32,14 @@ def test_reads_without_a_read_index_are_caught() -> None:
 
 @pytest.mark.slow
 def test_attempts_that_outlive_their_lease_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes start nothing after the fence time, but running attempts continue after the session has ended."""
+    """Nodes start nothing after the fence time, but running attempts continue after their lease has ended."""
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
-    monkeypatch.setattr(jobs, "SCRIPTS", ("hang",))
-    monkeypatch.setattr(jobs, "ATTEMPT_S", 20.0)
-    assert finds_violation(
-        "lease-safety", 10, lambda found: any(" ran " in what for what in found), steps=6, faults=("isolate", "pause")
-    )
+    monkeypatch.setattr(ClusterSettings, "lease_kill_s", lambda self, lease_s: 2e6)
+
+    def ran_too_long(found: list[str]) -> bool:
+        return any(" ran " in what for what in found)
+
+    assert finds_violation("lease-safety", 0, ran_too_long, steps=3, leases=True, faults=("isolate", "one-way"))
 
 
 def disable_owner_proposals(monkeypatch: pytest.MonkeyPatch) -> None:

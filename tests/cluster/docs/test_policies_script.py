@@ -7,12 +7,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from bench.harness.ports import PortBlock
 from tests.support.paths import ROOT
 
 TIMEOUT_S = 240.0
 
 
+@pytest.mark.long
 def test_policies_script_passes(tmp_path: Path) -> None:
     ports = PortBlock(1)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"

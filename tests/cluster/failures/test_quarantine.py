@@ -69,7 +69,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
         assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
 
-async def test_a_damaged_index_stops_only_its_node(cluster: LocalCluster, api: Api) -> None:
+async def test_a_damaged_index_quarantines_no_job_and_its_node_is_rebuilt(cluster: LocalCluster, api: Api) -> None:
     path = "/v1/jobs/" + (await create(api, "job", run_at="2099-01-01T00:00:00Z", target={"type": "noop"}))["job_id"]
     await api.call("GET", path, node="n3")
     await cluster.stop("n3")
@@ -80,12 +80,12 @@ async def test_a_damaged_index_stops_only_its_node(cluster: LocalCluster, api: A
                 transaction.delete(key, db=transaction.tables.due)
     await api.call("POST", f"{path}:pause", node="n1", json={})
 
-    async def stopped() -> bool:
-        return "n3" not in cluster.running
+    async def rebuilt() -> list[str]:
+        alarms = (await api.call("GET", "/v1/cluster", node="n1"))["alarms"]
+        return [alarm["node"] for alarm in alarms if alarm["rebuilt"]]
 
-    for _ in range(2):
-        cluster.start("n3")
-        await until("n3 to stop", stopped, 30)
-        assert "docs/quarantine.md" in cluster.log_tail("n3", 3)
-    cluster.check_alive("n1", "n2")
-    assert (await api.call("GET", path, node="n1"))["state"] == "paused"
+    cluster.start("n3")
+    assert await until("n3 to be rebuilt", rebuilt, 90) == ["n3"]
+    cluster.check_alive()
+    for name in cluster.places:
+        assert (await api.call("GET", path, node=name))["state"] == "paused"

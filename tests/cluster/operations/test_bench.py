@@ -7,10 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from bench.fairness import Fairness
 from bench.run import BenchSettings, run_bench
 
 
+@pytest.mark.long
 def test_bench_command_reports_plausible_results(tmp_path: Path) -> None:
     small = [
         *("burst", "callbacks", "sustained", "failover", "latency"),

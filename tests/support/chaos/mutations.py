@@ -388,7 +388,11 @@ def _notifies_every_event(history: History, job_id: str) -> bool:
 
 
 def notify_the_wrong_receiver(history: History, rng: random.Random) -> History:
-    sent = pick(rng, history.notifications)
+    """Redirect a notification whose run still exists and was not redriven, as the checker needs it for comparison."""
+    redriven = {op.subject for op in history.operations if op.kind.startswith("redrive")}
+    state = history.states[0]
+    kept = [one for one in history.notifications if one.job_id in state.jobs and one.run_id in state.runs]
+    sent = pick(rng, [one for one in kept if not {one.run_id, one.job_id} & redriven])
     return replace(
         history, notifications=instead(history.notifications, sent, replace(sent, url="http://sink.example/another"))
     )
