@@ -52,7 +52,7 @@ BAD_FIELDS = [
     ({"run_at": "2027-01-01T00:00:00Z"}, "schedule", ""),
     ({"tz": "Mars/Olympus"}, "tz", "Mars/Olympus"),
     ({"tz": "../../etc/passwd"}, "tz", ""),
-    ({"start_deadline_s": 0}, "start_deadline_s", "0.001 to 31622400"),
+    ({"start_deadline_s": 0}, "start_deadline_s", "0.001 to 2592000"),
     ({"run_timeout_s": -1}, "run_timeout_s", "0.001 to 31622400"),
     ({"max_concurrent": 0}, "max_concurrent", "1 to 1000"),
     ({"overlap_policy": "skp"}, "overlap_policy", '"skip"'),
