@@ -34,6 +34,8 @@ def test_next_session_adopts_the_claim_with_its_token_and_stop_request(driver: D
     [run_id] = start(driver)
     driver.apply(EXPIRE, c.CancelRun(now_ms=NOW_MS, run_id=run_id))
     assert (driver.run(run_id).state, driver.run(run_id).session) == ("running", DISCONNECTED)
+    with driver.read_view() as view:
+        assert view.disconnected_claims("n1") == 1
     invariants.check(driver)
     [(_, claim)] = driver.apply(open_session("n1", 2, slots=1, ahead=0)).sent(RunClaimed)
     assert (claim.session, claim.token, claim.attempt_lease) == (2, 1, LEASE)
