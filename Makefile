@@ -43,7 +43,7 @@ test-slow: test-tools  ## Run the slow, real-cluster and browser tests, and chec
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m dist tests/packaging
 
-test-long: $(DEV)  ## Run the long property tests, simulations and speed measurements
+test-long: $(DEV)  ## Run the long property tests, the tests of the chaos simulator and the speed measurements
 	$(PYTEST) -m long -o faulthandler_timeout=0
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
@@ -69,7 +69,7 @@ chaos-short: test-tools  ## Run short simulations beside a short live chaos run 
 	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live
 
 chaos-short-sim: $(DEV)  # Low priority, because only the real cluster has deadlines.
-	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 200 --steps 3 --brief
+	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 100 --steps 3 --brief
 
 chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)

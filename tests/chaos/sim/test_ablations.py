@@ -19,7 +19,7 @@ from tests.support.chaos.mutants import MUTANTS
 from tests.support.chaos.searching import SEARCH_SEEDS_MAX, finds_violation
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_reads_without_a_read_index_are_caught() -> None:
     """An isolated node serves stale reads. Both the read index checker and the job name checker must notice."""
 
@@ -30,7 +30,7 @@ def test_reads_without_a_read_index_are_caught() -> None:
         assert finds_violation("linearizable-reads", 6, both, steps=4, faults=("isolate", "partition"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_attempts_that_outlive_their_lease_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes start nothing after the fence time, but running attempts continue after their lease has ended."""
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
@@ -58,7 +58,7 @@ def stuck_runs(seed: int) -> list[str]:
     return [violation.message for violation in found if violation.guarantee == "at-least-once"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_stuck_runs_are_caught_and_repair_fixes_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

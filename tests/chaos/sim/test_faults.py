@@ -39,7 +39,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
     return history, cluster.event_counts
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kinds", "traces"),
     [
@@ -63,7 +63,7 @@ def test_fault_has_its_intended_effect(kinds: tuple[str, ...], traces: tuple[str
         assert event_counts[trace] > 0, event_counts
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_callbacks_queued_in_a_pause_do_not_run_after_a_disk_error_exit(tmp_path: Path) -> None:
     """Seed 61275: a commit and a request both become due in a pause. The commit fails, so the request must not run."""
     cluster = SimulatedCluster(SEED, plan_of(steps=0), tmp_path)
@@ -107,7 +107,7 @@ WIPE_SEEDS = (0, 3)
 """Seeds that failed without the guard when they were picked (2 in 4)."""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_wiped_node_that_votes_before_catching_up_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the join check, a wiped node votes under its old ID and elects a leader lacking acknowledged writes."""
     monkeypatch.setattr(Joining, "has_joined", lambda self: True)

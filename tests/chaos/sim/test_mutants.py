@@ -38,7 +38,7 @@ def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
     assert not admits(100, 99, 99, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_removed_fencing_check_is_caught_within_ten_seeds() -> None:
     assert "tokens_increase" in hunt(MUTANTS["fencing-check-removed"], seeds=10).checkers
 

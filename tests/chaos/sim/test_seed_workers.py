@@ -27,7 +27,7 @@ def fake_simulate(seed: int) -> SeedVerdict:
     return failed_seed(seed, CAMPAIGN, f"checked {seed}")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_worker_death_fails_only_its_own_seed() -> None:
     verdicts = list(in_workers(deque(range(3)), fake_simulate, CAMPAIGN, 2))
     assert [verdict.seed for verdict in verdicts] == list(range(3))
@@ -37,7 +37,7 @@ def test_worker_death_fails_only_its_own_seed() -> None:
         assert verdict.replay == f"horae chaos sim --seed {verdict.seed} --nodes 3 --steps 0"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_parallel_and_serial_campaigns_give_the_same_verdicts() -> None:
     here, there = (list(run_campaign(CAMPAIGN, SystemClock().monotonic, jobs=jobs)) for jobs in (1, 2))
     assert [(one.seed, one.trace, one.violations) for one in here] == [
@@ -56,7 +56,7 @@ def test_a_simulation_that_raises_is_a_failed_seed(monkeypatch: pytest.MonkeyPat
     assert "ValueError: planted" in violation.message
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs Linux's parent-death signal")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_workers_die_with_the_campaign(number: signal.Signals) -> None:
@@ -69,7 +69,7 @@ def test_workers_die_with_the_campaign(number: signal.Signals) -> None:
         assert process.returncode == -number
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_ctrl_c_stops_the_campaign_and_its_workers() -> None:
     command = [sys.executable, "-m", "horae", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
     with subprocess.Popen(command, cwd=ROOT, start_new_session=True, stdout=subprocess.PIPE, text=True) as process:

@@ -85,7 +85,7 @@ def campaign_of(seed: int) -> Campaign:
     return Campaign(first_seed=seed, seeds=1, nodes=3, steps=STEPS, faults=FAULTS)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_failing_seed_shrinks_to_the_fault_that_matters(failing: SeedVerdict) -> None:
     shrunk = shrink_seed(failing, campaign_of(failing.seed), SystemClock().monotonic)
     assert shrunk.minimal and shrunk.faults == 1
@@ -97,7 +97,7 @@ def test_a_failing_seed_shrinks_to_the_fault_that_matters(failing: SeedVerdict) 
     assert fault in failing.faults, "the fault keeps its number and time"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_cli_prints_a_shrunk_command_that_reproduces_the_failure(failing: SeedVerdict) -> None:
     result = CliRunner().invoke(sim, failing.replay.split()[3:])
     assert result.exit_code == 1
@@ -110,7 +110,7 @@ def test_cli_prints_a_shrunk_command_that_reproduces_the_failure(failing: SeedVe
     assert CliRunner().invoke(sim, [*failing.replay.split()[3:], "--only", "none"]).exit_code == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_cli_restores_logging_on_exit(caplog: pytest.LogCaptureFixture) -> None:
     assert CliRunner().invoke(sim, ["--steps", "0"]).exit_code == 0
     logging.getLogger("node.somebody").warning("still logged")
