@@ -33,7 +33,7 @@ check: $(DEV)  ## Check lint rules, formatting, types and import layers
 test: $(DEV)  ## Run the fast tests and a real three-node failover (about 3 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist)'
 
-test-all: test test-slow test-dist chaos-short  ## Run `make test` and the remaining tests (about 25 minutes)
+test-all: test test-slow test-dist chaos-short  ## Run `make test` and the remaining tests (about 27 minutes)
 
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests, and check the state machine's branch coverage
 	$(PYTEST) -n 2 --dist loadgroup -m 'not ($(FAST) or long or dist)' --ignore=tests/statemachine
@@ -43,7 +43,7 @@ test-slow: test-tools  ## Run the slow, real-cluster and browser tests, and chec
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m dist tests/packaging
 
-test-long: $(DEV)  ## Run the long property tests, the tests of the chaos simulator and the speed measurements
+test-long: $(DEV) dist  ## Run the long property tests, the tests of the chaos simulator and systemd, and the speed measurements
 	$(PYTEST) -m long -o faulthandler_timeout=0
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)

@@ -42,7 +42,7 @@ exit 3
 HORAE = "HORAE_URL=http://127.0.0.1:8101 horae"
 
 
-@pytest.fixture(params=[pytest.param("python", marks=pytest.mark.long), pytest.param("binary", marks=pytest.mark.dist)])
+@pytest.fixture(params=["python", "binary"])
 def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]:
     """A machine with Horae installed as deploy/README.md describes."""
     with booted(tmp_path) as systemd:
@@ -66,6 +66,7 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]
         yield systemd
 
 
+@pytest.mark.long
 def test_command_survives_a_restart_an_upgrade_and_a_crash(machine: Systemd) -> None:
     def show(name: str) -> str:
         return machine.output(f"systemctl show horae --value --property {name}")
