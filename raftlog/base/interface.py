@@ -190,7 +190,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     rejects_clients: bool = False
     """True if client writes are rejected because this node, or too many members, is low on disk space."""
     peer_errors: dict[str, str | None] = {}
-    """Why each peer is not connected, or None for a peer that is. A learner is listed only while it is connected."""
+    """Last connection error by peer, or None if connected. A learner is listed only while it is connected."""
     joined: bool = True
     """False until a node with a new database has caught up and may vote."""
     damaged_peers: Mapping[str, Damage] = {}
