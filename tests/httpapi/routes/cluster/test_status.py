@@ -11,27 +11,19 @@ from tests.support.httpapi.backend import Backend
 async def test_cluster_response_has_the_documented_fields(backend: Backend, api: TestClient) -> None:
     response = await api.get("/v1/cluster")
     body = await response.json()
-    assert body.keys() >= {
-        "cluster_id",
-        "node",
-        "leader",
-        "term",
-        "applied_index",
-        "quorum",
-        "tzdata",
-        "database",
-        "backups",
-        "nodes",
-        "pause",
-        "cluster_version",
-    }
-    assert body["nodes"][0].keys() >= {
-        *("node", "http", "raft", "role", "live", "buckets", "running", "slots"),
-        *("kind_slots", "tags", "applied_index"),
-        *("skew_s", "draining", "disk_low", "version"),
-        *("digest_matches", "digest_index", "scrubbed_at"),
-        *("cluster_version_min", "cluster_version_max"),
-    }
+    assert list(body) == [
+        *("cluster_id", "node", "leader", "term", "applied_index"),
+        *("quorum", "stale_s", "requires_tokens", "disk_free_bytes", "cluster_version"),
+        *("tzdata", "pause", "keys", "alarms", "database"),
+        *("backups", "nodes"),
+    ]
+    assert list(body["nodes"][0]) == [
+        *("node", "http", "raft", "role", "live"),
+        *("reachable", "connection_error", "buckets", "running", "claims"),
+        *("slots", "kind_slots", "tags", "applied_index", "skew_s"),
+        *("draining", "disk_low", "digest_matches", "digest_index", "scrubbed_at"),
+        *("version", "cluster_version_min", "cluster_version_max", "keys"),
+    ]
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
     assert response.headers["Horae-Applied-Index"] == str(body["applied_index"])
 
