@@ -38,6 +38,7 @@ class CommandRunner:
         """Stopped attempts whose processes outside the group have not been searched for yet."""
 
     async def run(self, assignment: Assignment, output: OutputSink, progress: Progress) -> Outcome:
+        progress.may_be_running = True
         try:
             child = Child(await self._spawn(assignment), output)
         except CannotRun as error:
@@ -53,7 +54,7 @@ class CommandRunner:
             was_stopped = True
             child.signal_group(signal.SIGTERM)
 
-        progress.terminate = terminate
+        progress.started(terminate)
         try:
             await child.ended.wait()
             return _outcome(child.code)

@@ -80,8 +80,9 @@ class ContainerRunner:
         async with self._engine.attached(name) as stream:
             tasks = [asyncio.create_task(_copy(stream, output))]
             try:
+                progress.may_be_running = True
                 await self._engine.start(name)
-                progress.terminate = lambda grace_s: tasks.append(asyncio.create_task(self._stop(name, grace_s)))
+                progress.started(lambda grace_s: tasks.append(asyncio.create_task(self._stop(name, grace_s))))
                 code = await self._wait(name)
                 progress.has_exited = True
                 await asyncio.wait(tasks[:1], timeout=LAST_OUTPUT_S)

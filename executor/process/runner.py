@@ -21,12 +21,27 @@ class Origin(NamedTuple):
 class Progress:
     """The state of an attempt, which the runner updates and the supervisor reads."""
 
-    terminate: Callable[[float], object] | None = None
-    """Sends SIGTERM, given the grace period in seconds. None until the process has started."""
+    may_be_running: bool = False
+    """Set before the process is started, because it runs before the runner learns of the start."""
     has_exited: bool = False
     """True while the runner cleans up after the process."""
     delay_hint: str = ""
     """The likely reason why the process has not started yet."""
+    _send_sigterm: Callable[[float], object] | None = None
+    _deferred_grace_s: float | None = None
+
+    def started(self, send_sigterm: Callable[[float], object]) -> None:
+        """Report that the process can be signalled. `send_sigterm` receives the grace period in seconds."""
+        self._send_sigterm = send_sigterm
+        if self._deferred_grace_s is not None:
+            send_sigterm(self._deferred_grace_s)
+
+    def terminate(self, grace_s: float) -> None:
+        """Send SIGTERM now, or as soon as the process has started."""
+        if self._send_sigterm is None:
+            self._deferred_grace_s = grace_s
+        else:
+            self._send_sigterm(grace_s)
 
 
 class Runner(Protocol):

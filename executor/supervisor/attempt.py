@@ -82,7 +82,7 @@ class Attempt:
     def _terminate(self, outcome: Outcome, grace_s: float) -> None:
         if self._progress.has_exited or self.task.done():
             return
-        if self._progress.terminate is None:
+        if not self._progress.may_be_running:
             grace_s = 0
         elif self._stopped_as is None and grace_s:
             self._progress.terminate(grace_s)
@@ -112,7 +112,7 @@ class Attempt:
 
     def _timed_out(self) -> Outcome:
         timeout_s = self.assignment.timeout_s
-        if self._progress.terminate is None:
+        if not self._progress.may_be_running:
             detail = f"did not start within {timeout_s:g} s{self._progress.delay_hint}"
             return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail)
         return Outcome(kind=OutcomeKind.TIMED_OUT, detail=f"killed after {timeout_s:g} s")

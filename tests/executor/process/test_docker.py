@@ -8,7 +8,12 @@ import pytest
 from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
+from executor.process.container import ContainerRunner
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, chosen_version, split_image
+from executor.supervisor.attempt import CANCELLED, Attempt
+from executor.supervisor.lease import boot_time_s
+from executor.supervisor.protocol import Start
+from tests.support.executor.commands import owner
 from tests.support.executor.containers import NAME, attempt, executor_on
 from tests.support.executor.fake_engine import FakeEngine, breaking_off, fake_engine, hanging, responding
 from tests.support.executor.in_process import InProcessExecutor
@@ -145,6 +150,31 @@ async def test_a_stop_that_fails_is_still_a_timeout(
     outcome = await container.run(attempt("true", timeout_s=0.3, kill_grace_s=0.05), output)
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.3 s")
     assert engine.calls[-1] == REMOVED
+
+
+async def test_stop_before_the_start_response_keeps_the_grace_period(engine: FakeEngine, tmp_path: Path) -> None:
+    """A container runs before the engine responds to the start request."""
+    stopped = asyncio.Event()
+
+    async def start(request: web.Request) -> web.StreamResponse:
+        supervised.stop(CANCELLED, 600)
+        return web.Response(status=204)
+
+    async def stop(request: web.Request) -> web.StreamResponse:
+        stopped.set()
+        return web.Response(status=204)
+
+    async def wait(request: web.Request) -> web.StreamResponse:
+        await stopped.wait()
+        return web.json_response({"StatusCode": 0})
+
+    engine.handlers |= {"/start": start, "/stop": stop, "/wait": wait}
+    runner = ContainerRunner(DockerClient(engine.path), owner(tmp_path))
+    supervised = Attempt(Start(attempt("true"), "team"), runner, boot_time_s)
+    await asyncio.wait([supervised.task])
+    await runner.close()
+    assert stopped.is_set()
+    assert supervised.outcome.kind == OutcomeKind.CANCELLED
 
 
 async def test_removal_survives_a_second_cancellation(

@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from executor.base.interface import OutcomeKind
+from executor.process.child_process import ProcessPlan, Spawned, spawn
 from executor.process.command import CommandRunner
 from executor.supervisor.attempt import CANCELLED, Attempt
+from executor.supervisor.lease import boot_time_s
 from executor.supervisor.protocol import Start
 from tests.support.executor.commands import owner, shell, until
 
@@ -57,3 +59,27 @@ async def test_signal_times(
     await until("the command has been killed", lambda: attempt.outcome is not None)
     assert (attempt.outcome.kind, attempt.outcome.finished_ms) == (kind, kill_s * 1000)
     await runner.close()
+
+
+async def test_stop_during_spawn_keeps_the_grace_period(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A command runs before the thread that started it returns."""
+    loop = asyncio.get_running_loop()
+    is_up = tmp_path / "up"
+
+    async def stop() -> None:
+        await until("the command is up", is_up.exists)
+        attempt.stop(CANCELLED, 600)
+
+    def spawn_and_stop(plan: ProcessPlan) -> Spawned:
+        spawned = spawn(plan)
+        asyncio.run_coroutine_threadsafe(stop(), loop).result()
+        return spawned
+
+    monkeypatch.setattr("executor.process.command.spawn", spawn_and_stop)
+    runner = CommandRunner(replace(owner(tmp_path), supervisor=tmp_path.name))
+    line = f"trap 'echo term; exit' TERM; : > {is_up}; while :; do sleep 0.05; done 2> /dev/null"
+    attempt = Attempt(Start(shell(line), "team"), runner, boot_time_s)
+    await asyncio.wait([attempt.task])
+    await runner.close()
+    assert attempt._output.read(0)[1] == b"term\n"
+    assert attempt.outcome.kind == OutcomeKind.CANCELLED
