@@ -15,6 +15,7 @@ from httpapi.web.parameters import (
     ReadConsistency,
 )
 from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
+from httpapi.web.redaction import visible_status
 from httpapi.web.respond import (
     APPLIED_INDEX_HEADER,
     json_response,
@@ -72,13 +73,16 @@ class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     "GET",
     "/v1/cluster",
     role="viewer",
-    scope=scopes.shared,
+    scope=scopes.in_handler,
     responses={200: Response("The cluster and its nodes.", ClusterResponse, headers=(APPLIED_INDEX_HEADER,))},
 )
 async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
-    """Get cluster status."""
+    """Get cluster status.
+
+    For a token that is limited to a team, the fields about keys, backups, storage and connection errors are null.
+    """
     view = await api.cluster.status(consistency=consistency)
-    return json_response(render.cluster(view), headers={APPLIED_INDEX_HEADER: str(view.applied_index)})
+    return json_response(visible_status(view), headers={APPLIED_INDEX_HEADER: str(view.applied_index)})
 
 
 @route(

@@ -13,9 +13,9 @@ from aiohttp import web
 
 from httpapi.web import parameters, scopes
 from httpapi.web.forwarding import FORWARDED_HEADER, PEERS
+from httpapi.web.redaction import visible_status
 from httpapi.web.respond import json_response
 from httpapi.web.routing import Routes
-from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.problem import PeerUnreachable
 from httpapi.wire.responses import DiagnosticsResponse, UnrunnableJobsResponse
@@ -45,7 +45,7 @@ async def diagnostics(api: Scheduler, request: web.Request) -> web.Response:
     """
     view = await api.cluster.status(consistency="local")
     own = {
-        "status": render.cluster(view),
+        "status": visible_status(view),
         "not_ready": api.cluster.ready(),
         "certificates": request.app[CERTIFICATES](),
         "clock_s": SystemClock().wall_ms() / 1000,

@@ -449,7 +449,7 @@ class AlarmResponse(ResponseBody, frozen=True, kw_only=True):
 
     node: Annotated[str, doc("ID of the node whose database was damaged.")]
     raised_at: Annotated[Instant, doc("Time at which the node found the damage.")]
-    reason: Annotated[str, doc("Description of the damage. Empty for a token that is limited to a team.")]
+    reason: Annotated[str | None, doc("Description of the damage. Null unless the caller is a cluster-wide admin.")]
     rebuilt: Annotated[bool, doc("True once the node has rebuilt its database from its peers.")]
 
 
@@ -526,10 +526,10 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     cluster_version: Annotated[int, doc("Cluster version. It rises once all nodes support a newer one.")]
     tzdata: Annotated[str, doc("Version of the time zone database.")]
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
-    keys: Annotated[KeyUseResponse, doc("The encryption keys that stored secrets need.")]
+    keys: Annotated[KeyUseResponse | None, doc("The encryption keys that stored secrets need. Null for a team token.")]
     alarms: Annotated[list[AlarmResponse], doc("The corruption alarms that have not been cleared.")]
-    database: Annotated[DatabaseResponse, doc("The responding node's database.")]
-    backups: Annotated[BackupsResponse, doc("Scheduled backups.")]
+    database: Annotated[DatabaseResponse | None, doc("The responding node's database. Null for a team token.")]
+    backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]
     nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
 
 

@@ -13,11 +13,7 @@ from contextlib import (
 from dataclasses import replace
 from itertools import islice
 
-from msgspec import structs
-
 from node.interface import (
-    CALLER,
-    Alarm,
     ClusterView,
     Conflict,
     Consistency,
@@ -100,7 +96,7 @@ class Cluster(BaseService):
             requires_tokens=requires_tokens,
             disk_free_bytes=status.disk_free_bytes,
             pause=pause,
-            alarms=[_as_seen_by_caller(alarm) for alarm in alarms],
+            alarms=alarms,
             database=self._reads.reader.space(),
             backups=backups,
             backup_interval_s=self._deps.backup_interval_s,
@@ -305,12 +301,6 @@ class Cluster(BaseService):
             )
             for node, session in sorted(sessions.items())
         ]
-
-
-def _as_seen_by_caller(alarm: Alarm) -> Alarm:
-    """Hide the reason from a team's token, because it may name a record of another team."""
-    caller = CALLER.get()
-    return alarm if caller is None or caller.team is None else structs.replace(alarm, reason="")
 
 
 def _check_learner(node: str, raft: str, session: Session | None) -> None:

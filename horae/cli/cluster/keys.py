@@ -6,7 +6,6 @@ from pathlib import Path
 
 import click
 
-from horae.cli.support.api import call
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import setting
 from horae.cli.support.output import Json, output_option, sanitize, show, table
@@ -34,7 +33,9 @@ def status(server: str, output: str | None) -> None:
     Example:
       horae cluster keys status
     """
-    view = call(server, lambda client: client.cluster())
+    from horae.cli.cluster.rotation import status_with_keys
+
+    view = status_with_keys(server)
     nodes = [{name: node[name] for name in ("node", "live", "keys")} for node in view["nodes"]]
     show({**view["keys"], "nodes": nodes}, output, _as_text)
 

@@ -161,7 +161,7 @@ class Rotation:
         (configured, _), token = current_token(), None
         if configured is None or ((parsed := parse_token(configured)) and parsed.token_id == CLUSTER):
             token = cluster_token(keyring.cluster_secret.primary, SystemClock().wall_ms() // 1000 + CLUSTER_TOKEN_S)
-        return call(self.server, lambda client: client.cluster(), token=token)
+        return status_with_keys(self.server, token)
 
     def _awaited(self, view: Json) -> list[Json]:
         if self.nodes:
@@ -205,6 +205,14 @@ class Rotation:
                     f"{sanitize(name)} uses other keys (version {keys['version']}). Use the file from that node. "
                     "Nothing was changed."
                 )
+
+
+def status_with_keys(server: str, token: str | None = None) -> Json:
+    """Get the cluster status. Raises CommandFailed if the token may not see the keys."""
+    view = call(server, lambda client: client.cluster(), token=token)
+    if view["keys"] is None:
+        raise CommandFailed("This operation requires a token that is not limited to a team.")
+    return view
 
 
 @contextmanager

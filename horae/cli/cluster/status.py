@@ -85,7 +85,8 @@ def _backups(backups: Json) -> str:
 
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
-    view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
+    if view["database"] is not None:
+        view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
     head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms")])
     columns = (
         *(

@@ -222,7 +222,8 @@ def check_digests(facts: Facts) -> Iterator[Note]:
 
 def check_alarms(facts: Facts) -> Iterator[Note]:
     for alarm in facts.status["alarms"]:
-        node, cause = alarm["node"], f"at {alarm['raised_at']} ({alarm['reason']})"
+        node, reason = alarm["node"], alarm["reason"] or "an admin token shows the reason"
+        cause = f"at {alarm['raised_at']} ({reason})"
         if alarm["rebuilt"]:
             remedy = f"Check its disk and memory, then run `horae cluster alarm clear {node}`."
             yield Note("warning", f"{node} found corruption {cause} and was rebuilt", remedy)

@@ -6,8 +6,6 @@ import pytest
 
 from node.base.clock import SystemClock
 from node.interface import (
-    CALLER,
-    Caller,
     Conflict,
     DiskFull,
     Invalid,
@@ -124,8 +122,6 @@ async def test_alarm_is_cleared_only_after_the_rebuild(idle: LiveNode) -> None:
         await cluster.clear_alarm("n2")
     assert await record_alarm(idle.log, SystemClock(), alarm_of("n2", damage, rebuilt=True))
     idle.log.damaged_peers.clear()
-    token = CALLER.set(Caller(caller_id="T", name="ci", address="::1", role="viewer", team="a"))
-    assert [(alarm.rebuilt, alarm.reason) for alarm in (await cluster.status()).alarms] == [(True, "")]
-    CALLER.reset(token)
+    assert (await cluster.status()).alarms == [alarm_of("n2", damage, rebuilt=True)]
     await cluster.clear_alarm("n2")
     assert (await cluster.status()).alarms == []

@@ -165,3 +165,13 @@ def test_concurrent_rotation_is_refused(fleet: Fleet) -> None:
         assert "Another rotation" in fleet.rotate(exit_code=1).stderr
     finally:
         os.close(directory)
+
+
+def test_team_token_gets_the_status_but_not_the_keys(
+    horae: Horae, fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HORAE_TOKEN", fleet.backend.create_token("admin", "a"))
+    fleet.backend.apply(msgspec.structs.replace(open_session("n3", 99, slots=1, ahead=1), requires_tokens=True))
+    assert "n1" in horae("cluster", "status", "-o", "table").stdout
+    for result in (horae("cluster", "keys", "status", exit_code=1), fleet.rotate(exit_code=1)):
+        assert "not limited to a team" in result.stderr
