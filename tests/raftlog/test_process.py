@@ -29,8 +29,9 @@ from raftlog.process import (
     data_dir_locked,
     database_path,
 )
+from tests.support.ports import free_port
 from tests.support.raftlog import ledger
-from tests.support.raftlog.log_cluster import LogCluster, free_port
+from tests.support.raftlog.log_cluster import LogCluster
 
 pytestmark = pytest.mark.cluster
 

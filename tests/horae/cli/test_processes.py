@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from horae.cli.commands.dev import free_port
 from tests.support.horae.processes import HORAE, READY_S, Dev
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -61,7 +61,7 @@ def test_backfill_wait_completes_on_a_real_node(dev: Dev) -> None:
 def test_second_dev_on_the_same_directory_reports_the_lock(dev: Dev, tmp_path: Path) -> None:
     dev.horae("cluster", "status")
     second = subprocess.run(
-        [*HORAE, "dev", "--data-dir", str(tmp_path), "--http", f"127.0.0.1:{free_port(0)}"],
+        [*HORAE, "dev", "--data-dir", str(tmp_path), "--http", f"127.0.0.1:{free_port()}"],
         capture_output=True,
         text=True,
         timeout=READY_S,

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from horae.cli.commands.dev import free_port
 from horae.server import sd_notify as module
 from horae.server.sd_notify import Notifier, status_of
+from tests.support.ports import free_port
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ async def test_run_returns_without_a_supervisor() -> None:
 @pytest.mark.slow
 def test_node_sends_ready_watchdog_and_stopping(listening: socket.socket, tmp_path: Path) -> None:
     environment = os.environ | {"NOTIFY_SOCKET": listening.getsockname(), "WATCHDOG_USEC": "1000000"}
-    address = f"127.0.0.1:{free_port(0)}"
+    address = f"127.0.0.1:{free_port()}"
     command = [sys.executable, "-m", "horae", "dev", "--data-dir", str(tmp_path / "data"), "--http", address]
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, start_new_session=True) as dev:
         try:

@@ -18,8 +18,9 @@ from raftlog.base.interface import Lane
 from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from raftlog.storage.corruption import FREE_SPACE
+from tests.support.ports import free_port
 from tests.support.raftlog import ledger
-from tests.support.raftlog.log_cluster import LogCluster, free_port
+from tests.support.raftlog.log_cluster import LogCluster
 from tests.support.raftlog.small_disk import SmallDisk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -26,8 +26,8 @@ from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
 from raftlog.transport.auth import keyring_id_of
+from tests.support.ports import free_port
 from tests.support.raftlog import ledger
-from tests.support.raftlog.log_cluster import free_port
 from tests.support.raftlog.small_disk import SmallDisk
 
 PAGE_BYTES = 4096

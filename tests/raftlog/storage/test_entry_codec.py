@@ -15,9 +15,9 @@ from raftlog.base.errors import LogCorrupted, LogStartError
 from raftlog.child import start_raft_process
 from raftlog.storage import entry_codec
 from raftlog.storage.entry_codec import read, stored
+from tests.support.ports import free_port
 from tests.support.raftlog import ledger
 from tests.support.raftlog.bench import MAP_BYTES, Bench, must_raise
-from tests.support.raftlog.log_cluster import free_port
 
 numbers = st.integers(0, 2**63 - 1)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness.local_cluster import ENTRY, death_signal
+from tests.support.ports import free_port
 
 START_TIMEOUT_S = 30.0
 POLL_EVERY_S = 0.05
@@ -27,7 +27,7 @@ class NodeProcess:
         self._program = program
         self._root = root
         self._process: subprocess.Popen[bytes] | None = None
-        self.url = f"http://127.0.0.1:{_free_port()}"
+        self.url = f"http://127.0.0.1:{free_port()}"
 
     def start(self) -> None:
         """Start the node and wait until it is ready."""
@@ -64,8 +64,8 @@ class NodeProcess:
             return json.load(response)
 
     def create(self, name: str, **fields: Any) -> str:
-        """Create a job and return its ID. By default it is a yearly no-op; `fields` override that."""
-        spec = {"name": name, "schedule": "0 0 1 1 *", "tz": "UTC", "target": {"type": "noop"}} | fields
+        """Create a job and return its ID. By default it is a no-op for leap days; `fields` override that."""
+        spec = {"name": name, "schedule": "0 0 29 2 *", "tz": "UTC", "target": {"type": "noop"}} | fields
         return str(self.call("POST", "/v1/jobs", spec)["job_id"])
 
     def run(self, job_id: str) -> str:
@@ -98,9 +98,3 @@ def wait_until(what: str, condition: Callable[[], Any], timeout_s: float, explai
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {timeout_s} s: {what}\n{explain()}")
         time.sleep(POLL_EVERY_S)
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])

@@ -30,7 +30,7 @@ from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.protocol.codec import encode_command
 from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
-from tests.support.raftlog.log_cluster import free_port
+from tests.support.ports import free_port
 from tests.support.statemachine.driver import put_job
 
 HANG_S = 60

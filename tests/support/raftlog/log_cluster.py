@@ -131,12 +131,3 @@ async def keep_alive(client: LogClient) -> None:
         with contextlib.suppress(LogError, TimeoutError):
             await client.read_index()
         await asyncio.wait([client.closed], timeout=KEEPALIVE_S)
-
-
-_reserved: list[PortBlock] = []
-
-
-def free_port() -> int:
-    """Reserve a port until this process exits."""
-    _reserved.append(PortBlock(1))
-    return _reserved[-1].ports[0]
