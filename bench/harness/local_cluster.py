@@ -250,7 +250,8 @@ def _group_and_state(entry: Path) -> tuple[int, bool] | None:
         after_name = (entry / "stat").read_text().rpartition(")")[2].split()
     except OSError:
         return None
-    return int(after_name[2]), after_name[0] not in "ZX"
+    # A process shows as a zombie once its main thread has exited, but its other threads keep its sockets open.
+    return int(after_name[2]), after_name[0] not in "ZX" or int(after_name[17]) > 1
 
 
 def _places(root: Path, names: Sequence[str], free: Iterable[int], scheme: str) -> dict[str, NodePlace]:
