@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 CORE = "Plugh0Xyzzy1Waldo2Fred3Garply4Thud5"
@@ -14,7 +16,10 @@ VALUE = f'{CORE} "&?/\u00fc'
 def contents(root: Path, responses: list[str]) -> Iterator[tuple[str, bytes]]:
     """Yield the name and content of each response and of each file under `root`."""
     yield from ((f"response {number}", text.encode("latin-1", "replace")) for number, text in enumerate(responses))
-    yield from ((str(path), path.read_bytes()) for path in sorted(root.rglob("*")) if path.is_file())
+    for path in sorted(Path(folder, name) for folder, _, names in os.walk(root) for name in names):
+        with suppress(FileNotFoundError):  # a running node renames and deletes run logs
+            if path.is_file():
+                yield str(path), path.read_bytes()
 
 
 def find_leaks(root: Path, responses: list[str]) -> list[str]:
