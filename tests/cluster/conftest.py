@@ -9,6 +9,7 @@ import pytest
 
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
+from tests.support.cluster.conditions import wait_balanced
 from tests.support.cluster.sink import Sink
 
 
@@ -25,6 +26,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
     async with LocalCluster(tmp_path) as started:
+        async with Api(started.urls) as client:
+            await wait_balanced(client)
         yield started
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
-from tests.support.cluster.conditions import create, leader_of, runs_of, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, create, leader_of, runs_of, until
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.raftlog.small_disk import SmallDisk
 
@@ -56,7 +56,7 @@ class Creators:
         while True:
             number += 1
             name = f"{node}-{creator}-{number}"
-            body = {"name": name, "schedule": "@every 1d", "target": {"type": "noop"}}
+            body = {"name": name, "schedule": RARE_SCHEDULE, "target": {"type": "noop"}}
             status, response = await self._api.once("POST", "/v1/jobs", node=node, json=body)
             if status == 201:
                 self.acknowledged[node].add(name)
@@ -91,7 +91,7 @@ async def test_full_disk_on_the_leader_loses_no_acknowledged_write(
 
     await until("a new leader is elected", lambda: leads_elsewhere(api, others), 15)
     await creators.wait_for_creates(others)
-    body = {"name": "rejected", "schedule": "@every 1d", "target": {"type": "noop"}}
+    body = {"name": "rejected", "schedule": RARE_SCHEDULE, "target": {"type": "noop"}}
     status, problem = await api.once("POST", "/v1/jobs", node=full, json=body)
     assert (status, problem["type"], problem["outcome"]) == (507, "urn:horae:error:disk-full", "definite")
     assert full in problem["detail"]

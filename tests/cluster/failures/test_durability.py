@@ -9,7 +9,7 @@ import aiohttp
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
-from tests.support.cluster.conditions import create, runs_of, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, create, runs_of, until
 
 CREATORS = 16
 CREATES_MIN = 300
@@ -39,7 +39,7 @@ class Creators:
 
 
 def job_body(name: str) -> Json:
-    return {"name": name, "schedule": "@every 1d", "target": {"type": "noop"}, "idempotency_key": f"key-{name}"}
+    return {"name": name, "schedule": RARE_SCHEDULE, "target": {"type": "noop"}, "idempotency_key": f"key-{name}"}
 
 
 async def test_acknowledged_creates_survive_a_crash_of_all_nodes(cluster: LocalCluster, api: Api) -> None:
@@ -79,13 +79,13 @@ async def test_concurrent_creates_with_one_idempotency_key_create_one_job(cluste
 
 async def test_jobs_and_history_survive_a_restart_of_all_nodes(cluster: LocalCluster, api: Api) -> None:
     ticking = await create(api, "ticking", schedule="@every 1s", target={"type": "noop"})
-    nightly = await create(api, "nightly", schedule="0 2 * * *", tz="Europe/Berlin", target={"type": "noop"})
+    leap_day = await create(api, "leap-day", schedule="0 2 29 2 *", tz="Europe/Berlin", target={"type": "noop"})
     before = (await until("five runs", lambda: five_succeeded(api, ticking["job_id"]), 20))[:5]
-    definition = await api.call("GET", f"/v1/jobs/{nightly['job_id']}")
+    definition = await api.call("GET", f"/v1/jobs/{leap_day['job_id']}")
     await asyncio.gather(*(cluster.stop(name) for name in cluster.places))
     cluster.start(*cluster.places)
     await cluster.wait_ready(*cluster.places)
-    assert await api.call("GET", f"/v1/jobs/{nightly['job_id']}") == definition
+    assert await api.call("GET", f"/v1/jobs/{leap_day['job_id']}") == definition
     assert (await runs_of(api, ticking["job_id"]))[:5] == before
     await until("ticks continue", lambda: later_run(api, ticking["job_id"], before[-1]["due_at"]), 20)
 

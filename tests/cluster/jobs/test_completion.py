@@ -6,7 +6,7 @@ from typing import Any
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
-from tests.support.cluster.conditions import create, http_target, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, create, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 
@@ -19,7 +19,7 @@ async def test_async_run_completes_after_the_calling_node_is_killed(
 ) -> None:
     sink.respond, sink.headers = accept, {"Horae-Completion": "async"}
     job = await create(
-        api, "long", schedule="@every 1h", timeout_s=600, target=http_target(f"{sink.url}/long", heartbeat_s=120)
+        api, "long", schedule=RARE_SCHEDULE, timeout_s=600, target=http_target(f"{sink.url}/long", heartbeat_s=120)
     )
     run_id = (await api.call("POST", f"/v1/jobs/{job['job_id']}:run", json={}))["run_id"]
 

@@ -15,7 +15,7 @@ import pytest
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
-from tests.support.cluster.conditions import create, final_runs_of, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, until
 from tests.support.cluster.secret_search import VALUE, find_leaks
 from tests.support.docker_engine import IMAGE, engine_request
 
@@ -37,7 +37,7 @@ async def test_killed_nodes_run_is_redelivered_after_its_container_is_killed(
     """
     line = "[ $HORAE_FENCE_TOKEN -gt 1 ] && exit 0; echo up; exec sleep 600"
     target = {"type": "container", "image": IMAGE, "command": ["sh", "-c", line], "network": "none"}
-    job = await create(api, "held", schedule="@every 1h", target=target, lease_s=10)
+    job = await create(api, "held", schedule=RARE_SCHEDULE, target=target, lease_s=10)
     await api.call("POST", f"/v1/jobs/{job['job_id']}:run", json={})
 
     async def poll() -> dict[str, Any] | None:
@@ -60,7 +60,7 @@ async def test_container_survives_a_restart_and_a_crash_of_its_node(
 ) -> None:
     line = "trap 'echo away' USR1; trap 'echo back; exit 3' USR2; echo up; while :; do sleep 600 & wait; done"
     target = {"type": "container", "image": IMAGE, "command": ["sh", "-c", line], "network": "none"}
-    job = await create(api, "long", schedule="@every 1h", target=target, timeout_s=3600, max_retries=0)
+    job = await create(api, "long", schedule=RARE_SCHEDULE, target=target, timeout_s=3600, max_retries=0)
 
     async def send(signal: str) -> None:
         await asyncio.to_thread(engine_request, docker_socket, "POST", f"/containers/{held['Id']}/kill?signal={signal}")
@@ -94,7 +94,7 @@ async def test_secret_reaches_its_container_and_does_not_leak(
     target = {"type": "container", "image": IMAGE, "command": command, "env": {"KEY": "${secret:key}"}}
     async with Client(",".join(cluster.urls.values())) as client:
         responses: list[Any] = [await client.put_secret("key", VALUE, team="red")]
-        job = await create(api, "digest", team="red", schedule="@every 1h", target=target | {"network": "none"})
+        job = await create(api, "digest", team="red", schedule=RARE_SCHEDULE, target=target | {"network": "none"})
         await client.run_job(job["job_id"])
         [run] = await final_runs_of(api, job["job_id"])
         output = await client.run_log(run["run_id"])

@@ -10,7 +10,16 @@ from typing import Any
 from bench.harness.api import Api, Json, spread
 from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
-from tests.support.cluster.conditions import create, final_runs_of, follower_of, http_target, leader_of, runs_of, until
+from tests.support.cluster.conditions import (
+    RARE_SCHEDULE,
+    create,
+    final_runs_of,
+    follower_of,
+    http_target,
+    leader_of,
+    runs_of,
+    until,
+)
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 JOBS = 16
@@ -37,7 +46,7 @@ async def test_timeouts_and_start_deadlines_are_enforced_after_a_node_is_killed(
         target = http_target(f"{sink.url}/{kind}")
         return await spread(
             range(JOBS),
-            lambda number: create(api, f"{kind}-{number}", schedule="@every 1d", target=target, lease_s=10, **fields),
+            lambda number: create(api, f"{kind}-{number}", schedule=RARE_SCHEDULE, target=target, lease_s=10, **fields),
         )
 
     by_attempt = await create_jobs("attempt", timeout_s=DEADLINE_S, max_retries=1, backoff_base_s=0.5)

@@ -24,7 +24,7 @@ from bench.harness.ports import PortBlock
 from httpapi.client.client import Client, Refused
 from node.base.access_keys import cluster_token, completion_token
 from node.base.keyring import read_keyring
-from tests.support.cluster.conditions import http_target, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, http_target, until
 from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.rotation import rotate_keys
 from tests.support.cluster.sink import RecordedRequest, Sink
@@ -125,7 +125,7 @@ async def start_jobs(client: Client, sink: Sink) -> tuple[str, RecordedRequest]:
 
     sink.respond, sink.headers = respond, {"Horae-Completion": "async"}
     await client.put_secret("key", VALUE)
-    slow = {"name": "slow", "schedule": "@yearly", "tz": "UTC", "target": http_target(f"{sink.url}/async")}
+    slow = {"name": "slow", "schedule": RARE_SCHEDULE, "target": http_target(f"{sink.url}/async")}
     await client.run_job((await client.create_job({**slow, "timeout_s": 600}))["job_id"])
     await sink.wait_count(1, WAIT_S)
     beat = {"name": "beat", "schedule": "@every 1s", "target": http_target(sink.url + "/${secret:key}")}

@@ -15,7 +15,7 @@ from aiohttp.test_utils import TestServer
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
-from tests.support.cluster.conditions import final_runs_of, http_target
+from tests.support.cluster.conditions import RARE_SCHEDULE, final_runs_of, http_target
 from tests.support.cluster.secret_search import VALUE, contents, find_leaks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -77,7 +77,7 @@ async def test_secret_reaches_its_targets_and_does_not_leak(tmp_path: Path, targ
             for name, spec in targets(target.url):
                 receiver = f"{target.url}bad/${{secret:key}}/n"
                 notify = {"url": receiver, "on": ["dead"], "signing_secret": "${secret:key}"}
-                job = {"name": name, "team": "red", "schedule": "@every 1h", "target": spec, "notify": notify}
+                job = {"name": name, "team": "red", "schedule": RARE_SCHEDULE, "target": spec, "notify": notify}
                 created = await client.create_job(job | {"max_retries": 1, "backoff_base_s": 0.1})
                 await client.run_job(created["job_id"])
                 runs += await final_runs_of(api, created["job_id"])

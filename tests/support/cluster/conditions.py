@@ -14,6 +14,8 @@ from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 
 POLL_EVERY_S = 0.1
+RARE_SCHEDULE = "@every 3660d"
+"""For jobs that must not tick during a test. `@every 1h` would tick on the hour, not an hour after its creation."""
 Value = TypeVar("Value")
 
 
@@ -46,6 +48,16 @@ async def leader_of(api: Api, *, other_than: str | None = None, timeout_s: float
         return leader if leader != other_than else None
 
     return await until("a leader", poll, timeout_s)
+
+
+async def wait_balanced(api: Api) -> None:
+    """Wait until each node has its share of the buckets. Runs go to their bucket's owner, and /readyz does not wait."""
+
+    async def is_balanced() -> bool:
+        counts = [node["buckets"] for node in (await api.call("GET", "/v1/cluster"))["nodes"]]
+        return bool(0 < min(counts) >= max(counts) - 1)
+
+    await until("the buckets are balanced", is_balanced, 30)
 
 
 def follower_of(cluster: LocalCluster, leader: str) -> str:
