@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator
 
 import pytest
+from hypothesis import settings
 
 from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
@@ -24,6 +25,9 @@ UNTIMED = [
     )
 ]
 """Real-cluster tests that make no assertion about timing, and so may run beside another cluster."""
+
+# Fixed examples and no time limits. To search with new examples, pass --hypothesis-profile=default.
+settings.load_profile("ci")
 
 
 def pytest_configure() -> None:
