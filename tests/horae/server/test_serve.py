@@ -15,7 +15,7 @@ import pytest
 
 from executor.process.process_marks import pidfd_open
 from horae.server.serve import StartError, _check_not_nested
-from tests.support.horae.processes import LISTENING, WAIT_S, Node, child_of, children_of, read_until
+from tests.support.horae.processes import WAIT_S, Node, child_of, children_of, read_until
 
 pytestmark = pytest.mark.cluster
 
@@ -150,8 +150,7 @@ def test_raft_process_exits_if_the_node_is_killed(node: Node) -> None:
 
 
 def test_access_log_records_valid_and_malformed_requests(node: Node) -> None:
-    process = node.start("--access-log", "--allow-link-local")
-    read_until(process, LISTENING)
+    process = node.start_up("--access-log", "--allow-link-local")
     host, port = node.http.split(":")
     with socket.create_connection((host, int(port)), timeout=WAIT_S) as raw:
         raw.sendall(b"nonsense\r\n\r\n")

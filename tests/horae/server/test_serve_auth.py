@@ -7,14 +7,13 @@ import os
 import subprocess
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from chaos.live.auth import LoginFailed, log_in
 from chaos.live.http import open_session
-from tests.support.horae.processes import HORAE, LISTENING, Node, read_until
+from tests.support.horae.processes import HORAE, Node
 
 pytestmark = pytest.mark.cluster
 
@@ -42,10 +41,9 @@ def horae(*arguments: str, **environment: str) -> str:
 
 
 @pytest.fixture
-def secured_node(node: Node) -> Iterator[Node]:
-    process = node.start("--auth", "tokens")
-    read_until(process, LISTENING)
-    yield node
+def secured_node(node: Node) -> Node:
+    node.start_up("--auth", "tokens")
+    return node
 
 
 def test_first_token_requires_the_cluster_secret(secured_node: Node, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from executor.registry import build_executors
 from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, Run, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
+from tests.support.cluster.conditions import RARE_SCHEDULE
 from tests.support.docker_engine import IMAGE, engine_request
 from tests.support.node.fixtures import LiveNode, open_node
 
@@ -62,7 +63,7 @@ async def drain_now(node: LiveNode, run: Run) -> None:
 def job_request(*argv: str, max_retries: int = 0) -> JobRequest:
     target = CommandTarget(argv=argv)
     return JobRequest(
-        name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0, kill_grace_s=0.2
+        name="a", schedule=RARE_SCHEDULE, target=target, max_retries=max_retries, backoff_base_s=0, kill_grace_s=0.2
     )
 
 
@@ -115,7 +116,7 @@ async def test_container_survives_its_session_but_not_a_drain_deadline(tmp_path:
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
         target = ContainerTarget(image=IMAGE, command=("sh", "-c", line), network="none")
         job = JobRequest(
-            name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0, kill_grace_s=0.2
+            name="a", schedule=RARE_SCHEDULE, target=target, max_retries=1, backoff_base_s=0, kill_grace_s=0.2
         )
         run = await node.service.jobs.run_now((await node.service.jobs.create(job)).job_id)
         await until(docker_socket, f"horae-{run.run_id}-1-{owner.instance}", runs=True)

@@ -128,7 +128,7 @@ def test_mismatched_key_is_logged_once(authority: Authority, caplog: pytest.LogC
     certificate, key = authority.issue("n1")
     context = server_context(certificate, key)
     watched = WatchedFiles((certificate, key), lambda: load_pair(context, certificate, key))
-    shutil.copy(authority.issue("n2")[1], key)
+    authority.issue("n2")[1].replace(key)  # a copy could have the same size and modification time
     assert [watched.reload() for _ in range(3)] == [False] * 3
     [record] = caplog.records
     assert f"{certificate}, tls-key {key}: the key does not match the certificate" in record.getMessage()

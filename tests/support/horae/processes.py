@@ -5,23 +5,23 @@ from __future__ import annotations
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
+import time
 import urllib.request
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from horae.cli.commands.dev import free_port
+from tests.support.ports import free_port
 
 HORAE = [sys.executable, "-m", "horae"]
 LISTENING = "API listening on http://"
 WAIT_S = 30.0
+POLL_S = 0.05
 READY_S = 30
 DRAIN_S = 15
 
@@ -52,11 +52,22 @@ class Node:
         self.started.append(process)
         return process
 
-    def start_up(self) -> subprocess.Popen[str]:
-        """Start the node and wait until its API is listening."""
-        process = self.start()
+    def start_up(self, *more: str) -> subprocess.Popen[str]:
+        """Start the node and wait until it is ready."""
+        process = self.start(*more)
         read_until(process, LISTENING)
+        self.get_with_retry("/readyz")
         return process
+
+    def get_with_retry(self, path: str) -> Any:
+        """Repeat a request until it succeeds, for at most WAIT_S."""
+        deadline_s = time.monotonic() + WAIT_S
+        while True:
+            try:
+                return self.call("GET", path)
+            except OSError as error:
+                assert time.monotonic() < deadline_s, f"GET {path} keeps failing: {error}"
+                time.sleep(POLL_S)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         request = urllib.request.Request(f"http://{self.http}{path}", method=method)
@@ -94,8 +105,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 
 def free_address() -> str:
-    with closing(socket.create_server(("127.0.0.1", 0))) as probe:
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    return f"127.0.0.1:{free_port()}"
 
 
 class Dev:
@@ -103,7 +113,7 @@ class Dev:
 
     def __init__(self, directory: Path) -> None:
         self.process = subprocess.Popen(
-            [*HORAE, "dev", "--data-dir", str(directory), "--http", f"127.0.0.1:{free_port(0)}"],
+            [*HORAE, "dev", "--data-dir", str(directory), "--http", free_address()],
             stdout=subprocess.PIPE,
             text=True,
             start_new_session=True,
