@@ -25,31 +25,39 @@ from node.service.core.base import Identity
 from node.worker.tracing import AttemptTracer
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
-from statemachine.store.tables import open_environment
+from statemachine.store.tables import MAP_SIZE_BYTES
 from tests.support.node.direct_log import DirectLog
+from tests.support.statemachine.driver import scratch_environment
 
 T = TypeVar("T")
 WAIT_S = 10.0
 CONFIG = NodeConfig(node="n1", http="127.0.0.1:8101", raft="127.0.0.1:7101", reconcile_every_s=0.5)
+START_MS = 1_796_001_000_100
+"""2026-11-30T01:10:00.100Z. Intervals are aligned to the epoch, so every schedule has just had its tick, and a job that
+runs every minute or hour has none during a test.
+"""
 
 
 class ShiftedClock(SystemClock):
-    """The system clock plus `ahead_s`, which simulates a process pause."""
+    """A clock that starts at START_MS and runs in real time, plus `ahead_s`, which simulates a process pause."""
 
     def __init__(self) -> None:
         self.ahead_s = 0.0
-        self._stopped: tuple[int, float] | None = None
+        self._started_s = super().boottime()
+        self._stopped_s: float | None = None
 
     def stop(self) -> None:
         """Freeze the clock, so that only `ahead_s` advances it."""
-        self._stopped = super().wall_ms(), super().boottime()
+        self._stopped_s = super().boottime()
 
     def wall_ms(self) -> int:
-        base_ms = super().wall_ms() if self._stopped is None else self._stopped[0]
-        return base_ms + round(self.ahead_s * 1000)
+        return START_MS + int((self._unshifted_s() - self._started_s) * 1000) + round(self.ahead_s * 1000)
 
     def boottime(self) -> float:
-        return (super().boottime() if self._stopped is None else self._stopped[1]) + self.ahead_s
+        return self._unshifted_s() + self.ahead_s
+
+    def _unshifted_s(self) -> float:
+        return super().boottime() if self._stopped_s is None else self._stopped_s
 
 
 @dataclass
@@ -108,7 +116,7 @@ async def idle(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 @pytest.fixture
 async def live(idle: LiveNode) -> AsyncIterator[LiveNode]:
-    """A running node on the real clock, with noop and HTTP executors."""
+    """A node that runs in real time, with noop and HTTP executors."""
     task = asyncio.create_task(idle.node.runtime.run())
     yield idle
     idle.node.runtime.stop()
@@ -125,7 +133,8 @@ async def open_node(
     tracer: AttemptTracer | None = None,
 ) -> AsyncIterator[LiveNode]:
     config.validate()
-    environment = open_environment(str(directory / "db"))
+    environment = scratch_environment(directory / "db")  # an fsync on a busy disk would stall the event loop
+    environment.set_mapsize(MAP_SIZE_BYTES)
     clock = ShiftedClock()
     log = DirectLog(environment, node=config.node)
     reader = StateReader(environment)
