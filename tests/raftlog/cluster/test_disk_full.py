@@ -50,6 +50,7 @@ def disks(tmp_path: Path) -> Iterator[dict[str, SmallDisk]]:
 async def cluster(tmp_path: Path, disks: dict[str, SmallDisk]) -> AsyncIterator[LogCluster]:
     cluster = LogCluster(tmp_path, 3)
     await cluster.start()
+    await cluster.wait_connected()  # a member that is not connected counts as having no space
     yield cluster
     await cluster.close()
 
@@ -133,7 +134,13 @@ async def test_node_with_full_disk_isolates_itself_and_recovers(
     before = [f"before {number}".encode() for number in range(20)]
     await asyncio.gather(*(cluster.clients[full].propose(command) for command in before))
     disks[full].fill(leave_bytes=FULL_BYTES)
-    await cluster.until(lambda: not cluster.clients[full].status.quorum)
+
+    def is_isolated() -> bool:
+        # A leader that has only seen the disk as low also reports no quorum, while it transfers leadership.
+        status = cluster.clients[full].status
+        return not status.quorum and all(status.peer_errors.values())
+
+    await cluster.until(is_isolated)
     await cluster.leader(among=others)
     for number in range(50):
         await cluster.clients[others[number % 2]].propose(b"%d" % number + bytes(20_000))
@@ -160,7 +167,7 @@ async def test_all_nodes_reject_clients_when_a_quorum_is_low_on_disk(
         await cluster.clients["n3"].propose(b"a client's")
     for node, client in cluster.clients.items():
         await client.propose(f"{node}'s own".encode(), lane=Lane.WORK)
-    assert await cluster.leader() == "n3", "the node with space must lead"
+    await cluster.leader(among=["n3"])  # the node with space must lead
     disks["n2"].free()
     await cluster.until(lambda: not rejects_clients(cluster.clients["n3"]))
     await cluster.clients["n3"].propose(b"a client's")

@@ -11,7 +11,7 @@ import pytest
 
 from raftlog.base.errors import LogClosed, LogError, NoQuorum, OutcomeUnknown
 from raftlog.base.interface import EVERY_NODE, Role
-from tests.support.raftlog.log_cluster import LogCluster
+from tests.support.raftlog.log_cluster import WAIT_S, LogCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -121,6 +121,8 @@ async def test_leadership_transfer_is_faster_than_an_election(cluster: LogCluste
     await load.wait_for_writes()
     gaps_s = []
     for _ in range(3):
+        await cluster.wait_connected()
+        await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in cluster.clients.values()))
         load.longest_gap_s = 0.0
         leader = await cluster.leader()
         assert await cluster.clients[leader].transfer_leadership()

@@ -13,6 +13,7 @@ import pytest
 from raftlog.ipc.client import LogClient
 from raftlog.process import database_path
 from raftlog.storage.meta import decode_value
+from tests.support.raftlog.ledger import STALL_CHUNK
 from tests.support.raftlog.log_cluster import LogCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -111,16 +112,21 @@ def receiving(cluster: LogCluster, node: str) -> list[int] | None:
     return fields
 
 
-async def test_snapshot_transfer_resumes_after_the_follower_is_killed(cluster: LogCluster) -> None:
+async def stalled_transfer(cluster: LogCluster) -> tuple[str, str]:
+    """Start a snapshot transfer that stops after STALL_CHUNK chunks. Return (leader, follower)."""
     leader, follower = await left_behind(cluster)
-    await cluster.start(follower)
+    await cluster.start(follower, stall_snapshot_from=leader)
     async with asyncio.timeout(30):
-        while (before := receiving(cluster, follower)) is None or before[4] < 10:
-            assert cluster.clients[follower].status.snapshots_received == 0, "too fast to be interrupted"
+        while (progress := receiving(cluster, follower)) is None or progress[4] < STALL_CHUNK:
             await cluster.clients[leader].read_index()
+    return leader, follower
+
+
+async def test_snapshot_transfer_resumes_after_the_follower_is_killed(cluster: LogCluster) -> None:
+    leader, follower = await stalled_transfer(cluster)
     await cluster.kill(follower)
     at_the_kill = receiving(cluster, follower)
-    assert at_the_kill is not None and at_the_kill[4] >= before[4]
+    assert at_the_kill is not None and at_the_kill[4] == STALL_CHUNK
     await cluster.start(follower)
     async with asyncio.timeout(30):
         while (after := receiving(cluster, follower)) == at_the_kill:
@@ -134,8 +140,7 @@ async def test_snapshot_transfer_resumes_after_the_follower_is_killed(cluster: L
 
 
 async def test_follower_catches_up_when_the_leader_dies_during_a_snapshot_transfer(cluster: LogCluster) -> None:
-    leader, follower = await left_behind(cluster)
-    await cluster.start(follower)
+    leader, follower = await stalled_transfer(cluster)
     await cluster.kill(leader)
     successor = await cluster.leader()
     assert successor != follower, "its log is older"

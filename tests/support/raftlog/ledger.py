@@ -13,6 +13,7 @@ from typing import Any
 import lmdb
 
 from raftlog.base.config import RaftConfig
+from raftlog.consensus.snapshot_receiver import SnapshotReceiver
 from raftlog.process import RaftProcessSettings, database_path, run_raft_process
 from raftlog.replica.disk_pressure import DiskLimits
 from raftlog.transport.auth import keyring_id_of
@@ -24,6 +25,8 @@ NAME_BYTES = 32
 """The length of the prefix that identifies a command."""
 POISON = b"poison"
 """A command that makes the state machine raise."""
+STALL_CHUNK = 10
+"""The number of chunks after which a stalled snapshot transfer stops."""
 
 
 class _Databases:
@@ -92,10 +95,12 @@ def argv(
     secret: bytes = SECRET,
     watches_disk: bool = True,
     raft: Mapping[str, int] | None = None,
+    stall_snapshot_from: str | None = None,
 ) -> list[str]:
     """Return the command line of a Raft process, which is a learner if `node` is not in `peers`.
 
-    Without `watches_disk`, it writes until a commit fails. `raft` overrides RaftConfig fields.
+    Without `watches_disk`, it writes until a commit fails. `raft` overrides RaftConfig fields. A snapshot from the node
+    `stall_snapshot_from` stops after STALL_CHUNK chunks.
     """
     arguments = {
         "data_dir": str(data_dir),
@@ -104,13 +109,27 @@ def argv(
         "secret": secret.decode(),
         "blind": not watches_disk,
         "raft": dict(raft or {}),
+        "stall_snapshot_from": stall_snapshot_from,
     }
     return [sys.executable, __file__, json.dumps(arguments)]
+
+
+def _stall_snapshots(sender: str) -> None:
+    received = SnapshotReceiver.received
+
+    def drop_late_chunks(self: SnapshotReceiver, peer: str, message: Any, commit_index: int) -> Any:
+        if peer == sender and message["chunk"] >= STALL_CHUNK:
+            return None
+        return received(self, peer, message, commit_index)
+
+    SnapshotReceiver.received = drop_late_chunks  # type: ignore[method-assign]
 
 
 def main() -> int:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(levelname)s %(message)s")
     arguments = json.loads(sys.argv[1])
+    if sender := arguments.get("stall_snapshot_from"):
+        _stall_snapshots(sender)
     settings = RaftProcessSettings(
         data_dir=Path(arguments["data_dir"]),
         node=arguments["node"],

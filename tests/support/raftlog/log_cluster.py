@@ -8,6 +8,7 @@ import os
 import signal
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
+from typing import Any
 
 from bench.harness.ports import PortBlock
 from raftlog.base.config import RaftConfig
@@ -38,16 +39,17 @@ class LogCluster:
     def data_dir(self, node: str) -> Path:
         return self.root / node
 
-    async def start(self, *nodes: str) -> None:
-        started = await asyncio.gather(*(self._started(node) for node in nodes or self.peers))
+    async def start(self, *nodes: str, **options: Any) -> None:
+        """Start these nodes, or all of them. The options are those of `ledger.argv`."""
+        started = await asyncio.gather(*(self._started(node, **options) for node in nodes or self.peers))
         self.clients.update(zip(nodes or self.peers, started, strict=True))
         for node in nodes or self.peers:
             self._keepalives[node] = asyncio.create_task(keep_alive(self.clients[node]))
         if not nodes:  # a new cluster accepts proposals only once it is founded
             await self.until(lambda: all(client.status.cluster_id for client in started))
 
-    async def _started(self, node: str) -> LogClient:
-        argv = ledger.argv(self.data_dir(node), node, self.peers, raft=self.raft)
+    async def _started(self, node: str, **options: Any) -> LogClient:
+        argv = ledger.argv(self.data_dir(node), node, self.peers, raft=self.raft, **options)
         return await start_raft_process(argv, self.data_dir(node), RaftConfig())
 
     async def kill(self, node: str) -> None:
@@ -104,15 +106,22 @@ class LogCluster:
                 notified.clear()
                 await notified.wait()
 
+    async def wait_connected(self) -> None:
+        """Wait until every node is connected to every other. Until then, a restarted node does not vote."""
+        await self.until(lambda: not any(any(client.status.peer_errors.values()) for client in self.clients.values()))
+
     async def wait_converged(self) -> None:
         """Wait until all running nodes have the same applied index, and assert that their states match."""
         await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in self.clients.values()))
         ledgers = [ledger.Ledger(self.data_dir(node)) for node in self.clients]
         try:
             async with asyncio.timeout(WAIT_S):
-                while len({opened.summary()[0] for opened in ledgers}) > 1:
+                while True:
+                    summaries = {opened.summary() for opened in ledgers}  # read once: a write may be in flight
+                    if len({applied_index for applied_index, *_ in summaries}) == 1:
+                        break
                     await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in self.clients.values()))
-            assert len({opened.summary() for opened in ledgers}) == 1
+            assert len(summaries) == 1
         finally:
             for opened in ledgers:
                 opened.close()
