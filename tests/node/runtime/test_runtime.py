@@ -176,6 +176,7 @@ async def test_overlap_skip_records_the_overlapping_tick(live: LiveNode, sink: S
     created = await live.service.jobs.create(sink.job_request(schedule="@every 1s", overlap_policy="skip"))
     (skipped, *_) = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
     assert skipped.reason is not None and skipped.reason.startswith("overlap: ")
+    await sink.arrived.wait()
     assert len(sink.seen) == 1
     sink.may_respond.set()
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 2)

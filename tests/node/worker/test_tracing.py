@@ -6,6 +6,7 @@ import asyncio
 import logging
 import subprocess
 import sys
+import threading
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -142,6 +143,7 @@ async def test_collector_outage_delays_neither_runs_nor_shutdown(
 ) -> None:
     monkeypatch.setattr(otel_traces, "SEND_EVERY_S", 0.01)
     monkeypatch.setattr(otel_traces, "CLOSE_S", 0.2)
+    threads = set(threading.enumerate())
     tracer = open_tracer(CLOSED_ENDPOINT, node="n1", version="0")
     async with open_node(tmp_path, tracer=tracer) as live:
         task = asyncio.create_task(live.node.runtime.run())
@@ -152,6 +154,9 @@ async def test_collector_outage_delays_neither_runs_nor_shutdown(
     started_s = asyncio.get_running_loop().time()
     await asyncio.to_thread(tracer.close)
     assert asyncio.get_running_loop().time() - started_s < 2
+    for thread in set(threading.enumerate()) - threads:
+        if thread.daemon:  # the exporter, which logs each of its retries
+            await asyncio.to_thread(thread.join, 20)
     records = [record for record in caplog.records if record.name == EXPORTER_LOGGER]
     assert len(records) == 1, "once a minute"
 

@@ -25,6 +25,7 @@ Complete = Callable[..., list[str]]
 def complete(server: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Complete:
     monkeypatch.setenv("HORAE_URL", server.address)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setattr(completers, "COMPLETION_TIMEOUT_S", 30.0)
 
     def complete(*words: str) -> list[str]:
         shell = ShellComplete(main, {}, "horae", "_HORAE_COMPLETE")
