@@ -7,6 +7,7 @@ The crowd's callbacks are slow, so that they occupy slots and the queue persists
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
@@ -23,6 +24,8 @@ CREATES_PER_S = 300
 GOLDEN = 0.618034
 """The golden ratio's fractional part. Its multiples modulo 1 spread the callback durations evenly."""
 FINISH_TIMEOUT_S = 300.0
+RESOLUTION_S = 0.001
+"""Resolution of API timestamps. A shorter start delay is reported as 0."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -42,7 +45,7 @@ class Fairness:
             single = await self._create(api, f"{label}-single", "single", url=f"{url}/0", schedule="@every 1s")
             alone_ms = clock.wall_ms() + round(self.lead_s * 1000)
             await asyncio.sleep(self.lead_s + self.alone_s)
-            due_ms = (clock.wall_ms() + round((self.lead_s + self.jobs / CREATES_PER_S) * 1000)) // 1000 * 1000
+            due_ms = math.ceil(clock.wall_ms() / 1000 + self.lead_s + self.jobs / CREATES_PER_S) * 1000
             crowd = await spread(
                 range(self.jobs),
                 lambda number: self._create(
@@ -95,9 +98,10 @@ def fairness_figures(runs: list[Json], spans: Spans, crowd: int) -> Round:
         f"start delay p99 {where} (s)": percentile([start_delay_s(run) for run in found], 0.99)
         for where, found in delays.items()
     }
+    baseline_s = max(figures["start delay p99 alone (s)"], RESOLUTION_S)
     return {
         **figures,
-        "beside to alone": figures["start delay p99 beside the crowd (s)"] / figures["start delay p99 alone (s)"],
+        "beside to alone": figures["start delay p99 beside the crowd (s)"] / baseline_s,
         "runs beside the crowd": len(beside),
         "the crowd's runs per s": crowd / (spans.crowd_until_s - spans.crowd_from_s),
     }

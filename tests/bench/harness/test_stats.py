@@ -137,3 +137,9 @@ def test_fairness_compares_start_delay_with_and_without_the_crowd() -> None:
     assert figures["start delay p99 beside the crowd (s)"] == pytest.approx(0.02)
     assert figures["beside to alone"] == pytest.approx(2)
     assert (figures["runs beside the crowd"], figures["the crowd's runs per s"]) == (10, 100)
+
+
+def test_fairness_ratio_is_defined_if_the_baseline_delay_is_zero() -> None:
+    runs = [run(1.0, due=1), run(30.02, due=30)]
+    figures = fairness_figures(runs, Spans(DUE_S, DUE_S + 20, DUE_S + 30, DUE_S + 40), 1000)
+    assert figures["beside to alone"] == pytest.approx(20, rel=0.01)
