@@ -15,14 +15,14 @@ def test_ports_are_distinct_and_below_the_ephemeral_range() -> None:
     block.release()
 
 
-def use_blocks(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
-    """Use a private port range, so that tests running in parallel cannot take these blocks."""
-    monkeypatch.setattr(bench.harness.ports, "PORT_FIRST", PORT_LAST)
-    monkeypatch.setattr(bench.harness.ports, "PORT_LAST", PORT_LAST + count * BLOCK)
+def use_blocks(monkeypatch: pytest.MonkeyPatch, blocks: range) -> None:
+    """Use blocks above the normal range. Tests may run in parallel, so each needs its own."""
+    monkeypatch.setattr(bench.harness.ports, "PORT_FIRST", PORT_LAST + blocks.start * BLOCK)
+    monkeypatch.setattr(bench.harness.ports, "PORT_LAST", PORT_LAST + blocks.stop * BLOCK)
 
 
 def test_reserved_ports_are_exclusive_without_a_listener(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_blocks(monkeypatch, 2)
+    use_blocks(monkeypatch, range(2))
     item, other = PortBlock(6), PortBlock(6)
     assert not set(item.ports) & set(other.ports)
     with pytest.raises(OSError, match="no block with 6 free ports"):
@@ -35,7 +35,7 @@ def test_reserved_ports_are_exclusive_without_a_listener(monkeypatch: pytest.Mon
 
 
 def test_port_in_use_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_blocks(monkeypatch, 1)
+    use_blocks(monkeypatch, range(2, 3))
     first = PortBlock(1)
     first.release()
     with socket.create_server(("127.0.0.1", first.ports[0])):
