@@ -159,7 +159,7 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
         "--name",
         "lasting",
         "--schedule",
-        "@every 1d",
+        "@every 365d",
         "--run-on",
         f"is={leader}",
         "--command",
@@ -169,7 +169,7 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
     )
     run_id = json.loads(binary.horae("job", "run", "lasting"))["run_id"]
     binary.wait_until("the command is running", lambda: state_of(binary, run_id) == "running")
-    assert any(LONG_COMMAND in line for _, line in processes())
+    binary.wait_until("its process exists", lambda: any(LONG_COMMAND in line for _, line in processes()))
     binary.kill(leader)
     killed_at_s = time.time()
     binary.wait_until(f"the processes of {leader} have exited", lambda: not of_node(binary, leader))
@@ -194,8 +194,10 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
 
 
 def test_demo_runs_without_python(binary: Binary) -> None:
-    shown = binary.horae("demo", "--duration", "4")
-    assert re.search(r"hello +succeeded  on n[123]", shown)
+    binary.run('exec "$0" demo')
+    output, success = binary.folder / f"{RUN}.log", re.compile(rb"hello +succeeded  on n[123]")
+    binary.wait_until("a run is shown", lambda: success.search(output.read_bytes()) is not None)
+    binary.stop()
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
 
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client, Refused
-from tests.support.cluster.conditions import until
+from tests.support.cluster.conditions import until, wait_balanced
 
 
-async def test_leader_can_be_drained_and_undrained(cluster: LocalCluster) -> None:
+async def test_leader_can_be_drained_and_undrained(cluster: LocalCluster, api: Api) -> None:
     async with Client(",".join(cluster.urls.values())) as client:
-        await until("buckets are spread", lambda: all_nodes_own_buckets(client), 30)
         leader = (await client.cluster())["leader"]
         node = await client.drain(node=leader)
         assert (node["draining"], node["buckets"]) == (True, 0)
@@ -28,11 +28,7 @@ async def test_leader_can_be_drained_and_undrained(cluster: LocalCluster) -> Non
             raise AssertionError("the last working node was drained")
         for name in (leader, others[0]):
             assert not (await client.drain(node=name, undo=True))["draining"]
-        await until("buckets are spread again", lambda: all_nodes_own_buckets(client), 30)
-
-
-async def all_nodes_own_buckets(client: Client) -> bool:
-    return all(node["buckets"] for node in (await client.cluster())["nodes"])
+        await wait_balanced(api)
 
 
 async def has_runs(client: Client, job_id: str) -> bool:

@@ -125,6 +125,7 @@ async def replace_member(cluster: LocalCluster, old: str, new: str) -> None:
 
 async def check_every_tick(api: Api, sink: Sink, job: Json, end_s: int) -> None:
     """Check that each tick before `end_s` has exactly one run, which reached the target and succeeded."""
+    await until("the last tick fires", lambda: runs_of(api, job["job_id"], f"&from={api_time(end_s - 1)}"), PATIENCE_S)
     runs = await final_runs_of(api, job["job_id"], f"&to={api_time(end_s)}", timeout_s=PATIENCE_S)
     expected = [api_time(second) for second in range(round(unix_s(job["next_run_at"])), end_s)]
     assert [(run["due_at"], run["state"]) for run in runs] == [(due_at, "succeeded") for due_at in expected]

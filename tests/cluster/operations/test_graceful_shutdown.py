@@ -21,11 +21,13 @@ from tests.support.cluster.conditions import (
     runs_of,
     sleep_until,
     until,
+    wait_balanced,
 )
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 SHUTDOWN_S = 10.0
-JOBS = 24
+JOBS = 32
+"""Jobs of each kind. The chance that a given node runs none of them is 2 in a million."""
 
 
 @pytest.fixture
@@ -36,6 +38,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_graceful_shutdown_loses_no_run(cluster: LocalCluster, api: Api, sink: Sink, role: str) -> None:
+    await wait_balanced(api)
     leader = await leader_of(api)
     stopping = leader if role == "leader" else follower_of(cluster, leader)
     release = asyncio.Event()
@@ -49,11 +52,10 @@ async def test_graceful_shutdown_loses_no_run(cluster: LocalCluster, api: Api, s
         return 200
 
     sink.respond = respond
-    due_s = int(time.time()) + 4
     ticking = await create(api, "ticking", schedule="@every 1s", target={"type": "noop"})
     # Create them sequentially: IDs from one millisecond differ only in the last letter and get adjacent buckets.
-    short = [await create_once(api, f"short-{i}", due_s, sink) for i in range(JOBS)]
-    long = [await create_once(api, f"long-{i}", due_s, sink) for i in range(JOBS)]
+    short = [await create_once(api, f"short-{i}", sink) for i in range(JOBS)]
+    long = [await create_once(api, f"long-{i}", sink) for i in range(JOBS)]
     await sink.wait_count(2 * JOBS, 30)
     on_stopping = {job["job_id"] for job in [*short, *long] if await node_of(api, job["job_id"]) == stopping}
     assert on_stopping & {job["job_id"] for job in short}, "the stopping node runs no short job"
@@ -111,9 +113,9 @@ def job(name: str) -> Json:
     return {"name": name, "schedule": "@every 1h", "target": {"type": "noop"}}
 
 
-async def create_once(api: Api, name: str, due_s: float, sink: Sink) -> Json:
+async def create_once(api: Api, name: str, sink: Sink) -> Json:
     target = http_target(f"{sink.url}/{name}")
-    return await create(api, name, run_at=api_time(due_s), timeout_s=60, target=target)
+    return await create(api, name, run_at=api_time(time.time()), timeout_s=60, target=target)
 
 
 async def node_of(api: Api, job_id: str) -> str:

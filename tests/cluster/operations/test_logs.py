@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestServer
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
-from tests.support.cluster.conditions import create, follower_of, http_target, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, create, follower_of, http_target, until
 
 
 class StreamingTarget:
@@ -47,7 +47,7 @@ async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
 ) -> None:
     """After the killed node restarts, its part of the log is readable from every node."""
     job = await create(
-        api, "streams", schedule="@every 1h", target=http_target(target.url), backoff_base_s=1, lease_s=10
+        api, "streams", schedule=RARE_SCHEDULE, target=http_target(target.url), backoff_base_s=1, lease_s=10
     )
     run = await api.call("POST", f"/v1/jobs/{job['job_id']}:run", json={})
 
@@ -81,4 +81,4 @@ async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
 
 
 async def has_live_log(cluster: LocalCluster, name: str) -> bool:
-    return any((cluster.places[name].data_dir / "logs" / "live").glob("*.head"))
+    return any(file.stat().st_size for file in (cluster.places[name].data_dir / "logs" / "live").glob("*.head"))

@@ -60,7 +60,7 @@ async def test_recover_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_
     shutil.rmtree(cluster.places[lost[1]].data_dir)
     cluster.start(lost[1], flags=["--bootstrap"])
     await cluster.wait_ready(lost[1])
-    await docs_shell.run(add, tmp_path, url)
+    await docs_shell.run(f"set -e\n{add}", tmp_path, url)
     assert len(sink.requests) == calls_before, "a recovered cluster is paused"
     assert "beat-0" in await docs_shell.run(resume, tmp_path, url)
     resumed_s = int(time.time())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 from collections.abc import AsyncIterator
@@ -21,8 +22,8 @@ CREATE, RESTART, QUORUM, DRAIN, UNDO = (
 )
 SCRIPT = """#!/bin/sh
 cd "$(dirname "$0")"
-echo $HORAE_ATTEMPT >> starts
 trap 'sleep 0.3; echo cleaned up; exit 1' TERM
+echo $HORAE_ATTEMPT >> starts
 for step in 1 2 3; do
   until [ -e step-$step ]; do sleep 0.05; done
   echo "step $step $KEY"
@@ -48,14 +49,14 @@ async def running(api: Api, job_id: str, attempt: int = 1) -> Json:
     return await until(f"attempt {attempt} is running", poll, 30)
 
 
+async def wait_created(file: Path) -> None:
+    await until(f"the command creates {file.name}", lambda: asyncio.to_thread(file.exists), 30)
+
+
 async def advance(folder: Path, step: int) -> None:
     """Let the command print its next line."""
-
-    async def is_done() -> bool:
-        return (folder / f"done-{step}").exists()
-
     (folder / f"step-{step}").touch()
-    await until(f"step {step} is done", is_done, 30)
+    await wait_created(folder / f"done-{step}")
 
 
 async def log_of(api: Api, run: Json, attempt: int = 1) -> str:
@@ -70,6 +71,7 @@ async def test_command_survives_restarts_and_a_quorum_loss(cluster: LocalCluster
         job = await create(api, "export", schedule="@every 30d", timeout_s=3600, max_retries=0, target=target)
         await client.run_job(job["job_id"])
     run = await running(api, job["job_id"])
+    await wait_created(tmp_path / "starts")  # A run is `running` before its process exists.
     holder, url = run["node"], cluster.urls[run["node"]]
 
     async def has_lines(count: int) -> bool:
@@ -104,6 +106,7 @@ async def test_drain_deadline_stops_a_command_gracefully(cluster: LocalCluster, 
     await docs_shell.run(f"set -e\n{CREATE}", tmp_path, url)
     [job] = await api.pages("/v1/jobs?limit=10")
     first = await running(api, job["job_id"])
+    await wait_created(tmp_path / "starts")  # The command handles SIGTERM from now on.
     await docs_shell.run(DRAIN, tmp_path, url, NODE=first["node"], DEADLINE="1s")
 
     [run] = await runs_of(api, job["job_id"])

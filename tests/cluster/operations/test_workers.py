@@ -9,7 +9,7 @@ import pytest
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
-from tests.support.cluster.conditions import create, final_runs_of, http_target, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 SLOTS = 2
@@ -27,8 +27,8 @@ async def test_worker_executes_runs_and_its_failure_causes_no_election(
 ) -> None:
     """Start more runs than the members have slots, so that the worker must execute some."""
     [worker] = [name for name in cluster.places if name.startswith("w")]
-    before = await until("the buckets are assigned", lambda: assigned(api), 20)
-    nodes = {node["node"]: node for node in before["nodes"]}
+    status = await until("the buckets are assigned", lambda: assigned(api), 20)
+    nodes = {node["node"]: node for node in status["nodes"]}
     assert (nodes[worker]["role"], nodes[worker]["live"], nodes[worker]["buckets"]) == ("worker", True, 0)
 
     killed = False
@@ -42,12 +42,13 @@ async def test_worker_executes_runs_and_its_failure_causes_no_election(
 
     sink.respond = hang_until_killed
     job = await create(
-        api, "parallel", schedule="@every 1d", timeout_s=120, lease_s=10, target=http_target(f"{sink.url}/hang")
+        api, "parallel", schedule=RARE_SCHEDULE, timeout_s=120, lease_s=10, target=http_target(f"{sink.url}/hang")
     )
     for number in range(RUNS):
         await api.call("POST", f"/v1/jobs/{job['job_id']}:run", node=worker, json={"args": number})
     await until("all slots are taken", lambda: all_slots_used(api, job, len(cluster.places) * SLOTS), 30)
 
+    before = await api.call("GET", "/v1/cluster")
     await cluster.kill(worker)
     killed = True
     runs = await until("all runs finish", lambda: all_finished(api, job), 60)
