@@ -208,6 +208,8 @@ class LiveCluster:
             "FAKETIME_TIMESTAMP_FILE": str(self._clock_file(name)),
             "FAKETIME_CACHE_DURATION": "1",
             "DONT_FAKE_MONOTONIC": "1",
+            # With this workaround on, a thread that waits for the GIL spins, and a busy node stalls for seconds.
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
             "NO_FAKE_STAT": "1",
         }
 
