@@ -19,6 +19,7 @@ from node.service.backup import Backups
 from node.service.core.base import BaseService, Dependencies
 from node.service.scheduled_backups.stores import PARTIAL, BackupStore
 from raftlog.base.interface import Lane, Role
+from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import BACKUP_MS_MAX, DETAIL_LENGTH_MAX
 from statemachine.protocol.commands import ClaimBackup, ReportBackup
 
@@ -83,6 +84,8 @@ class ScheduledBackups(BaseService):
         with self._reads.open_at(0) as (view, _):
             if not self._log.status.quorum or not view.may_claim_backup(self._node, due_ms, self._clock.wall_ms()):
                 return False
+            if is_clock_skewed(self._clock.wall_ms(), view.clock_ms()):
+                return False  # After a recovery or an outage, the backup would be dated at the last write before it.
         if self._log.status.role is Role.LEADER and len(self._log.status.members) > 1:
             await asyncio.sleep(LEADER_DELAY_S)
         try:

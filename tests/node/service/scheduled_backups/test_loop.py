@@ -15,9 +15,13 @@ from node.service.backup import check
 from node.service.cluster import Cluster
 from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
 from node.service.scheduled_backups.stores import PART_BYTES, FolderBackupStore, S3BackupStore
+from statemachine.model.limits import ALONE_RENEWALS
 from statemachine.model.records import BackupStatus
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import RenewSession
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+from tests.support.statemachine.driver import open_session
 
 YEAR_S = 365 * 86_400
 """An interval so long that the real clock does not end it during a test."""
@@ -47,6 +51,18 @@ async def test_one_node_takes_each_intervals_backup(idle: LiveNode, tmp_path: Pa
     assert check(file).applied_index > 0 and file.stat().st_mode & 0o077 == 0
     status = status_of(idle)
     assert (status.last_node, status.last_location, status.last_bytes) == ("n1", str(file), file.stat().st_size)
+
+
+async def test_backup_waits_for_the_cluster_clock_after_a_recovery(idle: LiveNode, tmp_path: Path) -> None:
+    now_ms, backups = idle.clock.wall_ms(), backups_of(idle, "n1", tmp_path / "backups")
+    idle.log.apply([encode_command(open_session("n1", 1, now_ms=now_ms - 3_600_000, slots=1, ahead=1))])
+    assert await backups.step()
+    assert status_of(idle) == BackupStatus()
+    for renewal in range(1, ALONE_RENEWALS + 2):
+        renew = RenewSession(now_ms=idle.clock.wall_ms(), node="n1", incarnation=1, renewal=renewal)
+        idle.log.apply([encode_command(renew)])
+    assert await backups.step()
+    assert (status_of(idle).last_success_ms or 0) >= now_ms
 
 
 async def test_failure_is_recorded_until_another_node_succeeds(idle: LiveNode, tmp_path: Path) -> None:
