@@ -172,7 +172,8 @@ async def list_dead(
 async def cancel(api: Scheduler, run_id: str, body: CancelBody, _key: IdempotencyKey) -> web.Response:
     """Cancel a run.
 
-    `effective` is true once the attempt is known to have stopped. The request is safe to retry.
+    A successful response means that the run will end as `cancelled` and will not be retried. `effective` is false if
+    its attempt has not stopped within a few seconds, for example during `kill_grace_s`. The request is safe to retry.
     """
     return json_response(render.run_cancelled(await api.runs.cancel(run_id, reason=checked_reason(body.reason))))
 

@@ -153,7 +153,7 @@ function actions(run, changed) {
       reason: "Reason (optional, visible to other users)",
       act: async (reason) => {
         const response = await write("POST", runPath(run.run_id, ":cancel"), reason ? { reason } : {});
-        toast(response.effective ? "Cancelled." : "Cancellation requested. The node has not yet confirmed it.");
+        toast(response.effective ? "Cancelled." : response.detail);
         await changed();
       },
     }),

@@ -159,7 +159,12 @@ def _attempt(record: Attempt) -> Json:
 
 
 def run_cancelled(cancelled: RunCancelled) -> Json:
-    return run(cancelled.run) | {"effective": cancelled.effective}
+    stopping = (
+        f"The cancellation is accepted. The run ends when node {cancelled.run.node} has stopped its attempt, which can "
+        "take the job's kill_grace_s, or its lease_s if the node is down."
+    )
+    detail = "The run is cancelled." if cancelled.effective else stopping
+    return run(cancelled.run) | {"effective": cancelled.effective, "detail": detail}
 
 
 def heartbeat(run_id: str, beat: Heartbeat) -> Json:

@@ -239,7 +239,8 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
 class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):
     """A run that is cancelled or is being cancelled."""
 
-    effective: Annotated[bool, doc("True if the attempt is known to have stopped.")]
+    effective: Annotated[bool, doc("True once the run has ended. If false, it is still certain to end cancelled.")]
+    detail: Annotated[str, doc("The progress of the cancellation, as a sentence.")]
 
 
 class RunPageResponse(PageResponse[RunResponse], frozen=True, kw_only=True):

@@ -127,7 +127,8 @@ def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
 def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> None:
     """Cancel an unfinished run.
 
-    A running attempt is killed, and the run is not retried.
+    A running attempt is stopped, and the run is not retried. A command or container gets its job's --kill-grace to
+    exit, so it may still be running when this command returns.
 
     \b
     Example:
@@ -301,7 +302,7 @@ def _extended(run: Json) -> str:
 def _cancelled(run: Json) -> str:
     if run["effective"]:
         return _state(run)
-    return f"run {run['run_id']} will be cancelled; node {run['node']} has not yet confirmed that the attempt stopped"
+    return f"run {run['run_id']} is being cancelled. {run['detail']}"
 
 
 def _run_table(page: Json, *, with_job: bool) -> str:

@@ -32,7 +32,7 @@ def test_a_run_is_cancelled(horae: Horae, server: Server) -> None:
     assert (cancelled["state"], cancelled["reason"], cancelled["effective"]) == ("cancelled", "cancelled: typo", True)
     assert horae("run", "cancel", first, "-o", "table").stdout == f"run {first} is cancelled\n"
     server.backend.start(second)
-    assert "node n1 has not yet confirmed" in horae("run", "cancel", second, "-o", "table").stdout
+    assert "accepted. The run ends when node n1 has stopped" in horae("run", "cancel", second, "-o", "table").stdout
     finished = server.backend.finish(json.loads(horae("job", "run", "beat").stdout)["run_id"])
     assert "succeeded" in horae("run", "cancel", finished, exit_code=1).stderr
 

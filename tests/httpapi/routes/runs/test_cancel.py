@@ -32,6 +32,7 @@ async def test_cancel_is_not_effective_while_the_attempt_is_running(backend: Bac
     backend.start(run_id)
     body = await (await api.post(f"/v1/runs/{run_id}:cancel")).json()
     assert (body["state"], body["effective"], body["stop"]) == ("running", False, "cancelled")
+    assert "accepted" in body["detail"] and "kill_grace_s" in body["detail"]
 
 
 @pytest.mark.parametrize("end", [Backend.finish, Backend.exhaust])
