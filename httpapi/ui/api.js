@@ -58,8 +58,8 @@ export function newIdempotencyKey() {
   return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** Send a request and return its successful response. On 401, prompt for a token and retry. */
-export async function request(method, path, { query = {}, body, headers = {}, signal } = {}) {
+/** Send a request and return its successful response. On 401, prompt for a token and retry, unless `prompt` is false. */
+export async function request(method, path, { query = {}, body, headers = {}, signal, prompt = true } = {}) {
   const options = { method, signal, cache: "no-store", credentials: "same-origin", headers: { ...headers } };
   if (body !== undefined) {
     options.headers["Content-Type"] = "application/json";
@@ -70,7 +70,7 @@ export async function request(method, path, { query = {}, body, headers = {}, si
     const response = await send(buildUrl(path, query), { ...options, headers: { ...options.headers, ...authorization() } });
     syncClock(response);
     if (response.ok) return response;
-    if (response.status === 401 && (await promptForToken(used))) continue;
+    if (response.status === 401 && prompt && (await promptForToken(used))) continue;
     throw await problemOf(response);
   }
 }

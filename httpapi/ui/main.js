@@ -1,6 +1,7 @@
 // Entry point: client-side navigation and keyboard shortcuts.
 
 import { element } from "./dom.js";
+import { refreshPause } from "./pause_banner.js";
 import { routeOf } from "./routes.js";
 import { updateSignOutButton } from "./token.js";
 import { withPrefix, withoutPrefix } from "./urls.js";
@@ -39,6 +40,7 @@ function showPage({ focus }) {
   } else {
     route.show(page);
   }
+  refreshPause();
   if (focus && !main.contains(document.activeElement)) heading.focus({ preventScroll: true });
 }
 

@@ -2,6 +2,7 @@
 
 import { element, svg } from "./dom.js";
 import { read } from "./api.js";
+import { showPause } from "./pause_banner.js";
 import { showPolled } from "./polling.js";
 import { badge } from "./states.js";
 import { row, table } from "./table.js";
@@ -27,6 +28,7 @@ export function showCluster(page) {
 }
 
 function render(cluster) {
+  showPause(cluster.pause);
   const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
   const nodes = table("Nodes", COLUMNS);
   nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, maxIndex)));
@@ -44,7 +46,6 @@ function render(cluster) {
   return [
     cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, `This node cannot reach a quorum. Writes will fail, and the data ${age}. Start the missing nodes.`),
     ...cluster.alarms.map((alarm) => element("p", { class: "notice failure", role: "alert" }, `Corruption alarm: node ${alarm.node} ${alarm.rebuilt ? "has rebuilt" : "is rebuilding"} its damaged database. Check its disk and memory, then run `, element("code", {}, `horae cluster alarm clear ${alarm.node}`), ".")),
-    cluster.pause ? element("p", { class: "notice failure", role: "alert" }, `The cluster is paused, so no job runs${cluster.pause.reason ? `: ${cluster.pause.reason}` : ""}. To resume it, run `, element("code", {}, "horae cluster resume"), ".") : null,
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
   ].filter(Boolean);

@@ -31,6 +31,7 @@ export function promptForToken(rejected) {
   pendingPrompt ??= showDialog(rejected !== null).finally(() => {
     pendingPrompt = null;
     updateSignOutButton();
+    if (token() !== rejected) document.dispatchEvent(new Event("signed-in"));
   });
   return pendingPrompt;
 }

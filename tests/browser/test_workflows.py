@@ -163,6 +163,17 @@ def test_pause_filter_by_state_and_resume(screen: Screen, node: NodeProcess) -> 
     assert node.call("GET", f"/v1/jobs/{job_id}")["state"] == "active"
 
 
+def test_cluster_pause_is_shown_outside_the_cluster_page(screen: Screen, node: NodeProcess) -> None:
+    node.call("POST", "/v1/cluster:pause", {"reason": "database maintenance"})
+    try:
+        screen.open("/ui/dead")
+        screen.see("database maintenance", "#pause")
+    finally:
+        node.call("POST", "/v1/cluster:resume", {})
+    screen.press("Jobs")
+    screen.until("the banner is hidden", "return !document.getElementById('pause').checkVisibility()")
+
+
 def test_delete_job_requires_confirmation(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("goes")
     screen.open(f"/ui/jobs/{job_id}")

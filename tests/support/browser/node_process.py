@@ -61,7 +61,7 @@ class NodeProcess:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
         with urllib.request.urlopen(request, timeout=30) as response:
-            return json.load(response)
+            return json.loads(response.read() or "null")
 
     def create(self, name: str, **fields: Any) -> str:
         """Create a job and return its ID. By default it is a no-op for leap days; `fields` override that."""
