@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from horae.cli.support.config_file import load_settings, print_settings
-from horae.cli.support.options import parse_tags, setting, target_options
+from horae.cli.support.options import NumberRange, parse_tags, setting, target_options
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
@@ -195,7 +195,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting(
     "--shutdown-timeout",
-    type=click.FloatRange(0),
+    type=NumberRange(0),
     default=SHUTDOWN_TIMEOUT_S_DEFAULT,
     help="Seconds that HTTP calls in progress get to finish at shutdown. The rest are redelivered.",
 )
@@ -207,7 +207,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting(
     "--keep-days",
-    type=click.FloatRange(0, 3650),
+    type=NumberRange(0, 3650),
     default=RUNS_KEEP_DAYS_DEFAULT,
     help="Days to keep run history unless the job or team overrides it. Use the same value on every node.",
 )

@@ -10,6 +10,7 @@ from horae.cli.support.api import call
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
+from horae.cli.support.options import Number
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
@@ -38,7 +39,7 @@ class Days(click.ParamType[float | None]):
     name = "DAYS|none"
 
     def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> float | None:
-        return None if value is None or value == "none" else click.FLOAT.convert(value, parameter, context)
+        return None if value is None or value == "none" else Number().convert(value, parameter, context)
 
 
 class JsonObject(click.ParamType[Any]):

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TextIO, get_args
 
 import click
 
-from horae.cli.support.options import parse_tags
+from horae.cli.support.options import Number, parse_tags
 
 Json = dict[str, Any]
 
@@ -82,7 +82,7 @@ class Flag(NamedTuple):
         pair = "'NAME: VALUE'" if self.path == "target.headers" else "NAME=VALUE"
         return click.Option(
             [self.name],
-            type={"integer": int, "number": float, "secret": click.File("r")}.get(kind, str),
+            type={"integer": int, "number": Number(), "secret": click.File("r")}.get(kind, str),
             multiple=kind in ("array", "object"),
             metavar=pair if kind == "object" else None,
             help=help_text,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
@@ -10,6 +11,20 @@ import click
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
+
+
+class Number(click.types.FloatParamType):
+    """A float other than nan and inf, which pass range checks and cannot be sent as JSON."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        number = super().convert(value, param, ctx)
+        if not math.isfinite(number):
+            self.fail(f"{value!r} is not a finite number.", param, ctx)
+        return number
+
+
+class NumberRange(click.FloatRange, Number):
+    """A finite float in a range."""
 
 
 def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Command]:
