@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from bench.harness.local_cluster import ENTRY
 from chaos.live.node import LiveNode
-from chaos.live.plan import PlannedFault
+from chaos.live.plan import FaultFailed, PlannedFault
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -34,8 +34,7 @@ async def lose_majority(cluster: LiveCluster, planned: PlannedFault, rng: random
     The survivor is the node with the most up-to-date log. It has every acknowledged write, so no guarantee is relaxed.
     """
     if not await cluster.wait_ready(READY_S):
-        yield "skipped: not all nodes were ready"
-        return
+        raise FaultFailed("not all nodes were ready")
     yield f"{await _uninterrupted(_recover(cluster))} survived"
 
 
@@ -67,8 +66,7 @@ async def defrag(cluster: LiveCluster, planned: PlannedFault, rng: random.Random
     """Kill a node, defragment it and restart it. If the fault's `variant` is set, kill the command at a random time."""
     node, kill_after_s = rng.choice(list(cluster.nodes.values())), rng.uniform(0, INTERRUPT_S_MAX)
     if not await cluster.wait_ready(READY_S):
-        yield "skipped: not all nodes were ready"
-        return
+        raise FaultFailed("not all nodes were ready")
     try:
         await _kill([node])
         with suppress(TimeoutError):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.history.events import Operation
 from chaos.live.node import LiveNode
-from chaos.live.plan import PlannedFault
+from chaos.live.plan import FaultFailed, PlannedFault
 from chaos.workload.requests import NodeUnreachable
 from node.interface import HoraeError
 
@@ -31,8 +31,7 @@ async def long_restart(cluster: LiveCluster, planned: PlannedFault, rng: random.
     """Restart the node that runs a command, with SIGTERM or, if the fault's `variant` is set, SIGKILL."""
     async with long_command(cluster, planned) as holder:
         if holder is None:
-            yield "skipped: the command did not start"
-            return
+            raise FaultFailed("the command did not start")
         cluster.expect_exit(holder.name, EXIT_EXPECTED_S)
         holder.kill() if planned.variant else holder.terminate()
         await holder.wait_down()
@@ -44,8 +43,7 @@ async def long_outage(cluster: LiveCluster, planned: PlannedFault, rng: random.R
     """Suspend every node except the one that runs a command, so that there is no quorum."""
     async with long_command(cluster, planned) as holder:
         if holder is None:
-            yield "skipped: the command did not start"
-            return
+            raise FaultFailed("the command did not start")
         others = [node for node in cluster.nodes.values() if node is not holder]
         for node in others:
             node.pause("both")

@@ -1,6 +1,7 @@
 """The nemeses of a live run.
 
 Each is an async context manager that injects its fault on entry, yields a description, and heals the fault on exit.
+It raises FaultFailed if its action does not succeed.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import contextlib
 import os
 import random
 import shutil
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING
@@ -21,7 +23,7 @@ from chaos.live.long_jobs import long_outage, long_restart
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.next_build import make_next_build
 from chaos.live.node import LiveNode
-from chaos.live.plan import EXCLUSIVE, PlannedFault
+from chaos.live.plan import EXCLUSIVE, SERIAL, FaultFailed, PlannedFault
 from chaos.live.rotation import rotate_secret
 from chaos.live.supervisor import kill_supervisor
 
@@ -36,6 +38,9 @@ REJOIN_S = 60.0
 RETRY_S = 0.5
 EXIT_EXPECTED_S = 5.0
 """Time after a kill or a full disk during which a node's exit is expected."""
+AFTERMATH_S = 15.0
+"""Time after a fault during which it explains the failure of another nemesis."""
+TRANSFER_FAILURES_MAX = 2
 
 
 class Nemeses:
@@ -43,10 +48,12 @@ class Nemeses:
 
     def __init__(self, cluster: LiveCluster, schedule: Iterable[PlannedFault], seed: int) -> None:
         self.injected: list[Fault] = []
+        self.outcomes = Counter[str]()
+        """The number of faults by kind. Those that failed or were interrupted are counted separately."""
         self._cluster = cluster
         self._schedule = list(schedule)
         self._seed = seed
-        self._active: set[asyncio.Task[None]] = set()
+        self._active: dict[asyncio.Task[None], str] = {}
 
     async def run(self, until_s: float) -> None:
         """Inject the scheduled faults until run time `until_s`, then heal those still active."""
@@ -64,17 +71,17 @@ class Nemeses:
 
     async def _start_fault(self, planned: PlannedFault) -> None:
         allowed = 0 if planned.kind in EXCLUSIVE else CONCURRENT_MAX - 1
-        while len(self._active) > allowed:
+        while len(self._active) > allowed or (planned.kind in SERIAL and planned.kind in self._active.values()):
             await asyncio.wait(self._active, return_when=asyncio.FIRST_COMPLETED)
         if planned.kind in EXCLUSIVE:
             await self._inject(planned)
             return
         task = asyncio.create_task(self._inject(planned))
-        self._active.add(task)
+        self._active[task] = planned.kind
         task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        self._active.discard(task)
+        del self._active[task]
         if not task.cancelled() and task.exception() is not None:
             self._cluster.failed(task.exception())
 
@@ -86,12 +93,19 @@ class Nemeses:
     async def _inject(self, planned: PlannedFault) -> None:
         rng = random.Random(f"{self._seed} {planned.number}")
         from_s = self._cluster.now()
-        what = "interrupted by the end of the run"
+        what, outcome = "interrupted by the end of the run", f"{planned.kind} interrupted"
         try:
             async with NEMESES[planned.kind](self._cluster, planned, rng) as what:
+                outcome = planned.kind
                 self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
                 await asyncio.sleep(planned.lasts_s)
+        except FaultFailed as error:
+            what, outcome = f"failed: {error}", f"{planned.kind} failed"
+            self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
+            if not self._was_disturbed(planned.kind, from_s):
+                self._cluster.errors.append(f"{planned.kind} at {from_s:.1f} s, with no other fault, {what}")
         finally:
+            self.outcomes[outcome] += 1
             node = what.split()[0]
             self.injected.append(
                 Fault(
@@ -101,6 +115,13 @@ class Nemeses:
                     until_s=self._cluster.now(),
                 )
             )
+
+    def _was_disturbed(self, kind: str, from_s: float) -> bool:
+        """Return whether another fault overlapped the current one, or one of another kind has just ended."""
+        recent_s = min(from_s, self._cluster.now() - AFTERMATH_S)
+        return any(task is not asyncio.current_task() for task in self._active) or any(
+            (fault.until_s or 0.0) > (from_s if fault.kind == kind else recent_s) for fault in self.injected
+        )
 
 
 def victims_of(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> list[LiveNode]:
@@ -207,8 +228,7 @@ async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
     """
     node = rng.choice(list(cluster.nodes.values()))
     if not await cluster.wait_ready(READY_S):
-        yield "skipped: not all nodes were ready"
-        return
+        raise FaultFailed("not all nodes were ready")
     target = cluster.applied_max()
     node.wanted.clear()
     node.kill()
@@ -228,8 +248,7 @@ async def corrupt(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     """Flip bits in a running node's data file, or truncate it, until the node notices. It must then rebuild itself."""
     [node] = victims_of(cluster, planned, rng)[:1]
     if not await cluster.wait_ready(READY_S):
-        yield "skipped: not all nodes were ready"
-        return
+        raise FaultFailed("not all nodes were ready")
     data, target, rounds = node.place.data_dir / "db" / "data.mdb", cluster.applied_max(), 0
     inode = data.stat().st_ino
     cluster.replica(node.name).wait_for_rebuild()
@@ -254,8 +273,7 @@ async def stale_disk(cluster: LiveCluster, planned: PlannedFault, rng: random.Ra
     """Put back a copy of a node's database from a few seconds ago. The node must notice and rebuild itself."""
     [node] = victims_of(cluster, planned, rng)[:1]
     if not await cluster.wait_ready(READY_S):
-        yield "skipped: not all nodes were ready"
-        return
+        raise FaultFailed("not all nodes were ready")
     database, copy = node.place.data_dir / "db", cluster.root / f"stale-{planned.number}"
     node.pause()
     try:
@@ -408,21 +426,26 @@ async def reset(cluster: LiveCluster, planned: PlannedFault, rng: random.Random)
 @asynccontextmanager
 async def transfer(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Request leadership transfers repeatedly, through random nodes."""
-    transferring = asyncio.create_task(_transferring(cluster, planned, rng))
+    results: list[bool] = []
+    transferring = asyncio.create_task(_transferring(cluster, planned, rng, results))
     try:
         yield f"every {planned.amount:g} s for {planned.lasts_s:.1f} s"
     finally:
         transferring.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await transferring
+    if len(results) > TRANSFER_FAILURES_MAX and not any(results):
+        raise FaultFailed(f"none of {len(results)} requests succeeded")
 
 
-async def _transferring(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> None:
+async def _transferring(cluster: LiveCluster, planned: PlannedFault, rng: random.Random, results: list[bool]) -> None:
     names = list(cluster.nodes)
     while True:
         via, to = rng.choice(names), rng.choice(names) if planned.variant else None
-        if await cluster.admin_request(via, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to}):
-            cluster.transfers += 1
+        results.append(
+            await cluster.admin_request(via, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to})
+        )
+        cluster.transfers += results[-1]
         await asyncio.sleep(planned.amount)
 
 
@@ -436,15 +459,18 @@ async def members(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     [node] = victims_of(cluster, planned, rng)[:1]
     names, path = list(cluster.nodes), "/v1/cluster/members"
     removed = await cluster.admin_request(rng.choice(names), "DELETE", f"{path}?node={node.name}")
-    yield f"{node.name} {'removed' if removed else 'possibly removed'} for {planned.lasts_s:.1f} s"
+    if removed:
+        yield f"{node.name} removed for {planned.lasts_s:.1f} s"
     until_s = cluster.now() + REJOIN_S
     while not await cluster.admin_request(
         rng.choice(names), "POST", path, {"node": node.name, "raft": node.place.raft}
     ):
         if cluster.now() > until_s:
             cluster.errors.append(f"{node.name} could not be added back as a member within {REJOIN_S:g} s")
-            return
+            break
         await asyncio.sleep(RETRY_S)
+    if not removed:
+        raise FaultFailed(f"the removal of {node.name} was not confirmed")
 
 
 @asynccontextmanager
@@ -452,8 +478,7 @@ async def readdress(cluster: LiveCluster, planned: PlannedFault, rng: random.Ran
     """Change the address behind a node's name. It gets new log entries only if its peers resolve the name again."""
     [node] = victims_of(cluster, planned, rng)[:1]
     if not await cluster.wait_ready(READY_S):
-        yield "skipped: not all nodes were ready"
-        return
+        raise FaultFailed("not all nodes were ready")
     async with cluster.moved(node.name) as address:
         await _wait_reached(cluster, node.name)
         yield f"{node.name} to {address}"

@@ -55,9 +55,10 @@ EXCLUSIVE = (
     "defrag",
 )
 """Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault
-would hide
-whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
+would hide whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
 """
+SERIAL = ("rotate-secret",)
+"""Faults that never overlap one of their own kind. Horae refuses a second rotation while one is running."""
 
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
 """Pause durations, chosen to fall just below and above the Raft and session timeouts."""
@@ -73,6 +74,10 @@ FIRST_S = 3.0
 """Time of the first fault, so that the cluster already has data to lose."""
 SHORT_RUN_S = 120.0
 LASTS_IN_SHORT_RUN_S = 8.0
+
+
+class FaultFailed(Exception):
+    """A nemesis could not do its work. This fails the run, unless another fault explains it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -13,14 +13,14 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from bench.harness.local_cluster import ENTRY
-from chaos.live.plan import PlannedFault
+from chaos.live.plan import FaultFailed, PlannedFault
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
 
 STEP_TIMEOUT_S = 20
-EXPECTED_ERRORS = ("is down", "Timed out", "Another rotation")
-"""Refusals that an overlapping fault explains. The next rotation continues from where this one stopped."""
+EXPECTED_ERRORS = ("is down", "Timed out")
+"""Refusals that an overlapping fault may explain. The next rotation continues from where this one stopped."""
 CLUSTER_UNAVAILABLE = 3
 
 
@@ -49,4 +49,6 @@ async def rotate_secret(cluster: LiveCluster, planned: PlannedFault, rng: random
         await process.wait()
     if process.returncode not in (0, CLUSTER_UNAVAILABLE) and not any(text in output for text in EXPECTED_ERRORS):
         cluster.errors.append(f"the key rotation failed: {output}")
-    yield f"stopped ({output.rpartition('Error: ')[2].partition('.')[0]})" if process.returncode else "finished"
+    if process.returncode:
+        raise FaultFailed(output.rpartition("Error: ")[2].partition("\n")[0])
+    yield "finished"

@@ -142,7 +142,7 @@ class LiveRun:
             history=history,
             violations=find_violations(history),
             entries=len(cluster.shared.entries),
-            faults=Counter(fault.kind for fault in history.faults),
+            faults=nemeses.outcomes,
         )
 
     async def _start_hostile_workload(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from chaos.live.long_jobs import start_command
-from chaos.live.plan import PlannedFault
+from chaos.live.plan import FaultFailed, PlannedFault
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -46,8 +46,7 @@ async def kill_supervisor(cluster: LiveCluster, planned: PlannedFault, rng: rand
     if not attempts:
         if is_created:
             cluster.errors.append(f"the command of {record.name} did not start within {READY_S:g} s")
-        yield "skipped: no command was started"
-        return
+        raise FaultFailed("no command was started")
     mark, pid, _ = attempts[0]
     node = cluster.nodes[mark.split("/")[1]]
     with contextlib.suppress(ProcessLookupError, FileNotFoundError):

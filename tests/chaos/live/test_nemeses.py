@@ -1,0 +1,67 @@
+"""The scheduling and outcomes of nemeses, tested with a fake cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from itertools import count
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from chaos.live.nemeses import NEMESES, Nemeses
+from chaos.live.plan import FaultFailed, PlannedFault
+
+
+def planned(kind: str, **fields: Any) -> PlannedFault:
+    usual = {"number": 1, "at_s": 0.0, "lasts_s": 0.0, "role": "any", "part": "both", "amount": 0.0, "variant": False}
+    return PlannedFault(kind=kind, **(usual | fields))
+
+
+def fake_cluster(**members: Any) -> Any:
+    """Return a cluster whose clock advances by a millisecond each time that it is read."""
+    ticks = count()
+    usual = {"nodes": {}, "errors": [], "now": lambda: next(ticks) / 1000, "progress": lambda line: None}
+    return SimpleNamespace(**(usual | members))
+
+
+async def inject(cluster: Any, *kinds: str) -> Nemeses:
+    nemeses = Nemeses(cluster, (), seed=1)
+    for kind in kinds:
+        await nemeses._start_fault(planned(kind))
+    await asyncio.gather(*nemeses._active)
+    return nemeses
+
+
+async def test_rotations_do_not_overlap(monkeypatch: pytest.MonkeyPatch) -> None:
+    lock = asyncio.Lock()
+
+    @asynccontextmanager
+    async def rotate(*_: object) -> AsyncIterator[str]:
+        if lock.locked():
+            raise FaultFailed("Another rotation is running")
+        async with lock:
+            yield "finished"
+
+    monkeypatch.setitem(NEMESES, "rotate-secret", rotate)
+    assert (await inject(fake_cluster(), *["rotate-secret"] * 3)).outcomes == {"rotate-secret": 3}
+
+
+@pytest.mark.parametrize(("before", "errors"), [((), 1), (("rotate-secret",), 2), (("kill",), 0), (("wipe",), 0)])
+async def test_failed_nemesis_fails_the_run_unless_another_fault_explains_it(
+    monkeypatch: pytest.MonkeyPatch, before: tuple[str, ...], errors: int
+) -> None:
+    @asynccontextmanager
+    async def nemesis(cluster: object, fault: PlannedFault, rng: object) -> AsyncIterator[str]:
+        if fault.kind == "rotate-secret":
+            raise FaultFailed("Timed out")
+        yield "n1"
+
+    for kind in (*before, "rotate-secret"):
+        monkeypatch.setitem(NEMESES, kind, nemesis)
+    cluster = fake_cluster()
+    nemeses = await inject(cluster, *before, "rotate-secret")
+    assert len(cluster.errors) == errors
+    assert nemeses.outcomes["rotate-secret failed"] and not nemeses.outcomes["rotate-secret"]
