@@ -21,6 +21,8 @@ from chaos.history.queries import first_deliveries, latest_state
 from node.interface import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
+IN_FLIGHT_S = 1.0
+"""Time for the request of an attempt that has started to reach its target."""
 
 
 def cancels_are_durable(history: History) -> Iterator[Violation]:
@@ -96,6 +98,19 @@ def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
         if call.at_s < _next_change_s(history, change):
             message = f"run {run.run_id} started at {call.at_s:.3f}, after its job was paused at {change.ended_s:.3f}"
             yield Violation("effective-changes", message)
+
+
+def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
+    """Check that no attempt starts between an effective pause of the cluster and the next request to resume it."""
+    resumes_s = [op.invoked_s for op in history.operations if op.kind == "resume_cluster"]
+    for pause in history.operations:
+        if pause.kind != "pause_cluster" or pause.result != "ok":
+            continue
+        until_s = min((at_s for at_s in resumes_s if at_s > pause.invoked_s), default=history.end_s)
+        for call in history.calls:
+            if pause.ended_s + IN_FLIGHT_S < call.at_s < until_s:
+                message = f"run {call.run_id} started at {call.at_s:.3f}, after the pause at {pause.ended_s:.3f}"
+                yield Violation("effective-changes", message)
 
 
 def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:

@@ -221,6 +221,9 @@ CHECKS: tuple[Check, ...] = (
     Check("effective-changes", operations.deleted_jobs_start_nothing, _operations("delete"), "deletes"),
     Check("effective-changes", operations.old_definitions_start_nothing, _operations(*operations.CHANGES), "changes"),
     Check("effective-changes", operations.paused_jobs_start_no_ticks, _operations("pause"), "pauses"),
+    Check(
+        "effective-changes", operations.paused_cluster_starts_nothing, _operations("pause_cluster"), "cluster pauses"
+    ),
     Check("effective-changes", backfills.cancelled_backfills_stop, _entries(BackfillCancelled), "cancelled backfills"),
     Check("effective-changes", job_end.failing_jobs_auto_pause, _entries(JobAutoChanged), "automatic job changes"),
     Check("lease-safety", cluster.ended_sessions_start_nothing, _entries(SessionEnded), "ended sessions"),

@@ -34,7 +34,7 @@ OperationKind = Literal[
     "plan",  # a backfill dry run
     "backfill", "cancel_backfill", "redrive",
     "redrive_dead",  # all dead runs of a job
-    "complete", "heartbeat",
+    "complete", "heartbeat", "pause_cluster", "resume_cluster",
     "repeat",  # the same create with the same idempotency key
     "misuse",  # a different create with a used key
     "excess",  # a create that exceeds a limit

@@ -291,6 +291,11 @@ class LiveCluster:
         named = {None if status is None else status["leader"] for status in self._statuses.values()}
         return len(self._statuses) == len(self.nodes) and len(named) == 1 and None not in named
 
+    @property
+    def next_build(self) -> Mapping[str, str]:
+        """The environment variables of the next build, or none if no node has been upgraded."""
+        return next((node.build for node in self.nodes.values() if node.build), {})
+
     def applied(self, name: str) -> int:
         """Return the applied index on the node's disk, or 0 if it has no state."""
         reader = self._replicas[name].state()
@@ -321,6 +326,14 @@ class LiveCluster:
     async def wait_applied(self, name: str, index: int, timeout_s: float) -> bool:
         async def there() -> bool:
             return self.applied(name) >= index
+
+        return await self._until(there, timeout_s)
+
+    async def wait_version(self, version: int, timeout_s: float) -> bool:
+        """Wait until every node reports this cluster version. Returns False on timeout."""
+
+        async def there() -> bool:
+            return {status and status["cluster_version"] for status in self._statuses.values()} == {version}
 
         return await self._until(there, timeout_s)
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import random
 import sys
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from bench.harness.local_cluster import ENTRY
 from chaos.live.node import LiveNode
@@ -16,6 +17,8 @@ from chaos.live.plan import FaultFailed, PlannedFault
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
+
+T = TypeVar("T")
 
 READY_S = 60.0
 RETRY_S = 0.5
@@ -35,7 +38,7 @@ async def lose_majority(cluster: LiveCluster, planned: PlannedFault, rng: random
     """
     if not await cluster.wait_ready(READY_S):
         raise FaultFailed("not all nodes were ready")
-    yield f"{await _uninterrupted(_recover(cluster))} survived"
+    yield f"{await uninterrupted(_recover(cluster))} survived"
 
 
 async def _recover(cluster: LiveCluster) -> str:
@@ -88,6 +91,7 @@ async def _offline(node: LiveNode, *arguments: str) -> Any:
     """Run `horae cluster ARGUMENTS` on a node's data directory and return its output. Cancellation kills it."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", ENTRY, "cluster", *arguments, "--data-dir", str(node.place.data_dir), "-o", "json"),
+        env={**os.environ, **node.build},
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
@@ -102,8 +106,8 @@ async def _offline(node: LiveNode, *arguments: str) -> Any:
     return json.loads(output)
 
 
-async def _uninterrupted(work: Coroutine[Any, Any, str]) -> str:
-    """Finish `work` even if the run ends meanwhile, because half a recovery leaves no cluster to check."""
+async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
+    """Finish `work` even if the run ends meanwhile, because half of it would leave no working cluster to check."""
     task = asyncio.create_task(work)
     try:
         return await asyncio.shield(task)

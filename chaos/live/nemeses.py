@@ -14,18 +14,21 @@ import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import TYPE_CHECKING
+from dataclasses import replace
+from typing import TYPE_CHECKING, Literal
 
-from chaos.history.events import Fault
+from chaos.history.events import Fault, Operation
 from chaos.live.damage import flip_bits, truncate
-from chaos.live.disasters import defrag, lose_majority
+from chaos.live.disasters import defrag, lose_majority, uninterrupted
 from chaos.live.long_jobs import long_outage, long_restart
 from chaos.live.network import Cut, both_ways, ring_cuts
-from chaos.live.next_build import make_next_build
+from chaos.live.next_build import NEXT_VERSION, make_next_build
 from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, SERIAL, FaultFailed, PlannedFault
 from chaos.live.rotation import rotate_secret
 from chaos.live.supervisor import kill_supervisor
+from chaos.workload.requests import NodeUnreachable
+from node.interface import HoraeError
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -195,13 +198,19 @@ async def rolling(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
 async def upgrade(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Upgrade some nodes to the next build and roll the others back. They stay mixed during the faults that follow.
 
-    One node always keeps this build. The cluster version therefore does not rise, and every replica must hold the same
-    bytes as the checker's replay of the log on this build.
+    One node keeps this build, unless the fault's role is "all". Then the cluster version must rise. No node can be
+    rolled back after that, so later upgrades are only rolling restarts.
     """
     nodes = list(cluster.nodes.values())
-    build = next((node.build for node in nodes if node.build), None)
-    if build is None:
-        build = await asyncio.to_thread(make_next_build, cluster.root / f"next-build-{planned.number}")
+    build = cluster.next_build or await asyncio.to_thread(
+        make_next_build, cluster.root / f"next-build-{planned.number}"
+    )
+    if planned.role == "all" or all(node.build for node in nodes):
+        await _restart_in_turn(cluster, [(node, build) for node in rng.sample(nodes, len(nodes))])
+        if not await cluster.wait_version(NEXT_VERSION, READY_S):
+            cluster.errors.append(f"the cluster version had not risen {READY_S:g} s after all nodes were upgraded")
+        yield f"all nodes at cluster version {NEXT_VERSION}"
+        return
     upgraded = rng.sample(nodes[1:], rng.randint(1, len(nodes) - 1)) if len(nodes) > 1 else []
     changes = [(node, build if node in upgraded else {}) for node in nodes]
     await _restart_in_turn(cluster, [(node, wanted) for node, wanted in changes if node.build != wanted])
@@ -491,6 +500,47 @@ async def _wait_reached(cluster: LiveCluster, name: str) -> None:
         cluster.errors.append(f"{name} was not reached at its new address within {REJOIN_S:g} s")
 
 
+@asynccontextmanager
+async def pause_cluster(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Pause all jobs and resume them. If the fault's `variant` is set, kill nodes in between."""
+    if not await cluster.wait_ready(READY_S):
+        raise FaultFailed("not all nodes were ready")
+    try:
+        # A cancelled request could still be applied after the resume.
+        if not await uninterrupted(_change_pause(cluster, "pause_cluster", rng)):
+            raise FaultFailed(f"the pause was not effective within {READY_S:g} s")
+        what = f"for {planned.lasts_s:.1f} s"
+        if planned.variant:
+            async with kill(cluster, replace(planned, lasts_s=0.0), rng) as killed:
+                what += f" after killing {killed}"
+            await asyncio.sleep(RETRY_S)  # Let the kill take effect.
+            await cluster.wait_ready(READY_S)
+        yield what
+    finally:
+        if not await uninterrupted(_change_pause(cluster, "resume_cluster", rng)):
+            cluster.errors.append(f"the cluster could not be resumed within {READY_S:g} s")
+
+
+async def _change_pause(
+    cluster: LiveCluster, kind: Literal["pause_cluster", "resume_cluster"], rng: random.Random
+) -> bool:
+    """Repeat the request through random nodes until it takes effect, and record it. Return False on timeout."""
+    invoked_s, path = cluster.now(), f"/v1/cluster:{kind.removesuffix('_cluster')}"
+    while cluster.now() < invoked_s + READY_S:
+        node, sent_s, is_done = rng.choice(list(cluster.nodes)), cluster.now(), False
+        with contextlib.suppress(HoraeError, NodeUnreachable, TimeoutError):
+            async with asyncio.timeout(READY_S):
+                body, _ = await cluster.http(node).request("POST", path, body={})
+            is_done = kind == "resume_cluster" or body["effective"]
+        cluster.operations.append(
+            Operation(kind=kind, node=node, invoked_s=sent_s, ended_s=cluster.now(), result="ok" if is_done else "info")
+        )
+        if is_done:
+            return True
+        await asyncio.sleep(RETRY_S)
+    return False
+
+
 NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], AbstractAsyncContextManager[str]]] = {
     "kill": kill,
     "pause": pause,
@@ -517,4 +567,5 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "defrag": defrag,
     "rotate-secret": rotate_secret,
     "readdress": readdress,
+    "pause-cluster": pause_cluster,
 }

@@ -40,6 +40,7 @@ KINDS = (
     "defrag",
     "rotate-secret",
     "readdress",
+    "pause-cluster",
 )
 EXCLUSIVE = (
     "corrupt",
@@ -53,9 +54,11 @@ EXCLUSIVE = (
     "readdress",
     "lose-majority",
     "defrag",
+    "pause-cluster",
 )
 """Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault
-would hide whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses.
+would hide whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses. A delayed
+request could pause the cluster after it was resumed.
 """
 SERIAL = ("rotate-secret",)
 """Faults that never overlap one of their own kind. Horae refuses a second rotation while one is running."""
@@ -95,8 +98,7 @@ class PlannedFault:
     variant: bool
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
     drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
-    `corrupt`: truncate
-    the data file instead of flipping bits.
+    `corrupt`: truncate the data file instead of flipping bits. `pause-cluster`: kill nodes during the pause.
     """
 
 

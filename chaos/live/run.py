@@ -34,7 +34,7 @@ from chaos.live.client import HttpScheduler, LiveClient
 from chaos.live.cluster import LiveCluster
 from chaos.live.nemeses import READY_S, Nemeses
 from chaos.live.plan import KINDS, draw_schedule
-from chaos.truth.replica_replay import Replayed, replay
+from chaos.truth.replica_replay import Replayed, replay_across_upgrade
 from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.requests import Call
@@ -260,7 +260,8 @@ class LiveRun:
 
     def _history(self, nemeses: Nemeses, states: list[FinalState]) -> History:
         cluster = self._cluster
-        replayed = replay(cluster.shared, self._root / "replay", {state.applied_index for state in states})
+        marks = {state.applied_index for state in states}
+        replayed = replay_across_upgrade(cluster.shared, self._root / "replay", marks, cluster.next_build)
         calls, ends = self._recorded_calls(replayed.truth)
         return History(
             operations=[operation for source in (*self._clients, cluster) for operation in source.operations],

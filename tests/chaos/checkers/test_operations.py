@@ -14,6 +14,7 @@ from chaos.checkers.operations import (
     deleted_jobs_start_nothing,
     no_unrequested_redrives,
     old_definitions_start_nothing,
+    paused_cluster_starts_nothing,
     paused_jobs_start_no_ticks,
     redriven_runs_are_dispatched,
     redriven_runs_finish,
@@ -94,7 +95,16 @@ STARTED_AFTER = changed(UPDATE, runs=(OLD,), starts_s=(5.1,))
 DEAD_AGAIN = run(4, RunState.DEAD)
 QUEUED = run(4, RunState.QUEUED)
 
+
+def cluster_paused(call_s: float) -> History:
+    """Return a history with one call, in which the cluster is paused from 3 s to 8 s."""
+    pause = Operation(kind="pause_cluster", node="n1", invoked_s=2.0, ended_s=3.0, result="ok")
+    resume = Operation(kind="resume_cluster", node="n1", invoked_s=8.0, ended_s=9.0, result="info")
+    return replace(GOOD, operations=[pause, resume], calls=[target_call(8, at_s=call_s)])
+
+
 INVALID: list[InvalidCase] = [
+    ("attempt starts in a paused cluster", paused_cluster_starts_nothing, cluster_paused(7.9), "effective-changes"),
     ("cancelled run succeeded", cancels_are_durable, cancelled(RunState.SUCCEEDED), "succeeded"),
     ("cancelled run is retried", cancels_are_durable, cancelled(RunState.RETRYING, effective=False), "retrying"),
     ("cancelled run is missing", cancels_are_durable, replace(cancelled(), states=[state([])]), "unknown"),
@@ -194,6 +204,8 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("request in flight at a cluster pause", paused_cluster_starts_nothing, cluster_paused(3.1)),
+    ("attempt starts during the resume", paused_cluster_starts_nothing, cluster_paused(8.1)),
     (
         "slow 202 of a completed attempt",
         cancelled_runs_stop,

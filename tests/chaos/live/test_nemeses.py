@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import count
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from chaos.live.nemeses import NEMESES, Nemeses
+from chaos.live.next_build import NEXT_VERSION
 from chaos.live.plan import FaultFailed, PlannedFault
 
 
@@ -65,3 +68,35 @@ async def test_failed_nemesis_fails_the_run_unless_another_fault_explains_it(
     nemeses = await inject(cluster, *before, "rotate-secret")
     assert len(cluster.errors) == errors
     assert nemeses.outcomes["rotate-secret failed"] and not nemeses.outcomes["rotate-secret"]
+
+
+async def test_cluster_is_resumed_when_the_run_ends_during_the_pause_request() -> None:
+    paths, sent, respond = list[str](), asyncio.Event(), asyncio.Event()
+
+    async def request(method: str, path: str, body: object) -> tuple[object, object]:
+        sent.set()
+        await respond.wait()
+        paths.append(path)
+        return {"effective": True}, {}
+
+    http = SimpleNamespace(request=request)
+    cluster = fake_cluster(nodes={"n1": None}, operations=[], wait_ready=AsyncMock(), http=lambda node: http)
+    task = asyncio.create_task(inject(cluster, "pause-cluster"))
+    await sent.wait()
+    task.cancel()
+    respond.set()
+    await asyncio.wait([task])
+    assert paths == ["/v1/cluster:pause", "/v1/cluster:resume"]
+    assert [(op.kind, op.result) for op in cluster.operations] == [("pause_cluster", "ok"), ("resume_cluster", "ok")]
+
+
+async def test_upgrade_of_all_nodes_must_raise_the_version_and_is_never_rolled_back() -> None:
+    build, wait_version = {"PYTHONPATH": "next"}, AsyncMock(return_value=False)
+    nodes = {name: Mock(build={}, wait_down=AsyncMock()) for name in ("n1", "n2", "n3")}
+    for name, node in nodes.items():
+        node.name = name
+    cluster = fake_cluster(nodes=nodes, next_build=build, wait_ready=AsyncMock(), wait_version=wait_version)
+    for role, n1_build, errors in (("any", {}, 0), ("all", build, 1), ("any", build, 2)):
+        async with NEMESES["upgrade"](cluster, planned("upgrade", role=role), random.Random(1)):
+            assert (nodes["n1"].build, len(cluster.errors)) == (n1_build, errors)
+    assert wait_version.call_args.args[0] == NEXT_VERSION

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from chaos.history.events import SessionOpened
 from chaos.truth.replica_log import Replica, SharedLog
-from chaos.truth.replica_replay import replay
+from chaos.truth.replica_replay import replay, replay_across_upgrade, replay_encoded
 from raftlog.base.interface import Proposal
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
@@ -17,7 +21,7 @@ from raftlog.storage.log_reader import LoggedEntry
 from raftlog.storage.meta import MetaStore
 from statemachine.machine import Machine
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import OpenSession
+from statemachine.protocol.commands import OpenSession, RaiseVersion
 from statemachine.reader import StateReader
 
 
@@ -121,3 +125,22 @@ def test_replay_stops_at_a_gap_in_the_log(tmp_path: Path) -> None:
         shared.add("n1", entry)
     assert shared.gaps() == [3]
     assert replay(shared, tmp_path, {4}).last_index == 2
+
+
+@pytest.mark.parametrize("diverges", [False, True])
+def test_builds_are_compared_before_the_version_rises(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, diverges: bool
+) -> None:
+    def next_build(argv: object, **options: Any) -> bytes:
+        return replay_encoded(options["input"].replace(b"h:1", b"h:2") if diverges else options["input"])
+
+    monkeypatch.setattr(subprocess, "check_output", next_build)
+    command = encode_command(RaiseVersion(now_ms=1_000_005, version=2, members=("n1", "n2")))
+    proposal = Proposal(node="n1", incarnation=1, seq=2, acknowledged=0, commands=[command])
+    shared = SharedLog()
+    for entry in (*ENTRIES, LoggedEntry(5, 2, REGULAR + encode(proposal))):
+        shared.add("n1", entry)
+    shared.applied(5, 1.5)
+    replayed = replay_across_upgrade(shared, tmp_path / "replay", {5}, {"PYTHONPATH": "next"})
+    assert replayed.digests.keys() == {4, 5} and replayed.truth == replay(shared, tmp_path / "own", set()).truth
+    assert len(shared.divergences) == diverges
