@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -11,7 +15,7 @@ from node.base.access_keys import token_digest
 from node.interface import ANONYMOUS, CALLER, Caller, Conflict, Invalid, NotFound, TokenRequest, Unauthorized
 from node.service import tokens
 from statemachine.protocol.codec import encode_command
-from tests.support.node.fixtures import LiveNode
+from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.statemachine.driver import open_session
 
 
@@ -103,7 +107,16 @@ async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: L
     CALLER.reset(admitted)
 
 
-@pytest.mark.slow
+@pytest.fixture
+async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
+    """A running node that renews its session often."""
+    async with open_node(tmp_path, replace(CONFIG, cluster=replace(CONFIG.cluster, renew_every_s=0.05))) as node:
+        task = asyncio.create_task(node.node.runtime.run())
+        yield node
+        node.node.runtime.stop()
+        await task
+
+
 async def test_a_node_logs_once_that_tokens_are_required(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     def renewals() -> int:
         with live.read_view() as state:

@@ -135,10 +135,16 @@ class Broken:
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
+def allow_commands() -> bool:
+    """Off by default, because it starts a supervisor process."""
+    return False
+
+
+@pytest.fixture
+async def node(tmp_path: Path, allow_commands: bool) -> AsyncIterator[LiveNode]:
     config = replace(CONFIG, keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)))
-    executors = build_executors(allow_commands=True, owner=Owner.of(tmp_path, "n1")) | {"container": Broken()}
-    async with open_node(tmp_path, config, executors) as created:
+    executors = build_executors(allow_commands=allow_commands, owner=Owner.of(tmp_path, "n1"))
+    async with open_node(tmp_path, config, executors | {"container": Broken()}) as created:
         task = asyncio.create_task(created.node.runtime.run())
         yield created
         created.node.runtime.stop()
@@ -172,6 +178,7 @@ async def test_http_target_gets_the_values_while_the_job_keeps_the_references(no
     assert b"hunter2" not in b"".join(node.log.commands)
 
 
+@pytest.mark.parametrize("allow_commands", [True])
 async def test_command_gets_the_value_in_its_environment(node: LiveNode) -> None:
     await node.service.secrets.put("key", SecretRequest(value=VALUE))
     target = CommandTarget(argv=("/bin/sh", "-c", 'test "$KEY" = "$0"', VALUE), env={"KEY": "${secret:key}"})
