@@ -74,14 +74,19 @@ def test_second_dev_on_the_same_directory_reports_the_lock(dev: Dev, tmp_path: P
 
 def test_the_demo_shows_runs_and_leaves_nothing_behind(tmp_path: Path) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}
-    done = subprocess.run(
-        [*HORAE, "demo", "--duration", "6"], env=environment, capture_output=True, text=True, timeout=90, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    assert re.search(r"\d\d:\d\d:\d\d  hello +succeeded  on n[123], \+\d+ ms", done.stdout)
-    assert re.search(r"\d\d:\d\d:\d\d  beat +succeeded", done.stdout)
-    assert re.search(r"kill -9 \d+ ", done.stdout)
-    pids = [int(pid) for pid in re.findall(r"^n[123]  pid (\d+)  API http://127.0.0.1:\d+$", done.stdout, re.MULTILINE)]
+    runs = (r"\d\d:\d\d:\d\d  hello +succeeded  on n[123], \+\d+ ms", r"\d\d:\d\d:\d\d  beat +succeeded")
+    command, shown = [*HORAE, "demo", "--duration", "60"], ""
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as demo:
+        assert demo.stdout is not None
+        while not all(re.search(run, shown) for run in runs):
+            line = demo.stdout.readline()
+            assert line, f"the demo ended before it showed both runs:\n{shown}"
+            shown += line
+        demo.terminate()
+        demo.communicate(timeout=READY_S)
+    assert demo.returncode == 0
+    assert re.search(r"kill -9 \d+ ", shown)
+    pids = [int(pid) for pid in re.findall(r"^n[123]  pid (\d+)  API http://127.0.0.1:\d+$", shown, re.MULTILINE)]
     assert len(pids) == 3
     assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
     assert list(tmp_path.iterdir()) == []
