@@ -22,6 +22,7 @@ from tests.support.executor.servers import (
     serving,
     serving_raw,
 )
+from tests.support.executor.timeouts import HttpTimeouts
 
 PIECE_BYTES = 64 * 1024
 
@@ -65,10 +66,11 @@ async def test_endless_response_is_truncated(http: HttpExecutor, monkeypatch: py
     assert outcome.kind == OutcomeKind.SUCCEEDED
 
 
-async def test_timeout_closes_the_connection(http: HttpExecutor) -> None:
+async def test_timeout_closes_the_connection(http: HttpExecutor, timeouts: HttpTimeouts) -> None:
     gone = asyncio.Event()
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        timeouts.start()
         await reader.read()
         gone.set()
 
@@ -78,25 +80,31 @@ async def test_timeout_closes_the_connection(http: HttpExecutor) -> None:
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response within 0.05 s")
 
 
-async def test_slow_body_times_out_and_keeps_partial_output(http: HttpExecutor) -> None:
+async def test_slow_body_times_out_and_keeps_partial_output(http: HttpExecutor, timeouts: HttpTimeouts) -> None:
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
         await reader.read()
 
     async with serving_raw(handle) as url:
         output = Collected()
-        outcome = await run(http, assignment(url, timeout_s=0.1), output)
+        running = asyncio.create_task(run(http, assignment(url, timeout_s=0.1), output))
+        await asyncio.wait_for(output.received.wait(), 30)
+        timeouts.start()
+        outcome = await running
     detail = "the response was not complete within 0.1 s"
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, status=200, detail=detail)
     assert output.data == b"half"
 
 
-async def test_waiting_for_a_slot_does_not_count_towards_the_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_waiting_for_a_slot_does_not_count_towards_the_timeout(
+    monkeypatch: pytest.MonkeyPatch, timeouts: HttpTimeouts
+) -> None:
     monkeypatch.setattr(executor.http.executor, "CONNECTIONS_MAX", 1)
     http = HttpExecutor()
 
     async def handler(request: web.Request) -> web.StreamResponse:
         if request.path == "/stuck":
+            timeouts.start()
             await asyncio.Event().wait()
         return web.Response()
 

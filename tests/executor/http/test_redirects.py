@@ -15,6 +15,7 @@ from executor.http.executor import HttpExecutor
 from executor.http.redirects import REDIRECTS_MAX, RedirectRejected, redirected
 from executor.http.request import HttpCall, build_call
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, serving
+from tests.support.executor.timeouts import HttpTimeouts
 
 SECRET = "whsec_" + "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 SECRETS = {"Authorization": "Bearer s3cret", "Cookie": "a=s3cret", "X-Api-Key": "s3cret", "User-Agent": "mine"}
@@ -157,10 +158,11 @@ async def test_redirect_loop_fails(http: HttpExecutor, here: Server) -> None:
     assert len(recorder.requests) == 1 + REDIRECTS_MAX
 
 
-async def test_timeout_covers_all_redirects(http: HttpExecutor, here: Server) -> None:
+async def test_timeout_covers_all_redirects(http: HttpExecutor, timeouts: HttpTimeouts) -> None:
     async def hang(request: web.Request) -> web.StreamResponse:
         if request.path == "/":
             return web.Response(status=307, headers={"Location": "/hang"})
+        timeouts.start()
         await closed.wait()
         return web.Response()
 

@@ -13,6 +13,7 @@ from executor.process.child_process import READ_BYTES
 from tests.support.executor.commands import attempt, is_gone, marked, shell, until
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
+from tests.support.executor.timeouts import SupervisorClock
 
 # Environment
 
@@ -165,7 +166,9 @@ async def test_output_that_fits_a_run_log_is_copied_completely(
     assert max(map(len, output.pieces)) <= READ_BYTES
 
 
-async def test_endless_output_does_not_monopolize_the_event_loop(command: InProcessExecutor) -> None:
+async def test_endless_output_does_not_monopolize_the_event_loop(
+    command: InProcessExecutor, clock: SupervisorClock
+) -> None:
     """The pipe is read at most once every 5 ms."""
 
     class Counted:
@@ -178,16 +181,23 @@ async def test_endless_output_does_not_monopolize_the_event_loop(command: InProc
             pass
 
     counted = Counted()
-    await command.run(attempt("yes", timeout_s=0.3), counted)
-    assert 0 < counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it ignored SIGTERM
+    running = asyncio.create_task(command.run(attempt("yes", timeout_s=60), counted))
+    await until("output has arrived", lambda: counted.reads > 0)
+    clock.ahead_s = 60 - 0.3
+    await running
+    assert counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it ignored SIGTERM
 
 
 async def test_descendant_holding_the_pipe_does_not_delay_the_outcome(
     command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
     """The descendant is also found by its mark and killed."""
-    line = "setsid sh -c 'echo $$ | tee up; exec sleep 600' & until [ -s up ]; do :; done"
+    line = "setsid sh -c 'echo $$; echo $$ > up; exec sleep 600' & until [ -s up ]; do :; done"
     outcome = await command.run(shell(line, cwd=str(tmp_path)), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED, outcome
+    pid = int((tmp_path / "up").read_text())
+    # The mark is invisible during exec, which sets the new name before the new environment.
+    name = Path(f"/proc/{pid}/comm")
+    await until("the exec has finished", lambda: name.read_text() == "sleep\n" and pid in marked(lambda _: True))
     assert await command.reap() == 1
-    await until("the descendant is gone", lambda: is_gone(int((tmp_path / "up").read_text())))
+    await until("the descendant is gone", lambda: is_gone(pid))

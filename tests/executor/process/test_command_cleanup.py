@@ -16,25 +16,28 @@ from executor.supervisor.settings import Settings
 from tests.support.executor.commands import INSTANCE, attempt, is_gone, marked, owner, pids_in, shell, until
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
+from tests.support.executor.timeouts import SupervisorClock
 
 # Termination
 
 
-async def test_timeout_sends_sigterm_before_sigkill(command: InProcessExecutor, output: RecordedOutput) -> None:
+async def test_timeout_sends_sigterm_before_sigkill(
+    command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
+) -> None:
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
-    outcome = await command.run(shell(line, timeout_s=0.3), output)
-    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.3 s")
+    outcome = await clock.time_out(command, shell(line, timeout_s=60), output)
+    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 60 s")
     assert output.data == b"up\ncleaned up\n"
 
 
 async def test_command_ignoring_sigterm_is_killed_after_its_grace_period(
-    command: InProcessExecutor, output: RecordedOutput
+    command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
 ) -> None:
-    line = "trap '' TERM; (trap '' TERM; echo $$; exec sleep 600) & echo $!; wait"
+    line = "trap '' TERM; sleep 600 & echo $$ $! up; wait"
     started = time.monotonic()
-    outcome = await command.run(shell(line, timeout_s=0.2, kill_grace_s=0.3), output)
+    outcome = await clock.time_out(command, shell(line, kill_grace_s=0.3), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
-    assert time.monotonic() - started >= 0.5
+    assert time.monotonic() - started >= 0.3
     await until("the group is gone", lambda: all(map(is_gone, pids_in(output))))
     assert len(pids_in(output)) == 2
 
@@ -84,12 +87,13 @@ async def test_cancellation_kills_processes_that_left_the_group(
     await until("the daemon is gone", lambda: not marked(lambda found: found.get("HORAE_FENCE_TOKEN") == "7"))
 
 
+@pytest.mark.parametrize("kill_grace_s", [0, 10])
 @pytest.mark.parametrize("steps", range(1, 8))
 async def test_cancellation_during_spawn_leaves_no_process(
-    command: InProcessExecutor, output: RecordedOutput, steps: int
+    command: InProcessExecutor, output: RecordedOutput, steps: int, kill_grace_s: float
 ) -> None:
     await command.reap()
-    running = asyncio.create_task(command.run(attempt("sleep", "600"), output))
+    running = asyncio.create_task(command.run(attempt("sleep", "600", kill_grace_s=kill_grace_s), output))
     for _ in range(steps):
         await asyncio.sleep(0)
     running.cancel()

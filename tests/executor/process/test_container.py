@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from tests.support.docker_engine import IMAGE, engine_request
 from tests.support.executor.containers import INSTANCE, NAME, attempt, containers, executor_on, shell
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
+from tests.support.executor.timeouts import SupervisorClock
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
 
@@ -168,31 +168,35 @@ async def test_long_output_is_copied_completely(container: InProcessExecutor, ou
 
 
 async def test_timeout_sends_the_stop_signal_before_sigkill(
-    container: InProcessExecutor, output: RecordedOutput
+    container: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
 ) -> None:
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
-    outcome = await container.run(shell(line, timeout_s=2.0), output)
-    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 2 s")
+    outcome = await clock.time_out(container, shell(line, timeout_s=60), output)
+    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 60 s")
     assert output.data == b"up\ncleaned up\n"
 
 
-async def test_container_ignoring_sigterm_is_killed(container: InProcessExecutor, output: RecordedOutput) -> None:
-    outcome = await container.run(
-        shell("trap '' TERM; while :; do sleep 600; done", timeout_s=1.0, kill_grace_s=0.2), output
-    )
+async def test_container_ignoring_sigterm_is_killed(
+    container: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
+) -> None:
+    line = "trap '' TERM; echo up; while :; do sleep 600; done"
+    outcome = await clock.time_out(container, shell(line, kill_grace_s=0.2), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
 
 
 async def test_cancelled_container_is_killed_after_its_grace_period(
-    container: InProcessExecutor, output: RecordedOutput, docker_socket: str
+    container: InProcessExecutor, output: RecordedOutput, docker_socket: str, clock: SupervisorClock
 ) -> None:
     """A node cancels an attempt when its lease expires or the run is cancelled."""
-    task = await running(
-        container, shell("trap 'echo term' TERM; echo up; while :; do sleep 600 & wait; done", kill_grace_s=1), output
-    )
-    started = time.monotonic()
-    await cancelled(task)
-    assert time.monotonic() - started >= 1
+    line = "trap 'echo term' TERM; echo up; while :; do sleep 600 & wait; done"
+    task = await running(container, shell(line, kill_grace_s=600), output)
+    task.cancel()
+    await output.wait_for(b"term")
+    assert not (await asyncio.wait([task], timeout=1))[0]
+    assert containers(docker_socket)[NAME]["State"] == "running"
+    clock.ahead_s += 600
+    with pytest.raises(asyncio.CancelledError):
+        await task
     assert output.data == b"up\nterm\n"
     assert containers(docker_socket) == {}
 

@@ -1,5 +1,6 @@
 """Image pull policies and errors, with a registry on loopback."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -7,10 +8,12 @@ import pytest
 
 from executor.base.interface import Outcome, OutcomeKind
 from tests.support.docker_engine import engine_request
+from tests.support.executor.commands import until
 from tests.support.executor.containers import attempt, executor_on
 from tests.support.executor.image_registry import ImageRegistry, image_registry
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
+from tests.support.executor.timeouts import SupervisorClock
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
@@ -64,8 +67,11 @@ async def test_unknown_image_fails_the_attempt(
 
 
 async def test_pull_is_limited_by_the_attempt_timeout(
-    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput, clock: SupervisorClock
 ) -> None:
-    outcome = await container.run(attempt("true", image=f"{registry.host}/slow:1", timeout_s=1.0), output)
+    running = asyncio.create_task(container.run(attempt("true", image=f"{registry.host}/slow:1", timeout_s=60), output))
+    await until("the pull has begun", lambda: registry.pulls > 0)
+    clock.ahead_s += 60
+    outcome = await running
     assert outcome.kind == OutcomeKind.TIMED_OUT
     assert "pulling its image" in (outcome.detail or "")

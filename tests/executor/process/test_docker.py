@@ -13,11 +13,12 @@ from executor.process.docker import DockerClient, DockerError, DockerUnavailable
 from executor.supervisor.attempt import CANCELLED, Attempt
 from executor.supervisor.lease import boot_time_s
 from executor.supervisor.protocol import Start
-from tests.support.executor.commands import owner
+from tests.support.executor.commands import owner, until
 from tests.support.executor.containers import NAME, attempt, executor_on
 from tests.support.executor.fake_engine import FakeEngine, breaking_off, fake_engine, hanging, responding
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
+from tests.support.executor.timeouts import SupervisorClock
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
 REMOVED = f"DELETE /v1.41/containers/{NAME}"
@@ -143,12 +144,17 @@ async def test_timeout_includes_the_pull(
 
 
 async def test_a_stop_that_fails_is_still_a_timeout(
-    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput
+    container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput, clock: SupervisorClock
 ) -> None:
     engine.handlers["/wait"] = hanging
     engine.handlers["/stop"] = responding('{"message": "cannot"}', 500)
-    outcome = await container.run(attempt("true", timeout_s=0.3, kill_grace_s=0.05), output)
-    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.3 s")
+    running = asyncio.create_task(container.run(attempt("true", timeout_s=60, kill_grace_s=60), output))
+    for call in ("wait", "stop"):
+        await until(
+            f"the {call} request has arrived", lambda call=call: engine.calls and engine.calls[-1].endswith(call)
+        )
+        clock.ahead_s += 60
+    assert await running == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 60 s")
     assert engine.calls[-1] == REMOVED
 
 

@@ -39,14 +39,15 @@ class Node:
         self.tasks: list[asyncio.Task[Outcome]] = []
         self.supervisors: list[int] = []
 
-    async def start(self, assignment: Assignment) -> RecordedOutput:
-        """Start an attempt and wait until it prints `up`."""
+    async def start(self, assignment: Assignment, *, renew: bool = True) -> RecordedOutput:
+        """Start an attempt and wait until it prints `up`. Leases run only from the first renewal, which comes last."""
         self.supervisors.append(await supervisor_pid(self.executor))
-        self.executor.renew(boot_time_s())
         output = RecordedOutput()
         self.tasks.append(asyncio.create_task(self.executor.run(assignment, output)))
         await until("the attempt is up", lambda: b"up" in output.data or self.tasks[-1].done())
         assert b"up" in output.data, self.tasks[-1].result()
+        if renew:
+            self.executor.renew(boot_time_s())
         return output
 
     async def stop(self) -> None:
@@ -215,8 +216,8 @@ async def check_imports(node: Node, assignment: Assignment, monkeypatch: pytest.
 async def test_lease_and_timeout_are_enforced_without_a_node(node: Node) -> None:
     """A long grace period does not extend the lease."""
     leased = shell(IGNORES_SIGTERM, lease_s=3, kill_grace_s=3600, token=1)
-    timed = shell(IGNORES_SIGTERM, timeout_s=1, kill_grace_s=0.3, token=2)
-    pids = pids_in(await node.start(timed)) + pids_in(await node.start(leased))
+    timed = shell(IGNORES_SIGTERM, timeout_s=2.5, kill_grace_s=0.3, token=2)
+    pids = pids_in(await node.start(timed, renew=False)) + pids_in(await node.start(leased))
     await node.stop()
     await until("the commands are gone", lambda: all(map(is_gone, pids)))
     for assignment, kind in ((leased, OutcomeKind.LOST), (timed, OutcomeKind.TIMED_OUT)):
@@ -322,16 +323,20 @@ async def test_node_with_a_copied_data_directory_reaps_nothing(node: Node, tmp_p
 async def test_containers_survive_a_restart_within_their_lease_and_timeout(node: Node, docker_socket: str) -> None:
     line = "trap 'echo away; exit 3' USR1; echo up; sleep 600 & wait"
     exits, keeps_running = containers.shell(line, lease_s=600), containers.shell(line, lease_s=600, token=8)
-    timed = containers.shell(IGNORES_SIGTERM, timeout_s=4, kill_grace_s=0.5, token=2)
-    leased = containers.shell(IGNORES_SIGTERM, lease_s=5, kill_grace_s=3600, token=1)
-    for assignment in (exits, keeps_running, timed, leased):
-        await node.start(assignment)
+    timed = containers.shell(IGNORES_SIGTERM, timeout_s=3, kill_grace_s=0.5, token=2)
+    leased = containers.shell(IGNORES_SIGTERM, lease_s=3, kill_grace_s=3600, token=1)
+    for assignment in (exits, keeps_running):
+        await node.start(assignment, renew=False)
+    # A busy engine may not start it within its timeout, so do not wait for its output.
+    node.tasks.append(asyncio.create_task(node.executor.run(timed, RecordedOutput())))
+    await node.start(leased)
     await node.stop()
     engine_request(docker_socket, "POST", f"/containers/{containers.NAME}/kill?signal=USR1")
-    await until("one container is left", lambda: len(containers.containers(docker_socket)) == 1, every_s=0.2)
+    name = containers.NAME.replace("-7-", "-8-", 1)
+    await until("one container is left", lambda: list(containers.containers(docker_socket)) == [name], every_s=0.2)
 
     assert await node.executor.reap() == 0
-    [name] = containers.containers(docker_socket)
+    assert list(containers.containers(docker_socket)) == [name]
     engine_request(docker_socket, "POST", f"/containers/{name}/kill?signal=USR1")
     for assignment in (exits, keeps_running):
         outcome, output = await node.attach(assignment)

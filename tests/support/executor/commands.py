@@ -84,6 +84,6 @@ def marked(matches: Callable[[process_marks.Environment], bool]) -> list[int]:
             environment = process_marks._environment_of(pid)
         except OSError:
             continue
-        if environment.get("HORAE_MARK", "").startswith(INSTANCE) and matches(environment) and not is_gone(pid):
+        if environment.get("HORAE_MARK", "").startswith(f"{INSTANCE}/") and matches(environment) and not is_gone(pid):
             found.append(pid)
     return found

@@ -23,7 +23,8 @@ class RecordedOutput:
         return b"".join(self.pieces)
 
     async def wait_for(self, text: bytes) -> None:
-        """Wait until the output contains `text`."""
-        while text not in self.data:
-            self._come.clear()
-            await self._come.wait()
+        """Wait until the output contains `text`. Raises TimeoutError after a minute."""
+        async with asyncio.timeout(60):
+            while text not in self.data:
+                self._come.clear()
+                await self._come.wait()

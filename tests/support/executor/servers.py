@@ -18,7 +18,7 @@ STARTED_MS = 1_796_000_400_000
 RawHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
-def assignment(url: str, *, args: bytes = b"null", timeout_s: float = 5.0, **target: Any) -> Assignment:
+def assignment(url: str, *, args: bytes = b"null", timeout_s: float = 30.0, **target: Any) -> Assignment:
     return Assignment(
         run_id="0193f2aa-01JD",
         job_id="01JD",
@@ -49,10 +49,9 @@ async def serving_raw(handle: RawHandler) -> AsyncIterator[str]:
     """Run a raw TCP server that passes each connection to `handle` once the request headers have arrived."""
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
             await reader.readuntil(b"\r\n\r\n")
             await handle(reader, writer)
-        writer.close()
 
     server = await asyncio.start_server(connected, "127.0.0.1", 0)
     async with server:
