@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import aiohttp
@@ -72,7 +72,10 @@ class DockerClient:
         try:
             await self._call("DELETE", f"/containers/{name}", {"force": "1", "v": "1"})
         except DockerError as error:
-            if error.status not in (404, 409):
+            if error.status == 409:  # another process is removing it, but may not have killed it yet
+                with suppress(DockerError):
+                    await self._call("POST", f"/containers/{name}/wait")
+            elif error.status != 404:
                 raise
 
     async def labelled(self, labels: Mapping[str, str]) -> dict[str, Mapping[str, str]]:

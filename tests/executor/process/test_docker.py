@@ -258,6 +258,16 @@ async def test_removing_a_missing_container_succeeds(engine: FakeEngine, status:
     await created.close()
 
 
+async def test_concurrent_removal_waits_for_the_exit(engine: FakeEngine) -> None:
+    """After a supervisor crashes, its parent and the node both remove the container, and the node then retries."""
+    engine.handlers["/containers/a"] = responding('{"message": "removal is already in progress"}', 409)
+    engine.handlers["/wait"] = responding('{"message": "no such container"}', 404)
+    created = DockerClient(engine.path)
+    await created.remove("a")
+    await created.close()
+    assert engine.calls[-1] == "POST /v1.41/containers/a/wait"
+
+
 @pytest.mark.parametrize(
     ("offered", "chosen"), [("1.41", "1.41"), ("1.25", "1.25"), ("1.47", "1.47"), ("1.52", "1.47")]
 )
