@@ -14,7 +14,6 @@ from tests.support.cluster.conditions import (
     RARE_SCHEDULE,
     create,
     final_runs_of,
-    follower_of,
     http_target,
     leader_of,
     runs_of,
@@ -23,7 +22,7 @@ from tests.support.cluster.conditions import (
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 JOBS = 16
-"""Jobs of each kind: enough that the killed node holds some of them."""
+"""Jobs of each kind: enough that a follower holds some of every kind."""
 DEADLINE_S = 4.0
 FAILOVER_S = 12.0
 """Maximum time until the killed node holds no runs: their lease, a renewal just before the kill, and slack."""
@@ -59,9 +58,14 @@ async def test_timeouts_and_start_deadlines_are_enforced_after_a_node_is_killed(
     await spread([*by_attempt, *by_run, *by_start], trigger)
     await sink.wait_count(3 * JOBS, timeout_s=10)
     queued = await spread(by_start, trigger)
-    victim = follower_of(cluster, await leader_of(api))
-    for job in by_run:  # a run timeout ends only runs that are known to have started
-        await until("the start is reported", partial(runs_of, api, job["job_id"], "&state=running"), 10)
+    leader = await leader_of(api)
+
+    async def holders(jobs: list[Json]) -> set[str]:
+        """Wait for the starts to be reported, because a run timeout ends only runs that are known to have started."""
+        polls = [partial(runs_of, api, job["job_id"], "&state=running") for job in jobs]
+        return {run["node"] for [run] in await spread(polls, lambda poll: until("the start is reported", poll, 10))}
+
+    victim = min(await holders(by_attempt) & await holders(by_run) - {leader})
     await cluster.kill(victim)
 
     async def check_runs(jobs: list[Json], check: Callable[[Json], None]) -> None:
@@ -72,7 +76,8 @@ async def test_timeouts_and_start_deadlines_are_enforced_after_a_node_is_killed(
             check(run)
 
     def attempts_timed_out(run: Json) -> None:
-        *lost, first, second = run["attempts"]
+        lost = [one for one in run["attempts"] if one["outcome"] == "lost"]
+        first, second = (one for one in run["attempts"] if one not in lost)
         assert [(one["outcome"], one["node"]) for one in lost] in ([], [("lost", victim)])
         assert (run["state"], first["outcome"], second["outcome"]) == ("dead", "timed_out", "timed_out")
         assert DEADLINE_S - ROUNDING_S <= seconds(second) < DEADLINE_S + SLACK_S

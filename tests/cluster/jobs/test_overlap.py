@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from itertools import pairwise
 
 from bench.harness.api import Api, Json, spread
@@ -49,7 +50,8 @@ async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     await cluster.kill(leader)
     await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 25)
     gate.open.set()
-    await sink.wait_count(len(sink.requests) + 2 * len(policies), timeout_s=15)
+    for job_id in policies:
+        await until("two runs succeed", partial(has_succeeded_twice, api, job_id), 15)
     await spread(list(policies), lambda job_id: api.call("POST", f"/v1/jobs/{job_id}:pause", json={}))
     for job_id, policy in policies.items():
         runs = await final_runs_of(api, job_id)
@@ -72,6 +74,10 @@ def job_fields(policy: str, sink: Sink) -> Json:
 
 async def all_called(sink: Sink, job_ids: set[str]) -> bool:
     return {request.job_id for request in sink.requests} == job_ids
+
+
+async def has_succeeded_twice(api: Api, job_id: str) -> bool:
+    return len(await runs_of(api, job_id, "&state=succeeded")) >= 2
 
 
 def is_held(run: Json, node: str) -> bool:
