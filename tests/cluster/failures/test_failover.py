@@ -10,6 +10,7 @@ import pytest
 from bench.harness.api import Api, Json, spread
 from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
+from node.base.config import ClusterSettings
 from tests.support.cluster.conditions import (
     api_time,
     create,
@@ -26,7 +27,10 @@ from tests.support.cluster.sink import Sink
 
 JOBS = 50
 EVERY_S = 2
-LOAD_S = 60
+UP_S = 4
+DOWN_S = 10
+"""The failover bound, within which the other nodes take over a killed node's claims."""
+LOAD_S = 3 * UP_S + 2 * DOWN_S
 
 
 async def test_every_tick_has_one_delivered_run_while_nodes_are_killed(
@@ -37,20 +41,15 @@ async def test_every_tick_has_one_delivered_run_while_nodes_are_killed(
         range(JOBS),
         lambda i: create(api, f"tick-{i}", schedule=f"@every {EVERY_S}s", target=http_target(f"{sink.url}/{i}")),
     )
-    started = time.time()
-    await sleep_until(started + 8)
-    leader = await leader_of(api)
-    await cluster.kill(leader)
-    await sleep_until(started + 20)
-    cluster.start(leader)
-    await cluster.wait_ready(leader)
-    await sleep_until(started + 30)
-    follower = follower_of(cluster, await leader_of(api))
-    await cluster.kill(follower, parent_only=True)  # its Raft process must exit by itself
-    await sleep_until(started + 42)
-    cluster.start(follower)
-    await cluster.wait_ready(follower)
-    await sleep_until(started + LOAD_S)
+    await asyncio.sleep(UP_S)
+    for is_follower in (False, True):
+        leader = await leader_of(api)
+        victim = follower_of(cluster, leader) if is_follower else leader
+        await cluster.kill(victim, parent_only=is_follower)  # the follower's Raft process must exit by itself
+        await asyncio.sleep(DOWN_S)
+        cluster.start(victim)
+        await cluster.wait_ready(victim)
+        await asyncio.sleep(UP_S)
     end_s = time.time() // EVERY_S * EVERY_S
     assert any(request.token > 1 for request in sink.requests), "no claim was taken over, so the kills tested nothing"
     await asyncio.gather(*(check_every_tick(api, sink, job, end_s) for job in jobs))
@@ -91,8 +90,8 @@ async def test_tick_delay_is_bounded_when_the_leader_dies_just_before_it(
         range(ONE_OFFS),
         lambda i: create(api, f"once-{i}", run_at=api_time(due_s), target=http_target(f"{sink.url}/{i}")),
     )
-    await sleep_until(due_s - 2)
-    holders = {job["job_id"]: await holder(api, job["job_id"]) for job in jobs}
+    await sleep_until(due_s - ClusterSettings().look_ahead_s)
+    holders = dict(await spread(jobs, lambda job: holder(api, job["job_id"])))
     leader = await leader_of(api)
     assert {leader} < set(holders.values()), "the test needs claims on the leader and on others"
     await sleep_until(due_s - 1)
@@ -106,10 +105,9 @@ async def test_tick_delay_is_bounded_when_the_leader_dies_just_before_it(
         assert run["state"] == "succeeded"
 
 
-async def holder(api: Api, job_id: str) -> str:
-    [run] = await runs_of(api, job_id)
-    assert run["state"] == "claimed"
-    return str(run["node"])
+async def holder(api: Api, job_id: str) -> tuple[str, str]:
+    [run] = await until("the run is claimed", lambda: runs_of(api, job_id, "&state=claimed"), 10)
+    return job_id, run["node"]
 
 
 async def delivered_all(sink: Sink) -> bool:

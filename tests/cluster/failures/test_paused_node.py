@@ -22,7 +22,8 @@ from tests.support.cluster.conditions import (
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 JOBS = 24
-STOPPED_S = 30.0
+STOPPED_S = 18.0
+"""Longer than the attempt leases (10 s) and the tolerated clock skew (15 s)."""
 
 
 async def test_paused_node_loses_its_runs_and_its_late_results_are_fenced(

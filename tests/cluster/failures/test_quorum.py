@@ -7,7 +7,7 @@ from datetime import datetime
 
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
-from tests.support.cluster.conditions import api_time, create, leader_of, runs_of, until
+from tests.support.cluster.conditions import api_time, create, final_runs_of, leader_of, runs_of, until
 
 
 async def test_minority_acknowledges_no_write_and_recovers(cluster: LocalCluster, api: Api) -> None:
@@ -50,8 +50,16 @@ async def succeeded(api: Api, job_id: str) -> bool:
     return any(run["state"] == "succeeded" for run in await runs_of(api, job_id))
 
 
-async def test_all_nodes_report_the_same_cluster_status(cluster: LocalCluster, api: Api) -> None:
-    await until("all buckets are assigned", lambda: buckets_assigned(api), 20)
+async def test_idle_cluster_keeps_its_leader_and_reports_one_status(cluster: LocalCluster, api: Api) -> None:
+    before = await api.call("GET", "/v1/cluster")
+    deadline = time.monotonic() + 8
+
+    async def observed_long_enough() -> bool:
+        view = await api.call("GET", "/v1/cluster")
+        assert (view["leader"], view["term"]) == (before["leader"], before["term"])
+        return time.monotonic() > deadline
+
+    await until("eight seconds without an election", observed_long_enough, 15)
     views = [await api.call("GET", "/v1/cluster", node=name) for name in cluster.places]
     assert {view["node"] for view in views} == set(cluster.places)
     assert len({(view["cluster_id"], view["leader"], view["term"]) for view in views}) == 1
@@ -63,23 +71,6 @@ async def test_all_nodes_report_the_same_cluster_status(cluster: LocalCluster, a
         assert sum(node["buckets"] for node in view["nodes"]) == 1024
         assert all(node["live"] for node in view["nodes"])
         assert [node["node"] for node in view["nodes"] if node["role"] == "leader"] == [view["leader"]]
-
-
-async def buckets_assigned(api: Api) -> bool:
-    view = await api.call("GET", "/v1/cluster")
-    return min(int(node["buckets"]) for node in view["nodes"]) >= 1024 // 3
-
-
-async def test_idle_cluster_keeps_its_leader(cluster: LocalCluster, api: Api) -> None:
-    before = await api.call("GET", "/v1/cluster")
-    deadline = time.monotonic() + 8
-
-    async def observed_long_enough() -> bool:
-        view = await api.call("GET", "/v1/cluster")
-        assert (view["leader"], view["term"]) == (before["leader"], before["term"])
-        return time.monotonic() > deadline
-
-    await until("eight seconds without an election", observed_long_enough, 15)
 
 
 async def test_leadership_transfer_loses_no_tick(cluster: LocalCluster, api: Api) -> None:
@@ -94,10 +85,10 @@ async def test_leadership_transfer_loses_no_tick(cluster: LocalCluster, api: Api
     transferred_at = api_time(time.time())
 
     async def later_runs() -> bool:
-        return sum(run["due_at"] > transferred_at for run in await runs_of(api, job["job_id"])) >= 3
+        return len(await runs_of(api, job["job_id"], f"&state=succeeded&from={transferred_at}")) >= 3
 
     await until("ticks after the transfer", later_runs, 15)
-    runs = [run for run in await runs_of(api, job["job_id"]) if run["state"] != "claimed"]
+    runs = await final_runs_of(api, job["job_id"], f"&to={api_time(time.time())}")
     assert {run["state"] for run in runs} == {"succeeded"}
     dues_s = sorted(datetime.fromisoformat(run["due_at"]).timestamp() for run in runs)
     assert dues_s == [dues_s[0] + number for number in range(len(dues_s))], "a tick is missing or duplicated"
