@@ -125,7 +125,9 @@ async def test_older_directory_and_live_truncation_are_rebuilt(tmp_path: Path) -
         job = await create(api, "long", schedule="@every 1000h", target=target, run_on={"place": "n3"}, timeout_s=600)
         await api.call("POST", f"/v1/jobs/{job['job_id']}:run")
         await until("the command to start", lambda: asyncio.to_thread(started.exists), PATIENCE_S)
-        os.truncate(data_file(cluster, "n3"), 2 * 4096)
+        # Hold the write lock: a commit in progress would extend the file again, and reads would not fault.
+        with open_environment(str(directory / "db")) as environment, environment.begin(write=True):
+            os.truncate(data_file(cluster, "n3"), 2 * 4096)
         assert "SIGBUS" in (await wait_alarm(api, "n3", rebuilt=True))["reason"]
         proceed.touch()
         (run,) = await final_runs_of(api, job["job_id"], timeout_s=PATIENCE_S)
