@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from datetime import datetime
 
@@ -17,21 +18,22 @@ async def test_minority_acknowledges_no_write_and_recovers(cluster: LocalCluster
     await cluster.kill(*dead)
 
     body = {"name": "during", "schedule": "@every 1s", "target": {"type": "noop"}, "idempotency_key": "during"}
-    status, problem = await api.once("POST", "/v1/jobs", node=survivor, json=body)
-    assert status == 503
-    assert problem["outcome"] in ("definite", "indefinite")
+    # Requests without a quorum wait for their timeouts, so they run concurrently.
+    early_write = asyncio.create_task(api.once("POST", "/v1/jobs", node=survivor, json=body))
     await until("the node is not ready", lambda: responds_with(api, survivor, "/readyz", 503), 15)
     _, reason = await api.once("GET", "/readyz", node=survivor)
     assert reason["detail"]
+    late_write = asyncio.create_task(
+        api.once("POST", "/v1/jobs", node=survivor, json=body | {"name": "x", "idempotency_key": "x"})
+    )
     assert await responds_with(api, survivor, "/healthz", 200)
     assert await responds_with(api, survivor, f"/v1/jobs/{before['job_id']}", 503), (
         "a linearizable read without a majority"
     )
     assert await responds_with(api, survivor, f"/v1/jobs/{before['job_id']}?consistency=local", 200)
-    status, problem = await api.once(
-        "POST", "/v1/jobs", node=survivor, json=body | {"name": "x", "idempotency_key": "x"}
-    )
-    assert (status, problem["status"]) == (503, 503)
+    for status, problem in await asyncio.gather(early_write, late_write):
+        assert (status, problem["status"]) == (503, 503)
+        assert problem["outcome"] in ("definite", "indefinite")
 
     cluster.start(dead[0])
     await cluster.wait_ready(survivor, dead[0])
