@@ -15,7 +15,7 @@ from aiohttp.test_utils import TestServer
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
-from tests.support.cluster.conditions import RARE_SCHEDULE, final_runs_of, http_target
+from tests.support.cluster.conditions import RARE_SCHEDULE, final_runs_of, http_target, until
 from tests.support.cluster.secret_search import VALUE, contents, find_leaks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -83,6 +83,11 @@ async def test_secret_reaches_its_targets_and_does_not_leak(tmp_path: Path, targ
                 runs += await final_runs_of(api, created["job_id"])
             responses += [await client.job(run["job_id"]) for run in runs] + runs
             responses += [await client.secret("key", team="red"), await client.secrets()]
+
+        async def was_notified() -> bool:
+            return f"/bad/{VALUE}/n" in [path for path, *_ in target.requests]
+
+        await until("a notification is sent", was_notified, 30)
         texts = [json.dumps(responses), *[text async for text in other_responses(url, runs)]]
         await cluster.stop("n1")
     outcomes = [(run["state"], run["attempts"][-1]["status"], run["attempts"][-1].get("detail", "")) for run in runs]
@@ -98,7 +103,6 @@ async def test_secret_reaches_its_targets_and_does_not_leak(tmp_path: Path, targ
     assert "horae secret set other" in outcomes[3][2]
     path, parameter, headers, body = target.requests[0]
     assert (path, parameter, headers["X-Key"], body) == (f"/good/{VALUE}", VALUE, f"Bearer {VALUE}", VALUE)
-    assert f"/bad/{VALUE}/n" in [path for path, *_ in target.requests], "no notification was sent"
     assert find_leaks(root, texts) == []
     assert all(any(echo in text for text in texts) for echo in ("echo /good/***?k=***", "KEY=***\n"))
     assert any(b"Bearer ${secret:key}" in data for _, data in contents(root, texts)), "the search is ineffective"

@@ -22,6 +22,7 @@ import pytest
 
 from bench.harness.local_cluster import LocalCluster
 from tests.support.certificates import Authority
+from tests.support.cluster.conditions import POLL_EVERY_S
 
 WAIT_S = 30.0
 HORAE = (sys.executable, "-m", "horae")
@@ -54,8 +55,8 @@ class Commands:
 
     async def until(self, what: str, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(WAIT_S):
-            while not await asyncio.to_thread(condition):
-                pass
+            while not await asyncio.to_thread(condition):  # noqa: ASYNC110  (there is no event to wait for)
+                await asyncio.sleep(POLL_EVERY_S)
 
 
 async def test_api_works_over_tls(tmp_path: Path) -> None:
@@ -115,6 +116,10 @@ async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path)
         await horae.until(
             "both expiry times are exported",
             lambda: valid_for_a_year(address, authority.file) >= {*CERTIFICATE_SETTINGS},
+        )
+        reloaded = f"reloaded TLS files: {certificate}, {key}, {authority.file}"
+        await horae.until(  # Each process checks the files on its own schedule, and any of them may dial n3 first.
+            "every Raft process has reloaded", lambda: all(reloaded in cluster.log_tail(name, 1000) for name in others)
         )
         cluster.start(leader)
         await cluster.wait_ready(leader)
