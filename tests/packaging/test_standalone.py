@@ -194,10 +194,8 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
 
 
 def test_demo_runs_without_python(binary: Binary) -> None:
-    binary.run('exec "$0" demo')
-    output, success = binary.folder / f"{RUN}.log", re.compile(rb"hello +succeeded  on n[123]")
-    binary.wait_until("a run is shown", lambda: success.search(output.read_bytes()) is not None)
-    binary.stop()
+    shown = binary.horae("demo", "--duration", "8")  # four ticks of `hello`
+    assert re.search(r"hello +succeeded  on n[123]", shown)
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
 
 
