@@ -66,11 +66,11 @@ export async function request(method, path, { query = {}, body, headers = {}, si
     options.body = JSON.stringify(body);
   }
   for (;;) {
-    const used = token();
+    const [used, sentAt] = [token(), performance.now()];
     const response = await send(buildUrl(path, query), { ...options, headers: { ...options.headers, ...authorization() } });
     syncClock(response);
     if (response.ok) return response;
-    if (response.status === 401 && prompt && (await promptForToken(used))) continue;
+    if (response.status === 401 && prompt && (await promptForToken(used, sentAt))) continue;
     throw await problemOf(response);
   }
 }

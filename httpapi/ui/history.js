@@ -16,6 +16,7 @@ export class History {
     this.signal = signal;
     this.runs = new Map();
     this.cursor = null;
+    this.latestRefresh = 0;
     this.state = element("select", { id: "history-state" }, element("option", { value: "" }, "Any state"), RUN_STATES.map((state) => element("option", { value: state }, state)));
     this.state.addEventListener("change", () => this.reload());
     this.more = element("button", { type: "button", hidden: true, on: { click: () => this.#load({ cursor: this.cursor }) } }, "Show older runs");
@@ -48,9 +49,10 @@ export class History {
 
   async #load({ cursor }) {
     const state = this.state.value;
+    const refreshId = cursor === null ? ++this.latestRefresh : null;
     try {
       const { body } = await read(jobPath(this.jobId, "/runs"), { query: { limit: PAGE, cursor, state }, signal: this.signal });
-      if (state !== this.state.value) return;
+      if (state !== this.state.value || (cursor === null && refreshId !== this.latestRefresh)) return;
       const isFirst = this.runs.size === 0;
       for (const run of body.items) this.runs.set(run.run_id, run);
       if (isFirst || cursor !== null) this.cursor = body.next_cursor;

@@ -11,7 +11,6 @@ const LABELS = {
 
 /** Until `signal` aborts, call `onRun(change)` for each run change, and `onGap()` if changes may have been missed. */
 export function liveRuns({ query = {}, signal, onRun, onGap }) {
-  let started = false;
   let wasHidden = false;
   const state = (name) => {
     show(name);
@@ -26,10 +25,9 @@ export function liveRuns({ query = {}, signal, onRun, onGap }) {
     onEvent: (event) => {
       if (event.name === "run") {
         onRun(event.data);
-      } else if (event.name === "gap" || (event.name === "start" && started)) {
-        onGap();
+      } else if (event.name === "gap" || event.name === "start") {
+        onGap(); // A run may also have changed between the page's first read and the start of the stream.
       }
-      started = true;
     },
   });
   signal.addEventListener("abort", () => show("off"));

@@ -22,10 +22,13 @@ export function showJob(page) {
   let settings = null;
   let version = null;
   let nextRunsKey = null;
+  let latestRequest = 0;
 
   async function load() {
+    const requestId = ++latestRequest;
     try {
       const { body: job, staleSeconds } = await read(jobPath(page.id), { signal: page.signal });
+      if (requestId !== latestRequest) return;
       page.title(job.name);
       const key = `${job.version} ${job.state} ${job.next_run_at === null}`;
       if (key !== nextRunsKey || hasPassed(nextRuns)) nextRuns = nextRunsCard(job, nextRuns, page.signal);
@@ -34,7 +37,7 @@ export function showJob(page) {
       version = job.version;
       keepFocus(top, () => top.replaceChildren(...content(job, staleSeconds)));
     } catch (problem) {
-      if (page.signal.aborted) return;
+      if (requestId !== latestRequest || page.signal.aborted) return;
       if (problem.status !== 404) {
         failed(top, problem, load, page.heading);
         return;

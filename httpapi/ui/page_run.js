@@ -31,17 +31,20 @@ export function showRun(page) {
   let name = null;
   let jobId = null;
   let followed = null;
+  let latestRequest = 0;
 
   async function load() {
+    const requestId = ++latestRequest;
     try {
       const { body: run, staleSeconds } = await read(runPath(page.id), { signal: page.signal });
       jobId = run.job_id;
       name ??= await nameOf(run.job_id, page.signal);
+      if (requestId !== latestRequest) return;
       page.title(`Run of ${name}`);
       keepFocus(top, () => top.replaceChildren(...content(run, staleSeconds)));
       followLog(run);
     } catch (problem) {
-      if (!page.signal.aborted) failed(top, problem, load, page.heading);
+      if (requestId === latestRequest && !page.signal.aborted) failed(top, problem, load, page.heading);
     }
   }
 

@@ -4,6 +4,7 @@ import { element } from "./dom.js";
 
 const KEY = "horae-token";
 let pendingPrompt = null;
+let declinedAt = -Infinity;
 
 export function token() {
   return sessionStorage.getItem(KEY);
@@ -25,9 +26,11 @@ export function updateSignOutButton() {
 }
 
 /** Prompt for a token, once for all waiting requests. `rejected` is the token that the API rejected.
+ * A request sent (`sentAt`, from performance.now) before the user cancelled a prompt does not prompt again.
  * Resolves to true if a new token is available. */
-export function promptForToken(rejected) {
+export function promptForToken(rejected, sentAt) {
   if (token() !== rejected) return Promise.resolve(true);
+  if (sentAt < declinedAt) return Promise.resolve(false);
   pendingPrompt ??= showDialog(rejected !== null).finally(() => {
     pendingPrompt = null;
     updateSignOutButton();
@@ -65,6 +68,7 @@ function showDialog(wasRejected) {
     dialog.addEventListener("close", () => {
       dialog.remove();
       if (dialog.returnValue) sessionStorage.setItem(KEY, dialog.returnValue);
+      else declinedAt = performance.now();
       resolve(Boolean(dialog.returnValue));
     });
   });
