@@ -45,5 +45,7 @@ def screen(driver: Chrome, node: NodeProcess) -> Iterator[Screen]:
     dashboard.console_errors(), dashboard.requested_urls()
     with dashboard.emulate():
         yield dashboard
-    assert dashboard.console_errors() == []
-    assert [url for url in dashboard.requested_urls() if not url.startswith(f"{node.url}/")] == []
+    errors, urls = dashboard.console_errors(), dashboard.requested_urls()
+    driver.get("about:blank")  # or the page's later requests would be attributed to the next test
+    assert errors == []
+    assert [url for url in urls if not url.startswith(f"{node.url}/")] == []

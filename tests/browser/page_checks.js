@@ -63,6 +63,7 @@ function luminance(rgb) {
 
 /** Find text with a contrast below 4.5:1 (WCAG 1.4.3, applied to large text as well). */
 function contrast() {
+  for (const animation of document.getAnimations()) if (animation instanceof CSSTransition) animation.finish();
   const wrong = [];
   const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
   const texts = [...document.querySelectorAll("input, textarea, select")];

@@ -85,7 +85,7 @@ def test_long_log_download_sends_the_token(dashboard: Screen, tmp_path: Path) ->
         dashboard.driver.switch_to.active_element.send_keys(token, Keys.ENTER)
         dashboard.press("Download the last attempt's log")
         file = tmp_path / f"{run_id}.log"
-        WebDriverWait(dashboard.driver, TIMEOUT_S, POLL_EVERY_S).until(lambda _: file.exists())
+        WebDriverWait(dashboard.driver, TIMEOUT_S, POLL_EVERY_S).until(lambda _: file.exists() and file.stat().st_size)
         assert file.read_bytes() == output
         dashboard.driver.get("about:blank")
 

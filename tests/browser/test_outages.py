@@ -26,6 +26,6 @@ def test_lost_log_and_lost_quorum_are_shown(driver: Chrome) -> None:
         backend.lose_quorum()
         screen.open("/ui/cluster")
         screen.see("s old", "[role=alert]")
-        row = screen.find("tbody tr", "n2").text
+        row = screen.text_of("tbody tr", "n2")
         assert "unknown" in row and "unreachable" in row and "live" not in row
         driver.get("about:blank")

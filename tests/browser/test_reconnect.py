@@ -33,12 +33,13 @@ def test_page_shows_disconnection_and_reconnects(screen: Screen, node: NodeProce
 def test_failed_refresh_keeps_the_data_and_marks_it_stale(screen: Screen, node: NodeProcess) -> None:
     screen.open("/ui/cluster")
     screen.see("n1", "tbody")
-    node.kill()
-    try:
-        screen.press("Refresh")
-        screen.see("Stale", ".stale[role=alert]")
-        screen.see("n1", "tbody")
-    finally:
-        node.start()
-    screen.press("Try again")
-    screen.until("the error is gone", "return !document.querySelector('[role=alert]')")
+    with screen.polling_suspended():  # or a poll could remove the "Try again" button
+        node.kill()
+        try:
+            screen.press("Refresh")
+            screen.see("Stale", ".stale[role=alert]")
+            screen.see("n1", "tbody")
+        finally:
+            node.start()
+        screen.press("Try again")
+        screen.until("the error is gone", "return !document.querySelector('[role=alert]')")

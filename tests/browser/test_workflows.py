@@ -80,7 +80,7 @@ def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: NodePr
 def test_command_is_shown_with_shell_quoting(screen: Screen, node: NodeProcess) -> None:
     argv = ["/bin/sh", "-c", "echo it's $HOME", ""]
     screen.open(f"/ui/jobs/{node.create('quoted', target={'type': 'command', 'argv': argv})}")
-    assert screen.find("dd code", "/bin/sh").text == shlex.join(argv)
+    assert screen.text_of("dd code", "/bin/sh") == shlex.join(argv)
 
 
 def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
@@ -207,6 +207,7 @@ def test_create_job_with_keyboard_only(screen: Screen, node: NodeProcess) -> Non
     screen.tab_to("New job")
     screen.keys(Keys.ENTER)
     screen.see("New job", "h1")
+    screen.wait_until_loaded()
     screen.tab_to("Name")
     screen.keys("by-hand")
     screen.tab_to("Schedule")
@@ -222,7 +223,7 @@ def test_create_job_with_keyboard_only(screen: Screen, node: NodeProcess) -> Non
 def error_at(screen: Screen, label: str) -> str:
     """Return the error and hint that a screen reader announces for the field."""
     control = screen.field(label)
-    assert control.get_attribute("aria-invalid") == "true"
+    screen.until(f"{label} is invalid", "return arguments[0].ariaInvalid === 'true'", control)
     script = (
         "const ids = arguments[0].getAttribute('aria-describedby').split(' ');"
         "return ids.map(id => document.getElementById(id).innerText)"

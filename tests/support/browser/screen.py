@@ -9,16 +9,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from selenium.common.exceptions import StaleElementReferenceException, TimeoutException
+from selenium.common.exceptions import TimeoutException
 from selenium.webdriver import Chrome
-from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
 from tests.support.paths import ROOT
 
-TIMEOUT_S = 15.0
+TIMEOUT_S = 45.0
+"""Generous, because the first page of a new browser can take over 15 s on a busy machine."""
 POLL_EVERY_S = 0.05
 TABS_MAX = 60
 SIZES = {"desktop": (1280, 900), "phone": (360, 740)}
@@ -58,20 +58,18 @@ class Screen:
         script = "return [...document.querySelectorAll(arguments[0])].some(e => e.innerText.includes(arguments[1]))"
         self.until(f"{within} shows {text!r}", script, within, text)
 
-    def find(self, selector: str, text: str = "") -> WebElement:
-        """Return the first visible element that matches the selector and contains the text."""
+    def find(self, selector: str) -> WebElement:
+        """Return the first match. It must be an element that the page never redraws."""
+        found: WebElement = self.until(f"{selector} exists", "return document.querySelector(arguments[0])", selector)
+        return found
 
-        def condition(driver: Chrome) -> WebElement | None:
-            try:
-                found = driver.find_elements(By.CSS_SELECTOR, selector)
-                return next((item for item in found if item.is_displayed() and text in item.text), None)
-            except StaleElementReferenceException:
-                return None
-
-        try:
-            return self._waiting.until(condition)
-        except TimeoutException:
-            raise AssertionError(f"no {selector} with {text!r}\n{self.text()}") from None
+    def text_of(self, selector: str, text: str) -> str:
+        """Return the whole text of the first visible element that matches the selector and contains `text`."""
+        script = (
+            "return [...document.querySelectorAll(arguments[0])]"
+            ".find(e => e.checkVisibility() && e.innerText.includes(arguments[1]))?.innerText"
+        )
+        return str(self.until(f"{selector} shows {text!r}", script, selector, text))
 
     def press(self, label: str, within: str = "main, dialog, header") -> None:
         """Click the button or link with exactly this label."""
@@ -139,6 +137,16 @@ class Screen:
         finally:
             self._emulation = before
             self._apply_emulation()
+
+    @contextmanager
+    def polling_suspended(self) -> Iterator[None]:
+        """Make the tab appear hidden, so that only the user's actions refresh a polled page."""
+        hide = "Object.defineProperty(document, 'visibilityState', {value: 'hidden', configurable: true})"
+        self.driver.execute_script(hide)  # type: ignore[no-untyped-call]
+        try:
+            yield
+        finally:
+            self.driver.execute_script("delete document.visibilityState")  # type: ignore[no-untyped-call]
 
     def _apply_emulation(self) -> None:
         size, theme, motion = self._emulation
