@@ -11,7 +11,7 @@ from io import BytesIO
 from urllib.parse import quote, quote_plus
 
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from yarl import URL
 
@@ -67,6 +67,7 @@ WORDS = st.text(alphabet=st.characters(exclude_categories=("Cs",)), min_size=8, 
 def test_no_long_fragment_survives_masking(value: str, before: str) -> None:
     reported = masked(one_line(f"{before} {value} after"), [value])
     shown = one_line(value)
+    assume(shown[:5] not in one_line(f"{before} after"))
     assert not any(shown[:length] in reported for length in range(5, len(shown) + 1) if "*" not in shown[:length])
 
 
