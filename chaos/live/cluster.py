@@ -25,7 +25,7 @@ from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, open_session
 from chaos.live.network import BridgedNetwork, Cut, name_of
-from chaos.live.node import LiveNode, before_exec
+from chaos.live.node import Exit, LiveNode, before_exec
 from chaos.truth.replica_log import Replica, SharedLog
 
 RAFT_LOG_MIB = 1
@@ -89,7 +89,7 @@ class LiveCluster:
         self._replicas: dict[str, Replica] = {}
         self._statuses: dict[str, Mapping[str, Any] | None] = {}
         self._leader_of_term: dict[int, str] = {}
-        self._exit_expected_until_s: dict[str, float] = {}
+        self._expected_exits: list[tuple[str, float, float]] = []
         self._exits_seen: dict[str, int] = {}
         self._stack = AsyncExitStack()
         self._session: aiohttp.ClientSession | None = None
@@ -268,8 +268,8 @@ class LiveCluster:
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
     def expect_exit(self, name: str, seconds: float) -> None:
-        """Do not report an exit of this node during the next `seconds`."""
-        self._exit_expected_until_s[name] = max(self._exit_expected_until_s.get(name, 0.0), self.now() + seconds)
+        """Do not report an exit of this node during the next `seconds`, not counting the time it is paused."""
+        self._expected_exits.append((name, self.now(), seconds))
 
     def failed(self, error: BaseException | None) -> None:
         """Record an error in the harness itself, which fails the run."""
@@ -414,11 +414,17 @@ class LiveCluster:
         """Report each new node exit that no injected fault explains."""
         for name, node in self.nodes.items():
             for end in node.exits[self._exits_seen.get(name, 0) :]:
-                if end.code not in (0, -9) and end.at_s > self._exit_expected_until_s.get(name, 0.0):
+                if end.code not in (0, -9) and not self._is_expected(end):
                     self.errors.append(
                         f"{name} exited unexpectedly with code {end.code} at {end.at_s:.1f} s; see its log"
                     )
             self._exits_seen[name] = len(node.exits)
+
+    def _is_expected(self, end: Exit) -> bool:
+        return any(
+            name == end.node and from_s <= end.at_s <= from_s + seconds + self.nodes[name].paused_s(from_s, end.at_s)
+            for name, from_s, seconds in self._expected_exits
+        )
 
     def _clock_file(self, name: str) -> Path:
         return self.root / f"{name}.clock"

@@ -99,6 +99,14 @@ class LiveNode:
         self._signal("both", signal.SIGCONT)
         self._resumed()
 
+    def paused_s(self, from_s: float, until_s: float) -> float:
+        """Return for how long the node process was paused between two run times. Only finished pauses count."""
+        return sum(
+            max(min(outage.until_s or 0.0, until_s) - max(outage.from_s, from_s), 0.0)
+            for outage in self.outages
+            if outage.kind == "paused" and outage.process != "log"
+        )
+
     async def wait_down(self, timeout_s: float = STOP_S) -> bool:
         """Wait for the process to exit. Returns False on timeout."""
         process = self._process

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.local_cluster import NodePlace
+from chaos.history.events import Outage
 from chaos.live.cluster import LiveCluster
 from chaos.live.node import RESTART_S, Exit, LiveNode
 from node.base.clock import SystemClock
@@ -134,3 +135,9 @@ def test_exit_is_an_error_unless_a_fault_explains_it(tmp_path: Path) -> None:
     cluster.check_exits()
     assert len(cluster.errors) == 1
     assert "n1" in cluster.errors[0] and "code 1" in cluster.errors[0]
+
+    node.outages.append(Outage(node="n1", from_s=1.0, until_s=7.0, kind="paused", process="both"))
+    node.outages.append(Outage(node="n1", from_s=7.0, until_s=12.0, kind="paused", process="log"))
+    node.exits += [Exit(at_s=10.5, node="n1", code=2), Exit(at_s=11.5, node="n1", code=3)]
+    cluster.check_exits()
+    assert len(cluster.errors) == 2 and "code 3" in cluster.errors[1], "only a pause of the node process is excluded"
