@@ -52,6 +52,7 @@ async def _recover(cluster: LiveCluster) -> str:
         lost = [node for node in nodes if node is not survivor]
         for node in lost:
             cluster.wipe(node.name)
+            node.build = survivor.build  # Alone, the survivor raises the cluster version to that of its build.
         await _offline(survivor, "recover", "--no-pause")
     finally:
         for node in nodes:

@@ -466,6 +466,9 @@ async def members(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     with its remaining members.
     """
     [node] = victims_of(cluster, planned, rng)[:1]
+    upgraded = [other for other in cluster.nodes.values() if other.build]
+    if upgraded and node not in upgraded:  # Without it the cluster version could rise, and it could not rejoin.
+        node = rng.choice(upgraded)
     names, path = list(cluster.nodes), "/v1/cluster/members"
     removed = await cluster.admin_request(rng.choice(names), "DELETE", f"{path}?node={node.name}")
     if removed:
