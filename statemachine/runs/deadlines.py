@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import Job, Run, SkipReason
+from statemachine.model.records import Job, Run, RunKind, SkipReason
 from statemachine.protocol.commands import Deadline, PlainReply, Reply
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.lifecycle import deadline_ms, is_unstarted, skip
@@ -62,6 +62,17 @@ def is_past_run_timeout(run: Run, at_ms: int) -> bool:
 def start_by_ms(job: Job, release_ms: int) -> int | None:
     """Return the start deadline of a run released at `release_ms`, or None if the job has none."""
     return None if job.start_deadline_s is None else _after(release_ms, job.start_deadline_s)
+
+
+def backfill_deadline_fields(ctx: ApplyContext, job: Job, run: Run) -> dict[str, Any]:
+    """Return the fields that begin a backfill run's start deadline, once its overlap policy lets it start.
+
+    Counting from its creation would drop the runs of a batch that wait for each other. A redrive has no deadline.
+    """
+    if run.kind is not RunKind.BACKFILL or run.retries or job.start_deadline_s is None:
+        return {}
+    release_ms = max(run.release_ms, ctx.now_ms)
+    return {"release_ms": release_ms, "start_by_ms": start_by_ms(job, release_ms)}
 
 
 def end_by_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from statemachine.model.records import FINAL_STATES, Job, Run, RunState, SkipRea
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
-from statemachine.runs.deadlines import missed_start_deadline
+from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
@@ -40,14 +40,14 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     policy = run.overlap_policy or job.overlap_policy
     if not has_concurrency_limit(job):
         if policy == "allow" and not run.catch_up:
-            change(ctx, run, Transition.RELEASE)
+            change(ctx, run, Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
             return
         mark_active_runs(ctx, job, due_only=True)
     limit, blockers = concurrency_limit(job, policy), _blockers_of(ctx, job.job_id)
     in_order = _is_in_order(ctx, run, job, blockers)
     is_next = blockers.parked is None or (limit is None and not in_order)
     if is_next and _may_start(run, limit, blockers):
-        change(ctx, activate(ctx, run), Transition.RELEASE)
+        change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
     elif policy == "replace" and not in_order:
         _replace(ctx, job, run, blockers)
     elif run.catch_up or _may_park(ctx, run, policy, blockers, in_order=in_order):
@@ -179,8 +179,8 @@ def _promote(ctx: ApplyContext, job_id: str) -> None:
         if not _may_start(run, concurrency_limit(job, run.overlap_policy or job.overlap_policy), blockers):
             return
         # Time spent parked does not count as lateness.
-        release_ms = max(run.release_ms, ctx.now_ms)
-        activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, release_ms=release_ms))
+        fields = {"release_ms": max(run.release_ms, ctx.now_ms)} | backfill_deadline_fields(ctx, job, run)
+        activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, **fields))
         blockers.active.append(active_key(run))
         blockers = blockers._replace(is_catching_up=blockers.is_catching_up or run.catch_up)
 

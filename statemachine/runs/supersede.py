@@ -85,6 +85,8 @@ def supersede(ctx: ApplyContext, run: Run) -> None:
         return
     release_ms = run.rearm_release_ms or run.release_ms
     fresh = scheduled_run(ctx, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
+    if run.kind is RunKind.BACKFILL:  # see backfill_deadline_fields
+        fresh = msgspec.structs.replace(fresh, start_by_ms=None)
     rearm(ctx, run, msgspec.structs.replace(fresh, kind=run.kind, args=run.args, overlap_policy=run.overlap_policy))
     notify_bucket_owner(ctx, run.job_id, release_ms)
 

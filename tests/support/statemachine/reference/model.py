@@ -214,12 +214,20 @@ class Model:
             args=run.args,
             catch_up=catch_up,
             overlap_policy=run.overlap_policy,
-            start_by_ms=self.start_by_ms(job, release_ms),
+            start_by_ms=None if run.kind is RunKind.BACKFILL else self.start_by_ms(job, release_ms),
         )
         self.history.changes.append(Change(run, self.runs[run.run_id]))
 
     def start_by_ms(self, job: Job, release_ms: int) -> int | None:
         return None if job.start_deadline_s is None else release_ms + round(job.start_deadline_s * 1000)
+
+    def begin_backfill_deadline(self, run: Run, job: Job) -> Run:
+        """Begin a backfill run's start deadline, because its overlap policy lets it start."""
+        if run.kind is RunKind.BACKFILL and not run.retries and job.start_deadline_s is not None:
+            release_ms = max(run.release_ms, self.now_ms)
+            run = replace(run, release_ms=release_ms, start_by_ms=self.start_by_ms(job, release_ms))
+            self.runs[run.run_id] = run
+        return run
 
     def is_late(self, run: Run) -> bool:
         """Return whether the run missed its start deadline."""
@@ -1217,7 +1225,7 @@ class Model:
             return
         policy = run.overlap_policy or job.overlap_policy
         if not self.has_concurrency_limit(job) and policy == "allow" and not run.catch_up:
-            self.set(run, state=RunState.QUEUED)
+            self.set(self.begin_backfill_deadline(run, job), state=RunState.QUEUED)
             return
         if not self.has_concurrency_limit(job):
             self.mark_active(job, until_ms=self.now_ms)
@@ -1225,7 +1233,7 @@ class Model:
         before = active + parked if job.misfire_policy == "catch_up" else active
         in_a_row = run.catch_up or (any(r.catch_up for r in before) and run.overlap_policy != "allow")
         if self.fits(run, job) and (not parked or (self.limit(job, policy) is None and not in_a_row)):
-            self.set(run, state=RunState.QUEUED, exclusive=True)
+            self.set(self.begin_backfill_deadline(run, job), state=RunState.QUEUED, exclusive=True)
         elif in_a_row or policy in ("allow", "queue_all") or (policy == "queue_one" and not parked):
             self.set(run, state=RunState.QUEUED, parked=True)
         elif policy == "replace":
@@ -1265,7 +1273,7 @@ class Model:
             self.supersede(run)
         elif self.fits(run, job):
             release_ms = max(run.release_ms, self.now_ms)
-            self.set(run, parked=False, exclusive=True, release_ms=release_ms)
+            self.set(self.begin_backfill_deadline(run, job), parked=False, exclusive=True, release_ms=release_ms)
         else:
             return False
         return True
