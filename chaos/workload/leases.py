@@ -7,6 +7,7 @@ that are about to change.
 from __future__ import annotations
 
 import asyncio
+from itertools import cycle
 
 from msgspec.structs import replace
 
@@ -37,12 +38,16 @@ async def run_long_job(client: Client, number: int) -> None:
 
 
 async def keep_changing(client: Client, name: str) -> None:
-    """Create a job, then update, pause and resume it until the faults end."""
+    """Create a job, then update, pause and resume it until the faults end.
+
+    No change is sent after that: a resume may fire the paused ticks late, which would count as start delay.
+    """
     await client.create(_definition(name, "quick"))
-    while not client.stopping:
-        for change in (client.update, client.update, client.pause, client.resume):
-            await asyncio.sleep(CHANGE_EVERY_S)
-            await change()
+    for change in cycle((client.update, client.update, client.pause, client.resume)):
+        await asyncio.sleep(CHANGE_EVERY_S)
+        if client.stopping:
+            return
+        await change()
 
 
 def _definition(name: str, script: str) -> JobRequest:
