@@ -76,13 +76,20 @@ def _kill_deadline_s(history: History, cancel: Operation, call: TargetCall) -> f
 
 
 def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
-    """Check that after a pause, resume or update is effective, no run of an earlier definition has a first delivery."""
+    """Check that after a pause, resume or update is effective, no run of an earlier definition has a first delivery.
+
+    The version comes from the claim, because a run that is redelivered ends with a newer one. The run's final version
+    applies if the node was suspended between its lease check and its call.
+    """
     runs = latest_state(history).runs
+    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     for change, call in _first_deliveries_after(history):
-        run = runs.get(call.run_id)
-        if run is not None and change.version is not None and run.job_version < change.version:
+        claim = claims.get((call.run_id, call.token))
+        use_run = claim is None or history.is_preempted_start(call.node, call.at_s, claim.release_ms)
+        started = runs.get(call.run_id) if use_run else claim
+        if started is not None and change.version is not None and started.job_version < change.version:
             message = (
-                f"run {run.run_id} of version {run.job_version} started at {call.at_s:.3f}; the {change.kind} to "
+                f"run {call.run_id} of version {started.job_version} started at {call.at_s:.3f}; the {change.kind} to "
                 f"version {change.version} was effective at {change.ended_s:.3f}"
             )
             yield Violation("effective-changes", message)

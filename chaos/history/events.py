@@ -216,6 +216,8 @@ class Claimed:
     node: str
     session: int
     release_ms: int
+    job_version: int
+    """Version of the job definition that the node runs. A later claim of the same run may have a newer one."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

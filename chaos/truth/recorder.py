@@ -301,6 +301,7 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
                     node=event.topic,
                     session=claim.session,
                     release_ms=claim.release_ms,
+                    job_version=claim.job_version,
                 )
             ]
         case ev.SessionEnded(node=node, incarnation=incarnation):

@@ -43,6 +43,7 @@ from tests.support.chaos.histories import (
     EPOCH_MS,
     GOOD,
     JOB,
+    claimed,
     job,
     operation,
     run,
@@ -85,13 +86,18 @@ def outage(kind: str, until_s: float) -> Outage:
 def changed(*changes: Operation, runs: tuple[Run, ...], starts_s: tuple[float, ...]) -> History:
     """Return a history with these changes, in which each of `runs` starts at its time in `starts_s`."""
     calls = [replace(target_call(4), run_id=one.run_id, at_s=at_s) for one, at_s in zip(runs, starts_s, strict=True)]
-    return replace(GOOD, operations=list(changes), states=[state(list(runs))], calls=calls)
+    truth = [claimed(4, run_id=one.run_id, job_version=one.job_version) for one in runs]
+    return replace(GOOD, operations=list(changes), states=[state(list(runs))], calls=calls, truth=truth)
 
 
 OLD, NEW, MANUAL = run(4), run(6, job_version=2), run(8, job_version=2, kind=RunKind.MANUAL)
 UPDATE = change_op("update", 4.0, 5.0)
 PAUSE, RESUME = change_op("pause", 4.0, 5.0), change_op("resume", 7.0, 8.0, version=3)
 STARTED_AFTER = changed(UPDATE, runs=(OLD,), starts_s=(5.1,))
+REDELIVERED = replace(
+    changed(UPDATE, runs=(run(4, job_version=2),), starts_s=(5.1,)), truth=[claimed(4), claimed(4, 2, job_version=2)]
+)
+"""The first claim, of version 1, starts after the update. The run is then redelivered with version 2."""
 DEAD_AGAIN = run(4, RunState.DEAD)
 QUEUED = run(4, RunState.QUEUED)
 
@@ -128,6 +134,7 @@ INVALID: list[InvalidCase] = [
         changed(UPDATE, runs=(OLD, NEW), starts_s=(5.1, 6.0)),
         OLD.run_id,
     ),
+    ("earlier definition, then redelivered", old_definitions_start_nothing, REDELIVERED, "of version 1"),
     (
         "tick of a paused job",
         paused_jobs_start_no_ticks,
@@ -220,6 +227,18 @@ VALID: list[ValidCase] = [
     ("suspended node", cancelled_runs_stop, cancelled(ended_s=12.5, outages=[outage("paused", 12.0)])),
     ("killed node", cancelled_runs_stop, cancelled(ended_s=None, outages=[outage("down", 12.0)])),
     ("started before the update", old_definitions_start_nothing, changed(UPDATE, runs=(OLD, NEW), starts_s=(4.9, 6.0))),
+    (
+        "only the new definition starts",
+        old_definitions_start_nothing,
+        replace(REDELIVERED, calls=[target_call(4, 2, at_s=5.1)]),
+    ),
+    (
+        "suspended between the lease check and the call",
+        old_definitions_start_nothing,
+        replace(
+            REDELIVERED, preemptive_pauses=True, outages=[Outage(node="n1", from_s=4.0, until_s=5.05, kind="paused")]
+        ),
+    ),
     (
         "update not yet effective",
         old_definitions_start_nothing,

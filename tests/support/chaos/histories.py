@@ -83,6 +83,7 @@ def claimed(due_s: int, token: int = 1, **changes: Any) -> Claimed:
         "node": "n1",
         "session": 1,
         "release_ms": EPOCH_MS + due_s * 1000,
+        "job_version": 1,
     }
     return Claimed(**{**values, **changes})
 
