@@ -47,11 +47,13 @@ RAFT_LOG_MIB_MAX = 4_096
 """Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
 LOG_MIB_DEFAULT = 2_048
 """Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
+LOG_MIB_MAX = 16 * 1024**2
 FIRST_TOKEN_DIGEST = re.compile(r"([0-9A-Z]{26}):([0-9a-f]{64})")
 DB_MAX_MIB_DEFAULT = MAP_BYTES // MIB
 DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
 BACKUP_INTERVAL_S_DEFAULT = 3600
 BACKUP_KEEP_DEFAULT = 48
+BACKUP_KEEP_MAX = 100_000
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 

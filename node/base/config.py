@@ -18,14 +18,18 @@ from statemachine.model.records import Token
 
 SLOTS_DEFAULT = 256
 """Concurrent attempts per node. Sustains 2,500 callbacks per second at 100 ms each."""
+NODE_SLOTS_MAX = 100_000
+AHEAD_MAX = 1_000_000
 AHEAD_DEFAULT = 50_000
 """Claims that a node may hold before they are due: a third of a 150,000-run burst, about 50 MB."""
 RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history. That is 50 GB per day at maximum throughput, so large clusters should keep less."""
 REQUESTS_PER_S_DEFAULT = 500
 """API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
+REQUESTS_PER_S_MAX = 1_000_000
 SHUTDOWN_TIMEOUT_S_DEFAULT = 20.0
 """With the other shutdown steps, this fits in the 30 s after which Kubernetes sends SIGKILL."""
+SHUTDOWN_TIMEOUT_S_MAX = DAY_S
 COVER_MS = 2_500
 """Ticks up to this far beyond the look-ahead are fired along with a due tick of the same job. A job that runs every
 second then needs one Fire item every few seconds instead of one per tick.
@@ -216,8 +220,8 @@ class NodeConfig:
                 f"callback_url {self.callback_url!r}: must be an absolute URL without a trailing slash, "
                 "such as https://horae.example",
             ),
-            (1 <= self.slots <= 100_000, "slots: must be 1 to 100,000"),
-            (0 <= self.ahead <= 1_000_000, "ahead: must be 0 to 1,000,000"),
+            (1 <= self.slots <= NODE_SLOTS_MAX, f"slots: must be 1 to {NODE_SLOTS_MAX:,}"),
+            (0 <= self.ahead <= AHEAD_MAX, f"ahead: must be 0 to {AHEAD_MAX:,}"),
             *(
                 (0 <= limit <= self.slots, f"{kind}_slots: must be 0 to slots ({self.slots})")
                 for kind, limit in self.kind_slots.items()
@@ -232,7 +236,7 @@ class NodeConfig:
                 self.step_every_s + self.late_result_grace_s < self.cluster.kill_time_s,
                 "step_every_s: must be below kill_time_s - late_result_grace_s, or attempts are killed too late",
             ),
-            (0 <= self.shutdown_timeout_s <= DAY_S, f"shutdown_timeout: must be 0 to {DAY_S} seconds"),
+            (0 <= self.shutdown_timeout_s <= SHUTDOWN_TIMEOUT_S_MAX, f"shutdown_timeout: must be 0 to {SHUTDOWN_TIMEOUT_S_MAX} seconds"),
         )
 
 

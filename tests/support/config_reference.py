@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from horae.cli.commands.serve import serve
-from horae.cli.support.config_file import TABLES, settings_of
+from horae.cli.support.config_file import TABLES, describe_range, settings_of
 
 HEAD = """# Node configuration
 
@@ -27,6 +27,8 @@ def config_page() -> str:
 
 def _row(option: click.Option) -> str:
     kind = "table" if option.name in TABLES else "true or false" if option.is_flag else option.type.name
+    if isinstance(option.type, click.IntRange | click.FloatRange):
+        kind = describe_range(option.type).partition(" ")[2]
     cells = (
         f"`{option.name}` ({kind})",
         f"`{option.opts[0]}`",

@@ -13,6 +13,7 @@ from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
     BACKUP_KEEP_DEFAULT,
+    BACKUP_KEEP_MAX,
     CONTAINER_SLOTS_DEFAULT,
     DB_MAX_MIB_DEFAULT,
     DB_MAX_MIB_MAX,
@@ -20,15 +21,20 @@ from horae.server.settings import (
     LOG_FORMATS,
     LOG_LEVELS,
     LOG_MIB_DEFAULT,
+    LOG_MIB_MAX,
     RAFT_LOG_MIB_DEFAULT,
     RAFT_LOG_MIB_MAX,
     ServeSettings,
 )
 from node.base.config import (
     AHEAD_DEFAULT,
+    AHEAD_MAX,
+    NODE_SLOTS_MAX,
     REQUESTS_PER_S_DEFAULT,
+    REQUESTS_PER_S_MAX,
     RUNS_KEEP_DAYS_DEFAULT,
     SHUTDOWN_TIMEOUT_S_DEFAULT,
+    SHUTDOWN_TIMEOUT_S_MAX,
     SLOTS_DEFAULT,
     ConfigError,
 )
@@ -167,16 +173,16 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--callback-url",
     help="API URL that asynchronous targets use to report results. [default: --public-url, or --advertise-http]",
 )
-@setting("--slots", type=click.IntRange(1), default=SLOTS_DEFAULT, help="Maximum concurrent attempts on this node.")
+@setting("--slots", type=click.IntRange(1, NODE_SLOTS_MAX), default=SLOTS_DEFAULT, help="Maximum concurrent attempts on this node.")
 @setting(
     "--container-slots",
-    type=click.IntRange(0),
+    type=click.IntRange(0, NODE_SLOTS_MAX),
     default=CONTAINER_SLOTS_DEFAULT,
     help="Maximum concurrent container attempts on this node. They count towards --slots.",
 )
 @setting(
     "--command-slots",
-    type=click.IntRange(0),
+    type=click.IntRange(0, NODE_SLOTS_MAX),
     help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots]",
 )
 @setting(
@@ -189,13 +195,13 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting(
     "--ahead",
-    type=click.IntRange(0),
+    type=click.IntRange(0, AHEAD_MAX),
     default=AHEAD_DEFAULT,
     help="Maximum number of upcoming runs that this node may reserve (claim) before they are due.",
 )
 @setting(
     "--shutdown-timeout",
-    type=NumberRange(0),
+    type=NumberRange(0, SHUTDOWN_TIMEOUT_S_MAX),
     default=SHUTDOWN_TIMEOUT_S_DEFAULT,
     help="Seconds that HTTP calls in progress get to finish at shutdown. The rest are redelivered.",
 )
@@ -219,7 +225,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting(
     "--log-mib",
-    type=click.IntRange(1),
+    type=click.IntRange(1, LOG_MIB_MAX),
     default=LOG_MIB_DEFAULT,
     help="Disk space for run logs on this node, in MiB. The oldest logs are deleted first.",
 )
@@ -249,7 +255,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting(
     "--backup-keep",
-    type=click.IntRange(1),
+    type=click.IntRange(1, BACKUP_KEEP_MAX),
     default=BACKUP_KEEP_DEFAULT,
     help="Number of scheduled backups to keep. Older ones are deleted after a successful backup.",
 )
@@ -262,7 +268,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting(
     "--requests-per-s",
-    type=click.IntRange(min=0),
+    type=click.IntRange(0, REQUESTS_PER_S_MAX),
     default=REQUESTS_PER_S_DEFAULT,
     help="Rate limit per client, in requests per second. 0 disables it. Local clients are exempt unless --public-url "
     "is set.",

@@ -39,6 +39,8 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
         ) from None
     except tomllib.TOMLDecodeError as error:
         raise click.UsageError(f"--config {path}: invalid TOML: {error}") from None
+    except (ValueError, RecursionError):  # Python's own limits, which tomllib does not translate
+        raise click.UsageError(f"--config {path}: invalid TOML: a value is too long or too deeply nested") from None
     options = {option.name: option for option in settings_of(context.command)}
     found = {}
     for name, value in values.items():
@@ -80,11 +82,20 @@ def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
         if not isinstance(value, bool):
             raise click.UsageError(f"{where} must be true or false")
         return value
-    is_number = isinstance(option.type, click.types.IntParamType | click.types.FloatParamType)
-    kinds = (int, float) if is_number else (str,)
-    if isinstance(value, bool) or not isinstance(value, kinds):
-        raise click.UsageError(f"{where} must be a {'number' if is_number else 'string'}")
+    if isinstance(limits := option.type, click.IntRange | click.FloatRange):
+        # click would truncate a fraction, and overflow on inf or a huge integer.
+        kinds = (int,) if isinstance(limits, click.IntRange) else (int, float)
+        assert limits.min is not None and limits.max is not None, "every numeric setting has both limits"
+        if type(value) not in kinds or not limits.min <= value <= limits.max:
+            raise click.UsageError(f"{where} must be {describe_range(limits)}")
+    elif not isinstance(value, str):
+        raise click.UsageError(f"{where} must be a string")
     return value
+
+
+def describe_range(limits: click.IntRange | click.FloatRange) -> str:
+    """Return the values that a numeric setting accepts, such as 'an integer from 1 to 100'."""
+    return f"{'an integer' if isinstance(limits, click.IntRange) else 'a number'} from {limits.min} to {limits.max}"
 
 
 def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:

@@ -119,9 +119,12 @@ def test_precedence_is_flag_then_environment_then_file(served: list[ServeSetting
         ("config = 'x'", "unknown setting config"),
         ("node-id = 'n1'", "duplicate setting node-id"),
         ("bootstrap = 'yes'", "bootstrap must be true or false"),
-        ("ahead = true", "ahead must be a number"),
-        ("ahead = '9'", "ahead must be a number"),
-        ("ahead = -9", "-9 is not in the range"),
+        ("ahead = true", "ahead must be an integer"),
+        ("ahead = '9'", "ahead must be an integer"),
+        ("ahead = -9", "ahead must be an integer from 0 to 1000000"),
+        ("ahead = 2.9", "ahead must be an integer"),
+        pytest.param("ahead = " + "9" * 5000, "invalid TOML", id="too-many-digits"),
+        pytest.param("ahead = " + "[" * 5000, "invalid TOML", id="too-deep"),
         ("http = 8101", "http must be a string"),
         ("http = 'a'", "HOST:PORT"),
         ("log_level = 'loud'", "loud"),
@@ -137,6 +140,20 @@ def test_invalid_config_file_is_a_usage_error(
     result = horae("--config", str(file))
     assert (result.exit_code, served) == (2, [])
     assert expected in result.output
+
+
+@pytest.mark.parametrize(
+    "name", [option.name for option in settings_of(serve) if re.search("integer|float", option.type.name)]
+)
+def test_every_numeric_setting_is_bounded(file: Path, name: str) -> None:
+    for value in ("inf", "nan", "-1", "1000000000", "9" * 400, "0x" + "f" * 5000):
+        file.write_text(f"{name} = {value}")
+        result = horae("--config", str(file), "--print-config")
+        assert (result.exit_code, f"{name} must be" in result.output) == (2, True), value
+        file.write_text(LEAST)
+        flag = "--" + name.replace("_", "-")
+        result = horae("--config", str(file), f"{flag}={value}", "--print-config")
+        assert (result.exit_code, f"'{flag}'" in result.output) == (2, True), value
 
 
 def test_missing_config_file_is_a_usage_error(served: list[ServeSettings], tmp_path: Path) -> None:
