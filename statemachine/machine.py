@@ -17,7 +17,7 @@ from statemachine.access.secrets import delete_secret, put_secret, reencrypt_sec
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.alarms import clear_alarm, raise_alarm
-from statemachine.cluster.backups import claim_backup, report_backup
+from statemachine.cluster.backups import claim_backup, forget_backups, report_backup
 from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
@@ -268,6 +268,12 @@ class Machine:
         """Advance the fencing tokens of a new cluster before its first start. Every member must do the same."""
         state = self.wrap(transaction)
         skip_fencing_tokens(state, state.tables)
+        state.save()
+
+    def forget_backups(self, transaction: Any) -> None:
+        """Make a new cluster's first backup due, before its first start. Every member must do the same."""
+        state = self.wrap(transaction)
+        forget_backups(state, state.tables)
         state.save()
 
     def discard(self, transaction: Any) -> bool:

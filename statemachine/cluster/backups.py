@@ -10,7 +10,7 @@ from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import ClaimBackup, PlainReply, Reply, ReportBackup
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
-from statemachine.store.tables import BACKUPS_KEY
+from statemachine.store.tables import BACKUPS_KEY, Tables
 
 
 def claim_backup(ctx: ApplyContext, command: ClaimBackup) -> Reply:
@@ -29,6 +29,11 @@ def report_backup(ctx: ApplyContext, command: ReportBackup) -> Reply:
         changes |= {"due_ms": command.due_ms, "last_success_ms": ctx.now_ms, "last_node": command.node}
         changes |= {"last_location": command.location, "last_bytes": command.size_bytes}
     return _update(ctx, **changes)
+
+
+def forget_backups(transaction: Any, tables: Tables) -> None:
+    """Delete the backup status that a new cluster inherited from its predecessor. No node may be using the state."""
+    transaction.delete(BACKUPS_KEY, db=tables.meta)
 
 
 def _update(ctx: ApplyContext, **changes: Any) -> Reply:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -18,9 +19,9 @@ from raftlog.process import data_dir_locked
 from raftlog.storage.damage import pending_damage, report_damage
 from statemachine.machine import Machine
 from statemachine.model.limits import FENCING_TOKENS_SKIPPED
-from statemachine.model.records import Scheduling
+from statemachine.model.records import BackupStatus, Scheduling
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import PauseCluster, ResumeCluster
+from statemachine.protocol.commands import ClaimBackup, PauseCluster, ReportBackup, ResumeCluster
 from statemachine.reader import StateReader
 from tests.support.raftlog.bench import Bench
 
@@ -93,6 +94,25 @@ def test_new_members_get_the_pause_and_the_skipped_fencing_tokens(bench: Bench) 
     bench.propose("n1", 1, encode_command(ResumeCluster(now_ms=1)))
     bench.run(1)
     assert scheduling_of(bench, "n2") == Scheduling(token_floor=FENCING_TOKENS_SKIPPED)
+
+
+def test_recovered_and_restored_clusters_do_not_inherit_the_backup_status(bench: Bench, tmp_path: Path) -> None:
+    def status_in(data_dir: Path) -> BackupStatus:
+        with closing(StateReader(str(data_dir / "db"))) as reader, reader.read_view() as view:
+            return view.backup_status()
+
+    bench.propose("n1", 1, encode_command(ClaimBackup(now_ms=1, node="n1", due_ms=0)))
+    bench.propose("n1", 2, encode_command(ReportBackup(now_ms=1, node="n1", due_ms=0, location="/old")))
+    bench.run(1)
+    stop_all(bench)
+    assert status_in(bench.root / "n1").last_location == "/old"
+    with offline.reading_backup(bench.root / "n1", SystemClock()) as (_, parts):
+        (tmp_path / "backup").write_bytes(b"".join(parts))
+
+    restore(tmp_path / "backup", tmp_path / "restored")
+    offline.recover(bench.root / "n1", pause=False)
+    assert status_in(tmp_path / "restored") == status_in(bench.root / "n1") == BackupStatus()
+    offline.inspect(bench.root / "n1")  # verifies the checksums
 
 
 def test_dry_run_and_interrupted_recovery_change_nothing(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -50,6 +50,14 @@ def test_backup_dated_in_the_future_does_not_block_backups(owned: Driver) -> Non
     assert claim(owned, "n2") == "ok"
 
 
+def test_new_cluster_takes_its_own_backup_in_the_same_interval(owned: Driver) -> None:
+    claim(owned, "n1")
+    report(owned, "n1")
+    with owned.environment.begin(write=True) as transaction:
+        owned.machine.forget_backups(transaction)
+    assert claim(owned, "n2") == "ok"
+
+
 def test_each_restore_skips_more_fencing_tokens(owned: Driver) -> None:
     owned.put("A")
     for _ in range(2):
