@@ -33,7 +33,7 @@ class Refused(ClientError):
 
 
 class NoQuorum(Refused):
-    """Nodes responded, but none could reach a majority in time (503)."""
+    """Nodes responded, but none could reach a majority in time or, for a run log, the log store (503)."""
 
 
 class Unreachable(ClientError):

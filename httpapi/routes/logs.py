@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from typing import Annotated
 
 from aiohttp import web
@@ -18,7 +17,16 @@ from httpapi.web.routing import Routes
 from httpapi.wire.operations import EVENTS, TEXT, Response
 from httpapi.wire.problem import PeerUnreachable
 from httpapi.wire.sse import START, Position, parse_position
-from node.interface import HoraeError, LogElsewhere, Malformed, NotFound, RunLog, Scheduler, SharedLimit
+from node.interface import (
+    HoraeError,
+    LogElsewhere,
+    LogStoreUnavailable,
+    Malformed,
+    NotFound,
+    RunLog,
+    Scheduler,
+    SharedLimit,
+)
 
 route = Routes(tag="logs")
 
@@ -63,8 +71,9 @@ async def show(
 ) -> web.StreamResponse:
     """Get or follow a run's log.
 
-    Any node can serve any log. The log is empty only if the attempt produced no output. A lost log is a 404, and
-    a log on an unreachable node a 502. If a stream misses output, its `end` event has `incomplete_attempts`.
+    Any node can serve any log. The log is empty only if the attempt produced no output. A lost log is a 404,
+    a log on an unreachable node a 502, and a log store outage a 503. If a stream misses output, its `end` event has
+    `incomplete_attempts`.
     """
     if follow:
         return await _follow(api, request, run_id, attempt, _start_position(last_id, attempt))
@@ -100,12 +109,15 @@ async def _read_remote(api: Scheduler, peers: Peers, node: str, run_id: str, att
             f"/v1/runs/{run_id}/log",
             params={} if attempt is None else {"attempt": str(attempt)},
             unreachable=f"The log is on node {node}, which is not responding.",
-            kept_headers=LOG_HEADERS,
+            kept_headers=(*LOG_HEADERS, "Retry-After"),
         )
-    except PeerUnreachable:
-        with contextlib.suppress(HoraeError):
+    except PeerUnreachable as unreachable:
+        try:
             return _text_response(await api.logs.read(run_id, attempt=attempt, archived=True))
-        raise
+        except LogStoreUnavailable:
+            raise
+        except HoraeError:
+            raise unreachable from None
 
 
 def _start_position(last_id: str | None, attempt: int | None) -> Position:

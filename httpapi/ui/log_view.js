@@ -64,7 +64,7 @@ export function logView(runId, { signal, onEnd }) {
         mark(`No log is available. ${error.message}`);
       } else {
         state(name);
-        if (error?.status === 502 && box.lastChild?.textContent !== error.message) mark(error.message);
+        if ([502, 503].includes(error?.status) && box.lastChild?.textContent !== error.message) mark(error.message);
       }
     },
     onEvent: (event) => {

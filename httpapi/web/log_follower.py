@@ -18,6 +18,7 @@ from node.interface import (
     HoraeError,
     LogElsewhere,
     LogPiece,
+    LogStoreUnavailable,
     NotFound,
     Run,
     RunState,
@@ -112,7 +113,7 @@ class LogFollower:
             async for piece in self._pieces(number, encoder.offset, finished):
                 for event in (*self._announce(run, number), *encoder.events(piece)):
                     yield event
-        except (PeerUnreachable, NotFound) as error:
+        except (PeerUnreachable, LogStoreUnavailable, NotFound) as error:
             if self._announced is None and run.attempts and self._is_done(run, number):
                 raise
             if finished and run.attempts:

@@ -236,7 +236,10 @@ class NodeConfig:
                 self.step_every_s + self.late_result_grace_s < self.cluster.kill_time_s,
                 "step_every_s: must be below kill_time_s - late_result_grace_s, or attempts are killed too late",
             ),
-            (0 <= self.shutdown_timeout_s <= SHUTDOWN_TIMEOUT_S_MAX, f"shutdown_timeout: must be 0 to {SHUTDOWN_TIMEOUT_S_MAX} seconds"),
+            (
+                0 <= self.shutdown_timeout_s <= SHUTDOWN_TIMEOUT_S_MAX,
+                f"shutdown_timeout: must be 0 to {SHUTDOWN_TIMEOUT_S_MAX} seconds",
+            ),
         )
 
 

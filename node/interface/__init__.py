@@ -30,6 +30,7 @@ from node.interface.errors import (
     Invalid,
     LogElsewhere,
     LogLost,
+    LogStoreUnavailable,
     Malformed,
     NotFound,
     OutcomeUnknown,

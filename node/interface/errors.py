@@ -125,6 +125,10 @@ class Rebuilding(Unavailable):
     """This node's database is damaged, and the node is rebuilding it from its peers. Use another node."""
 
 
+class LogStoreUnavailable(Unavailable):
+    """The log store is unavailable. Retry later; the node's log has the cause."""
+
+
 class DiskFull(HoraeError):
     """The disk is nearly full; nothing was changed. Delete data, or use a node with free space."""
 

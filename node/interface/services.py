@@ -162,7 +162,8 @@ class RunService(Protocol):
 class LogService(Protocol):
     """The run logs on this node or, with `archived`, in the log store.
 
-    Both methods raise LogElsewhere if another node has the log, and NotFound for an unknown attempt or an expired log.
+    Both methods raise LogElsewhere if another node has the log, NotFound for an unknown attempt or an expired log,
+    and LogStoreUnavailable if the log store is needed and fails.
     """
 
     async def read(self, run_id: str, *, attempt: int | None = None, archived: bool = False) -> RunLog:

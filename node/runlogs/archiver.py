@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
 from node.runlogs.remote import LogStore, StoreError
-from node.runlogs.truncated import CorruptLog, TruncatedLog, decode_log
+from node.runlogs.truncated import TruncatedLog, decode_log
 
 UPLOAD_CONCURRENCY = 4
 """Maximum number of concurrent uploads."""
@@ -92,12 +92,9 @@ class LogArchive:
         return True
 
     async def read(self, run_id: str, attempt: int) -> TruncatedLog | None:
-        """Download a log, or return None if the store does not have it. Raises StoreError."""
+        """Download a log, or return None if the store does not have it. Raises CorruptLog or StoreError."""
         data = await self._store.get(_key(f"{run_id}.{attempt}{SUFFIX}"))
-        try:
-            return None if data is None else decode_log(data)
-        except CorruptLog as error:
-            raise StoreError(f"the log of attempt {attempt} of run {run_id} is corrupt: {error}") from None
+        return None if data is None else decode_log(data)
 
     async def cancel_uploads(self, run_id: str, attempts: int) -> None:
         """Cancel the queued uploads of a run's attempts."""

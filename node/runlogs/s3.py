@@ -23,7 +23,8 @@ RETRIES_MAX = 2
 """Retries within the S3 client. The upload queue retries again after these fail."""
 REGION_DEFAULT = "us-east-1"
 """Signing region for non-AWS servers if the environment sets none."""
-ERROR_LENGTH_MAX = 200
+ERROR_LENGTH_MAX = 1_000
+"""Long enough for the cause, which follows the request's URL."""
 
 
 def open_store(address: str, endpoint: str | None) -> S3LogStore:

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence, Set
 from dataclasses import dataclass
 from typing import Any
 
-from node.interface import LogPiece, NotFound
+from node.interface import HoraeError, LogPiece, LogStoreUnavailable, NotFound
 from node.runlogs.archiver import ArchiveStats, LogArchive
 from node.runlogs.batcher import SMALL_BYTES_MAX, LogBatcher
 from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
@@ -146,18 +146,29 @@ class RunLogs:
         try:
             return await asyncio.to_thread(self._folder.read, run_id, attempt)
         except (CorruptLog, OSError) as error:
-            message = f"The log of attempt {attempt} of run {run_id} on node {self._node} cannot be read: {error}."
-            raise NotFound(message) from None
+            raise self._read_error(run_id, attempt, "the disk", error) from None
 
     async def read_archived(self, run_id: str, attempt: int) -> TruncatedLog | None:
-        """Return a log from the log store, or None if there is no such log or no store. Raises NotFound on failure."""
+        """Return a log from the log store, or None if there is no such log or no store.
+
+        Raises NotFound if the log is corrupt, and LogStoreUnavailable if the store fails.
+        """
         if self._archive is None:
             return None
         try:
             return await self._archive.read(run_id, attempt)
-        except StoreError as error:
-            message = f"The log of attempt {attempt} of run {run_id} cannot be read from the log store: {error}."
-            raise NotFound(message) from None
+        except (CorruptLog, StoreError) as error:
+            raise self._read_error(run_id, attempt, "the log store", error) from None
+
+    def _read_error(self, run_id: str, attempt: int, source: str, error: Exception) -> HoraeError:
+        """Log a failed read and return the caller's error, which omits the cause: that can name a path or a bucket."""
+        subject = f"the log of attempt {attempt} of run {run_id} from {source}"
+        logger.warning("failed to read %s: %s", subject, error, extra={"run_id": run_id})
+        failed = f"Node {self._node} cannot read {subject}"
+        if isinstance(error, StoreError):
+            return LogStoreUnavailable(f"{failed}: the store is unavailable. Retry later. The node's log has details.")
+        reason = "corrupt" if isinstance(error, CorruptLog) else "unreadable"
+        return NotFound(f"{failed}: the file is {reason}. The node's log has details.")
 
     async def follow(self, run_id: str, attempt: int, offset: int) -> AsyncIterator[LogPiece]:
         """Yield the log from `offset` and stream new output until the attempt finishes."""

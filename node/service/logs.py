@@ -8,6 +8,7 @@ from node.interface import (
     LogElsewhere,
     LogLost,
     LogPiece,
+    LogStoreUnavailable,
     NotFound,
     RunLog,
     Unavailable,
@@ -62,15 +63,20 @@ class Logs(BaseService):
     async def _stored_log(self, run: Run, attempt: int, *, archived: bool) -> TruncatedLog | None:
         """Return the log from the local disk or else the log store, or None if there was no output.
 
-        Raise LogElsewhere if another node has it, and NotFound or LogLost if it is missing.
+        Raise LogElsewhere if another node has it, NotFound or LogLost if it is missing, and LogStoreUnavailable.
         """
         if not archived:
             log = await self._logs.read(run.run_id, attempt)
             if log is not None:
                 return log
             self._check_is_local(run, attempt)
-        log = await self._logs.read_archived(run.run_id, attempt)
         ended = next((item for item in run.attempts if item.attempt == attempt), None)
+        try:
+            log = await self._logs.read_archived(run.run_id, attempt)
+        except LogStoreUnavailable:
+            if ended is not None and ended.log_bytes != 0:
+                raise
+            log = None  # An unfinished or silent attempt does not depend on the store.
         if log is not None or (ended is not None and ended.log_bytes == 0):
             return log
         if archived:

@@ -146,7 +146,7 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
     """Print the output of a run.
 
     With --follow, the command waits for the run to start and reports new attempts and the final state on stderr.
-    Exits with 1 if any of the log is lost or on an unreachable node. An empty log is not an error.
+    Exits with 1 if any of the log is lost or cannot be reached. An empty log is not an error.
 
     \b
     Examples:

@@ -173,7 +173,12 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--callback-url",
     help="API URL that asynchronous targets use to report results. [default: --public-url, or --advertise-http]",
 )
-@setting("--slots", type=click.IntRange(1, NODE_SLOTS_MAX), default=SLOTS_DEFAULT, help="Maximum concurrent attempts on this node.")
+@setting(
+    "--slots",
+    type=click.IntRange(1, NODE_SLOTS_MAX),
+    default=SLOTS_DEFAULT,
+    help="Maximum concurrent attempts on this node.",
+)
 @setting(
     "--container-slots",
     type=click.IntRange(0, NODE_SLOTS_MAX),

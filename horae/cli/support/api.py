@@ -20,6 +20,7 @@ CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), t
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
+LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
 TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
 
@@ -57,6 +58,8 @@ def call(server: str, work: Callable[[Client], Awaitable[T]], *, token: str | No
     except (BadAddress, BadHeader) as error:
         raise click.UsageError(str(error)) from None
     except NoQuorum as error:
+        if error.problem.get("type") == LOG_STORE_UNAVAILABLE:  # The cluster itself is available.
+            raise CommandFailed(sanitize(str(error))) from None
         message = f"{sanitize(str(error))}\nRun `horae doctor` to find the cause."
         raise ClusterUnavailable(_with_outcome(message, error)) from None
     except Refused as error:

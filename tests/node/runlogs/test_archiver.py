@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import NotFound
+from node.interface import LogStoreUnavailable, NotFound
 from node.runlogs import archiver
 from node.runlogs.archiver import ArchiveStats, LogArchive
 from node.runlogs.local import FOLDER_SHIFT, LogFolder
@@ -175,7 +175,7 @@ async def test_deleting_a_run_cancels_its_queued_upload(tmp_path: Path, store: M
 async def test_unavailable_store_and_corrupt_object_are_reported(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store)
     store.failures = 1
-    with pytest.raises(NotFound, match="store unavailable"):
+    with pytest.raises(LogStoreUnavailable):
         await logs.read_archived(run_id(1), 1)
     store.objects[key(1)] = b"no log"
     with pytest.raises(NotFound, match="corrupt"):

@@ -230,7 +230,7 @@ async def test_corrupt_log_raises_not_found_with_the_reason(logs: RunLogs, tmp_p
     await logs.flush()
     path = tmp_path / "logs" / RUN_ID[:6] / f"{RUN_ID}.1.log.gz"
     path.write_bytes(b"damaged")
-    with pytest.raises(NotFound, match=r"attempt 1 .* n1 .* header"):
+    with pytest.raises(NotFound, match=r"n1 .* attempt 1 .* corrupt"):
         await logs.read(RUN_ID, 1)
 
 

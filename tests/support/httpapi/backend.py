@@ -111,7 +111,7 @@ class Backend:
         self.reader = StateReader(shared.environment)
         self.not_ready: str | None = None
         """The reason that /readyz reports, or None if the node is ready."""
-        self._directory, self._store = directory, store
+        self._directory, self.log_store = directory, store
         self._live_logs: dict[str, LiveLog] = {}
         self._incarnation = self._renewal = 0
         dependencies = NodeDependencies(
@@ -148,7 +148,7 @@ class Backend:
     def add_peer(self, name: str = "n2") -> Backend:
         """Add a cluster member that shares this node's replicated state but has its own run logs."""
         self.log.shared.members += (name,)
-        return Backend(name, self._directory, self.log.shared, self.clock, self._store)
+        return Backend(name, self._directory, self.log.shared, self.clock, self.log_store)
 
     # Direct access to the service. Tests use these methods instead of `self.service`.
 
