@@ -11,6 +11,7 @@ from chaos.history.events import (
     OBSERVATION_LAG_S,
     Claimed,
     Completed,
+    Finished,
     History,
     Operation,
     Redriven,
@@ -155,9 +156,13 @@ def _next_change_s(history: History, change: Operation) -> float:
 def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
     """Check that a redriven run is dispatched again with a higher attempt number and fencing token.
 
-    A run that is skipped, cancelled or still waiting is exempt.
+    A run that is skipped, cancelled or still waiting is exempt. The number of an attempt that was claimed but never
+    ran may be reused.
     """
     runs = latest_state(history).runs
+    executed = {(call.run_id, call.token) for call in history.calls}
+    executed |= {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Finished)}
+    last_executed: dict[str, int] = {}
     last: dict[str, tuple[int, int]] = {}
     pending: dict[str, Redriven] = {}
     for entry in history.truth:
@@ -166,13 +171,16 @@ def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
             pending[entry.run_id] = entry
         elif isinstance(entry, Claimed):
             token, attempt = last.get(entry.run_id, (0, 0))
-            if pending.pop(entry.run_id, None) is not None and (entry.token <= token or entry.attempt <= attempt):
+            attempt_min = max(attempt, last_executed.get(entry.run_id, 0) + 1)
+            if pending.pop(entry.run_id, None) is not None and (entry.token <= token or entry.attempt < attempt_min):
                 message = (
                     f"run {entry.run_id} was redriven as attempt {entry.attempt} with token {entry.token}, after "
                     f"attempt {attempt} with token {token}"
                 )
                 yield Violation("at-least-once", message)
             last[entry.run_id] = (entry.token, entry.attempt)
+            if (entry.run_id, entry.token) in executed:
+                last_executed[entry.run_id] = entry.attempt
     for run_id, entry in pending.items():
         run = runs.get(run_id)
         if run is None or run.state in (RunState.DEAD, RunState.SUCCEEDED):

@@ -44,6 +44,7 @@ from tests.support.chaos.histories import (
     GOOD,
     JOB,
     claimed,
+    finished,
     job,
     operation,
     run,
@@ -171,6 +172,12 @@ INVALID: list[InvalidCase] = [
         redriven(FIRST_CLAIM, REDRIVE, replace(SECOND_CLAIM, attempt=1)),
         "as attempt 1",
     ),
+    (
+        "redriven with the number of an attempt that finished without a call",
+        redriven_runs_are_dispatched,
+        replace(redriven(FIRST_CLAIM, finished(4), REDRIVE, replace(SECOND_CLAIM, attempt=1)), calls=[]),
+        "as attempt 1",
+    ),
     ("redrive not applied", redrives_are_durable, redriven(FIRST_CLAIM), "but had 0"),
     (
         "redrive applied before the request",
@@ -260,6 +267,11 @@ VALID: list[ValidCase] = [
     ("tick after a resume", paused_jobs_start_no_ticks, changed(PAUSE, RESUME, runs=(NEW,), starts_s=(7.5,))),
     ("manual run of a paused job", paused_jobs_start_no_ticks, changed(PAUSE, runs=(MANUAL,), starts_s=(6.0,))),
     ("redriven as a later attempt", redriven_runs_are_dispatched, redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM)),
+    (
+        "redriven with the number of an attempt that never ran",
+        redriven_runs_are_dispatched,
+        replace(redriven(FIRST_CLAIM, REDRIVE, replace(SECOND_CLAIM, attempt=1)), calls=[]),
+    ),
     ("redriven run waits", redriven_runs_are_dispatched, redriven(FIRST_CLAIM, REDRIVE, final=QUEUED)),
     (
         "redriven run cancelled",

@@ -116,6 +116,9 @@ MUTANTS: dict[str, Mutant] = {
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
+    "redrive-repeats-attempt": Mutant(
+        "statemachine.runs.redrive:_restart", "attempt=run.attempt + 1,", "attempt=run.attempt,"
+    ),
     "cancel-lost-on-finish": Mutant(
         "statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"
     ),
