@@ -2,6 +2,7 @@
 VENV := .venv
 RUNTIME := $(VENV)/.installed-runtime
 DEV := $(VENV)/.installed-dev
+DIST := $(VENV)/.installed-dist
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 PYTEST := $(VENV)/bin/python -m pytest
@@ -13,8 +14,8 @@ SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,rest
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check test test-all test-slow test-dist test-long test-tools docs record-log chaos chaos-short chaos-short-sim \
-	chaos-short-live mutants fuzz dist wheel lock clean
+.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-tools docs record-log chaos chaos-short \
+	chaos-short-sim chaos-short-live mutants fuzz dist wheel lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-12s %s\n", $$1, $$2}'
@@ -33,10 +34,12 @@ check: $(DEV)  ## Check lint rules, formatting, types and import layers
 test: $(DEV)  ## Run the fast tests and a real three-node failover (about 3 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist)'
 
-test-all: test test-slow test-dist chaos-short  ## Run `make test` and the remaining tests (about 27 minutes)
+test-all: test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
-test-slow: test-tools  ## Run the slow, real-cluster and browser tests, and check the state machine's branch coverage
+test-slow: test-tools  ## Run the slow, real-cluster and browser tests
 	$(PYTEST) -n 2 --dist loadgroup -m 'not ($(FAST) or long or dist)' --ignore=tests/statemachine
+
+test-coverage: $(DEV)  ## Run the state machine's tests and require full branch coverage
 	$(PYTEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
 		--cov-report=term-missing:skip-covered
 
@@ -86,8 +89,7 @@ wheel: $(RUNTIME)  ## Build the wheel in dist/
 
 dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python
 
-dist/horae: $(RUNTIME) $(SOURCES)
-	$(INSTALL) -e '.[dist]'
+dist/horae: $(DIST) $(SOURCES)
 	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist \
 		--workpath build/dist --specpath build/dist --paths . $(addprefix --collect-submodules ,$(PACKAGES) opentelemetry) \
 		--collect-data httpapi --collect-data tzdata \
@@ -111,3 +113,7 @@ $(RUNTIME): pyproject.toml requirements.lock | $(VENV)/bin/python
 $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
 	$(INSTALL) -e '.[dev]'
 	@touch $(RUNTIME) $@
+
+$(DIST): $(RUNTIME)
+	$(INSTALL) -e '.[dist]'
+	@touch $@
