@@ -25,16 +25,18 @@ async def test_leader_assigns_every_bucket(idle: LiveNode) -> None:
         assert Counter(owner.node for owner in view.buckets()) == {"n1": 512, "n2": 512}
 
 
-@pytest.mark.parametrize(("own", "worker", "expected"), [(3, 3, 3), (3, 2, 2), (3, 1, 1), (1, 3, 1)])
+@pytest.mark.parametrize(("own", "worker", "expected"), [(2, 2, 2), (2, 1, 1), (2, 0, 0), (0, 2, 0)])
 async def test_leader_raises_the_cluster_version_as_far_as_all_nodes_support(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, own: int, worker: int, expected: int
 ) -> None:
-    monkeypatch.setattr(cluster_version, "VERSION_MAX", own)
-    members = [open_session(member, version_max=3) for member in idle.log.status.members]
-    idle.log.apply([*members, open_session("w1", version_max=worker)])
+    """The parameters are relative to the cluster's version."""
+    current = cluster_version.VERSION_MAX
+    monkeypatch.setattr(cluster_version, "VERSION_MAX", current + own)
+    members = [open_session(member, version_max=current + 2) for member in idle.log.status.members]
+    idle.log.apply([*members, open_session("w1", version_max=current + worker)])
     await run_step(loop_of(idle))
     with idle.read_view() as view:
-        assert view.cluster_version() == expected
+        assert view.cluster_version() == current + expected
 
 
 async def test_follower_proposes_nothing(idle: LiveNode) -> None:

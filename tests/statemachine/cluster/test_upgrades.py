@@ -1,6 +1,6 @@
 """Raising the cluster version, rejecting newer commands, and halting on a version that the build does not support."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Annotated
 
 import msgspec
@@ -20,6 +20,13 @@ MEMBERS = ("n1", "n2")
 
 class NewerRedrive(c.Redrive, frozen=True, kw_only=True, tag="redrive"):
     force: Annotated[bool, since(2)] = False
+
+
+@pytest.fixture
+def driver() -> Iterator[Driver]:
+    """The state of a new cluster, which has no version yet."""
+    with scratch_driver(None) as new:
+        yield new
 
 
 @pytest.fixture(autouse=True)
@@ -140,7 +147,11 @@ def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver
     snapshot.close()
     install(1, 1)
     chunk = msgspec.msgpack.encode([first, ["a_new_table", [b"key", b"value"]], *others])
-    with scratch_driver() as old, old.environment.begin(write=True) as transaction, pytest.raises(UnsupportedVersion):
+    with (
+        scratch_driver(None) as old,
+        old.environment.begin(write=True) as transaction,
+        pytest.raises(UnsupportedVersion),
+    ):
         old.machine.receive(transaction, chunk)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from raftlog.base.errors import DiskFull, LogError, NoQuorum
 from raftlog.base.interface import Damage, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
 from statemachine.machine import Machine
+from tests.support.statemachine.driver import set_version
 
 
 class DirectLog:
@@ -21,6 +22,7 @@ class DirectLog:
     def __init__(self, environment: Any, *, node: str, role: Role = Role.LEADER) -> None:
         self.environment = environment
         self.machine = Machine(environment)
+        set_version(self.machine)
         self.node = node
         self.role = role
         self.incarnation = 1

@@ -13,6 +13,7 @@ import lmdb
 import msgspec
 
 from statemachine.machine import Applied, Machine
+from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import BUCKETS, FORMAT_VERSION, Job, Run
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import decode_event, decode_reply, encode_command
@@ -36,6 +37,7 @@ from statemachine.reader import StateReader
 from statemachine.store.apply_context import WATCHERS
 from statemachine.store.checksums import Ledger
 from statemachine.store.tables import DATABASES_MAX
+from statemachine.store.version_history import write_version
 
 NOW_MS = 1_000_000
 VERSION = bytes((FORMAT_VERSION,))
@@ -76,6 +78,12 @@ def scratch_environment(path: Path | str) -> Any:
     return lmdb.open(str(path), map_size=1 << 28, max_dbs=DATABASES_MAX, sync=False, metasync=False)
 
 
+def set_version(machine: Machine, version: int = VERSION_MAX) -> None:
+    """Put an empty state at a cluster version, without a log entry."""
+    with machine.begin(write=True) as transaction:
+        write_version(transaction, transaction.tables, version, index=0)
+
+
 def decode(applied: Applied) -> Outcome:
     replies = [decode_reply(reply) for reply in applied.replies]
     events = [(topic, decode_event(body)) for topic, body in applied.events]
@@ -86,11 +94,16 @@ def decode(applied: Applied) -> Outcome:
 
 
 class Driver:
-    """Applies each call's commands as one proposal at the next index."""
+    """Applies each call's commands as one proposal at the next index.
 
-    def __init__(self, path: Path | str) -> None:
+    The state starts at cluster version `version`. With None, it is empty, as in a new cluster.
+    """
+
+    def __init__(self, path: Path | str, version: int | None = VERSION_MAX) -> None:
         self.environment = scratch_environment(path)
         self.machine = Machine(self.environment)
+        if version is not None:
+            set_version(self.machine, version)
         self.reader = StateReader(self.environment)
         self.index = 0
         self.seq = 0
@@ -152,10 +165,10 @@ class Driver:
 
 
 @contextmanager
-def scratch_driver() -> Iterator[Driver]:
+def scratch_driver(version: int | None = VERSION_MAX) -> Iterator[Driver]:
     """Yield a Driver on a temporary directory, for Hypothesis tests that cannot use fixtures."""
     with tempfile.TemporaryDirectory() as path:
-        driver = Driver(path)
+        driver = Driver(path, version)
         yield driver
         driver.environment.close()
 

@@ -28,7 +28,6 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, decode_command, encode_command
 from statemachine.store.checksums import Ledger
-from statemachine.store.version_history import write_version
 from tests.support.paths import ROOT
 from tests.support.statemachine.damage import repair_everything
 from tests.support.statemachine.driver import Driver, Proposal, scratch_driver
@@ -91,8 +90,7 @@ def differences(recording: Recording) -> Iterator[str]:
 
 
 def _first_difference(version: int, log: list[Entry]) -> str | None:
-    with scratch_driver() as driver:
-        _set_version(driver, version)
+    with scratch_driver(version) as driver:
         for expected in log:
             actual = _apply(driver, expected.node, expected.commands)
             if actual != expected:
@@ -108,11 +106,6 @@ def _name_of(command: bytes) -> str:
         return type(decode_command(command)).__name__
     except Undecodable:
         return "undecodable"
-
-
-def _set_version(driver: Driver, version: int) -> None:
-    with driver.machine.begin(write=True) as transaction:
-        write_version(transaction, transaction.tables, version, index=0)
 
 
 def _apply(driver: Driver, node: str, commands: list[bytes]) -> Entry:
@@ -201,8 +194,7 @@ def record(version: int) -> Recording:
     sources |= {"samples": (_samples, False), "audited samples": (_samples, True)}
     logs = {}
     for name, (source, argument) in sources.items():
-        with scratch_driver() as driver:
-            _set_version(driver, version)
+        with scratch_driver(version) as driver:
             proposals = source(driver, argument)
             logs[name] = [_apply(driver, node, [*map(encode_command, commands)]) for node, commands in proposals]
     return Recording(version, schema_at(version), _limits(), logs)
