@@ -108,9 +108,14 @@ def make_next_build(folder: Path) -> dict[str, str]:
             replace_once(folder / name, old, new)
     for (name, class_name), source in _NEW_MEMBERS.items():
         _append_to_class(folder / name, class_name, source)
-    metadata = folder / f"horae-{NEXT_RELEASE}.dist-info" / "METADATA"
+    return install_build(folder, NEXT_RELEASE)
+
+
+def install_build(folder: Path, release: str) -> dict[str, str]:
+    """Give the source in `folder` a release number, and return the environment variables that make Python import it."""
+    metadata = folder / f"horae-{release}.dist-info" / "METADATA"
     metadata.parent.mkdir()
-    metadata.write_text(f"Metadata-Version: 2.1\nName: horae\nVersion: {NEXT_RELEASE}\n")
+    metadata.write_text(f"Metadata-Version: 2.1\nName: horae\nVersion: {release}\n")
     # Without PYTHONSAFEPATH, a source tree in the working directory would take precedence.
     return {"PYTHONPATH": f"{folder}{os.pathsep}{_SOURCE}", "PYTHONSAFEPATH": "1"}
 
