@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from executor.base.interface import Executor
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.encryption import SecretCipher
 from node.base.isolation import Component, supervise
 from node.base.views import StateSource
 from node.leader.loop import LeaderLoop
@@ -28,7 +29,9 @@ from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
 from node.telemetry.loop_lag import LoopLag
 from node.telemetry.metrics import Metrics
+from node.worker.assignment import MemberCallbacks
 from node.worker.orphans import Reaper
+from node.worker.target_secrets import TargetSecrets
 from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptTracer
 from node.worker.worker import Worker
@@ -126,6 +129,8 @@ class Runtime:
             random=random,
             metrics=metrics,
             session_client=session_client,
+            secrets=TargetSecrets(source, SecretCipher(config.keys)),
+            callbacks=MemberCallbacks(config.api_url, config.keys),
             tracer=tracer,
         )
         plans = PlanCache(make_plan)

@@ -283,6 +283,9 @@ class MemoryNode:
     def subscribe(self, topic: str, listener: EventListener) -> None:
         self._listeners.setdefault(topic, []).append(listener)
 
+    def unsubscribe(self, topic: str) -> None:
+        self._listeners.pop(topic, None)
+
     def on_status(self, listener: StatusListener) -> None:
         self._status_listeners.append(listener)
 

@@ -6,7 +6,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -89,13 +89,33 @@ class ClaimedAttempt:
         )
 
 
+class Callbacks(Protocol):
+    """The address and the credential with which a target completes an attempt asynchronously."""
+
+    @property
+    def api_url(self) -> str: ...
+
+    def completion_token(self, run_id: str, fence_token: int) -> str | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class MemberCallbacks:
+    """The `Callbacks` of a member, which signs completion tokens with the cluster secret."""
+
+    api_url: str
+    keys: KeyStore
+
+    def completion_token(self, run_id: str, fence_token: int) -> str | None:
+        keyring = self.keys.keyring
+        return None if keyring is None else completion_token(keyring.cluster_secret.primary, run_id, fence_token)
+
+
 class AttemptBuilder:
     """Builder of attempts from claims. Caches job definitions and evicts the oldest first."""
 
-    def __init__(self, api_url: str, *, keys: KeyStore | None = None, drift_fraction: float = 0.0) -> None:
+    def __init__(self, callbacks: Callbacks, *, drift_fraction: float = 0.0) -> None:
         self._drift_fraction = drift_fraction
-        self._api_url = api_url
-        self._keys = keys or KeyStore()
+        self._callbacks = callbacks
         self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
         self._cached_bytes = 0
 
@@ -112,7 +132,7 @@ class AttemptBuilder:
             claim=claim,
             definition=definition,
             args=args,
-            api_url=self._api_url,
+            api_url=self._callbacks.api_url,
             completion_token=self._completion_token(definition, claim),
             weight=1 if team is None else team.weight,
             drift_fraction=self._drift_fraction,
@@ -123,13 +143,11 @@ class AttemptBuilder:
         job = view.job_version(claim.job_id, claim.job_version) or view.job(claim.job_id)
         assert job is not None, "a job's record outlives its runs"
         definition = Definition(job=job, target={"type": kind})
-        return ClaimedAttempt(claim=claim, definition=definition, args=job.args, api_url=self._api_url)
+        return ClaimedAttempt(claim=claim, definition=definition, args=job.args, api_url=self._callbacks.api_url)
 
     def _completion_token(self, definition: Definition, claim: RunClaimed) -> str | None:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""
-        if definition.kind != "http" or (keyring := self._keys.keyring) is None:
-            return None
-        return completion_token(keyring.cluster_secret.primary, claim.run_id, claim.token)
+        return self._callbacks.completion_token(claim.run_id, claim.token) if definition.kind == "http" else None
 
     def _definition(self, view: DefinitionView, job_id: str, version: int) -> Definition | None:
         cached = self._definitions.get((job_id, version))

@@ -28,7 +28,7 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.outcomes import INTERNAL_ERROR
 from node.worker.slots import Slots
-from node.worker.target_secrets import SecretMissing, TargetSecrets
+from node.worker.target_secrets import SecretMissing, SecretResolver
 from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptSpan, AttemptTracer
 from statemachine.model.limits import LOSSES_MAX
@@ -104,7 +104,7 @@ class Attempts:
         executors: Mapping[str, Executor],
         sink: AttemptSink,
         may_start: Callable[[], bool],
-        secrets: TargetSecrets,
+        secrets: SecretResolver,
         missing_grant: Callable[[Job], str | None] = lambda job: None,
         tracer: AttemptTracer | None = None,
     ) -> None:

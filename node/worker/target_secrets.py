@@ -56,6 +56,12 @@ class ResolvedTarget:
         return await masked_paced(text, self.values)
 
 
+class SecretResolver(Protocol):
+    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
+        """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
+        ...
+
+
 class TargetSecrets:
     """Resolver of secret references."""
 

@@ -15,7 +15,6 @@ from typing import TypeVar
 from executor.base.interface import Executor, Outcome
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.encryption import SecretCipher
 from node.base.isolation import contain
 from node.base.views import StateSource
 from node.base.wakeup import Wakeup
@@ -24,13 +23,13 @@ from node.runlogs.store import RunLogs
 from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, SetDraining, Shutdown
 from node.session.lease_client import SessionClient
 from node.telemetry.metrics import Metrics
-from node.worker.assignment import AttemptBuilder, ClaimedAttempt
+from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.leases import AttemptLeases
 from node.worker.outcomes import internal_error_report, report_of
 from node.worker.reconciliation import Reconciliation
 from node.worker.reporter import Report, Reporter
-from node.worker.target_secrets import TargetSecrets
+from node.worker.target_secrets import SecretResolver
 from node.worker.timers import (
     Claimed,
     ClaimKey,
@@ -85,6 +84,8 @@ class Worker:
         random: Callable[[], float],
         metrics: Metrics,
         session_client: SessionClient,
+        secrets: SecretResolver,
+        callbacks: Callbacks,
         tracer: AttemptTracer | None = None,
     ) -> None:
         self._config = config
@@ -96,7 +97,7 @@ class Worker:
         self._session_client = session_client
         self._keeper = SessionKeeper(config.cluster)
         self._timers = ReleaseTimers()
-        self._builder = AttemptBuilder(config.api_url, keys=config.keys, drift_fraction=config.cluster.drift_fraction)
+        self._builder = AttemptBuilder(callbacks, drift_fraction=config.cluster.drift_fraction)
         self.leases = AttemptLeases(config, executors)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
@@ -107,7 +108,7 @@ class Worker:
             executors=executors,
             sink=self,
             may_start=self._may_start_and_report,
-            secrets=TargetSecrets(source, SecretCipher(config.keys)),
+            secrets=secrets,
             missing_grant=self._missing_grant,
             tracer=tracer,
         )

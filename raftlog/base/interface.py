@@ -257,6 +257,10 @@ class Log(Protocol):
         """Subscribe to a topic. Events can be lost in a crash, so rebuild from the state at startup."""
         ...
 
+    def unsubscribe(self, topic: str) -> None:
+        """Remove all listeners of a topic."""
+        ...
+
     def on_status(self, listener: StatusListener) -> None:
         """Subscribe to status changes.
 

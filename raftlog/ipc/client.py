@@ -180,6 +180,10 @@ class LogClient(asyncio.Protocol):
             self._send(protocol.SUBSCRIBE, topic)
         self._listeners[topic].append(listener)
 
+    def unsubscribe(self, topic: str) -> None:
+        if self._listeners.pop(topic, None) is not None:
+            self._send(protocol.UNSUBSCRIBE, topic)
+
     def on_status(self, listener: StatusListener) -> None:
         self._status_listeners.append(listener)
 

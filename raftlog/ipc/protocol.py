@@ -14,6 +14,7 @@
     subscribe, topic                      ─▶
                                           ◀─       events, applied index, topic, bodies
                                           ◀─       status, status
+    unsubscribe, topic                    ─▶
 
 There is no reconnection: when either side closes the socket, both processes exit.
 """
@@ -42,6 +43,7 @@ READ_INDEX_REJECTED: Final = "no_barrier"
 TRANSFER: Final = "transfer"
 MEMBER: Final = "member"
 SUBSCRIBE: Final = "subscribe"
+UNSUBSCRIBE: Final = "unsubscribe"
 EVENTS: Final = "events"
 STATUS: Final = "status"
 

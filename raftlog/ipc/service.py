@@ -30,6 +30,7 @@ SHAPES: Final[dict[str, tuple[type, ...]]] = {
     protocol.TRANSFER: (str,),
     protocol.MEMBER: (str, str),
     protocol.SUBSCRIBE: (str,),
+    protocol.UNSUBSCRIBE: (str,),
 }
 
 
@@ -173,6 +174,9 @@ class LogService:
     def _subscribe(self, topic: str) -> None:
         self._topics.add(topic)
 
+    def _unsubscribe(self, topic: str) -> None:
+        self._topics.discard(topic)
+
 
 _HANDLERS: Final[dict[str, Callable[..., None]]] = {
     protocol.HELLO: LogService._hello,
@@ -182,4 +186,5 @@ _HANDLERS: Final[dict[str, Callable[..., None]]] = {
     protocol.TRANSFER: LogService._transfer,
     protocol.MEMBER: LogService._change_member,
     protocol.SUBSCRIBE: LogService._subscribe,
+    protocol.UNSUBSCRIBE: LogService._unsubscribe,
 }
