@@ -1,0 +1,1 @@
+"""Archived run history: the Parquet file format, and queries over the files."""

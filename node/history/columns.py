@@ -1,0 +1,176 @@
+"""The columns of a history file, and the conversion between runs and rows.
+
+The columns are a public interface (docs/history.md). Times other than `due_at` are stored as differences, which
+compress to about a byte each. Fields without a column go into the JSON column `extra`, so a new field of `Run` needs
+no change here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
+
+SCHEMA = pa.schema(
+    {
+        "job_id": pa.string(),
+        "due_at": pa.timestamp("ms", "UTC"),
+        "id_suffix": pa.string(),
+        "team": pa.string(),
+        "kind": pa.string(),
+        "state": pa.string(),
+        "reason": pa.string(),
+        "job_version": pa.int64(),
+        "node": pa.string(),
+        "attempt": pa.int64(),
+        "retries": pa.int64(),
+        "created_offset_ms": pa.int64(),
+        "claim_delay_ms": pa.int64(),
+        "release_offset_ms": pa.int64(),
+        "start_delay_ms": pa.int64(),
+        "duration_ms": pa.int64(),
+        "outcome": pa.string(),
+        "status": pa.int64(),
+        "detail": pa.string(),
+        "log_bytes": pa.int64(),
+        "attempts": pa.string(),
+        "extra": pa.string(),
+    }
+)
+KEY = ("job_id", "due_at", "id_suffix")
+"""The columns that make up the run id, in the sort order of a file."""
+
+_FIELDS_WITH_COLUMNS = {
+    *("run_id", "job_id", "due_ms", "team", "kind", "state", "reason", "job_version", "node", "attempt", "retries"),
+    *("created_ms", "claimed_ms", "release_ms", "started_ms", "finished_ms", "log_bytes", "attempts"),
+}
+_DUE_DIGITS = 12
+
+
+def _json_struct(name: str, fields: Iterable[msgspec.structs.FieldInfo]) -> Any:
+    """Return a struct with the given fields of a record, which is encoded as an object without default values."""
+
+    def declare(field: msgspec.structs.FieldInfo) -> tuple[str, Any, Any]:
+        if field.default_factory is not msgspec.NODEFAULT:
+            return field.name, field.type, msgspec.field(default_factory=field.default_factory)
+        return field.name, field.type, None if field.required else field.default
+
+    return msgspec.defstruct(name, map(declare, fields), omit_defaults=True)
+
+
+_Extra = _json_struct("Extra", (f for f in msgspec.structs.fields(Run) if f.name not in _FIELDS_WITH_COLUMNS))
+_JsonAttempt = _json_struct("JsonAttempt", msgspec.structs.fields(Attempt))
+_extra_values = attrgetter(*_Extra.__struct_fields__)
+_decode_extra = msgspec.json.Decoder(_Extra).decode
+_decode_attempts = msgspec.json.Decoder(list[_JsonAttempt]).decode  # type: ignore[valid-type]
+
+
+def table_of(runs: Iterable[Run]) -> pa.Table:
+    """Return finished runs as rows, in the same order. Only dead runs keep their `args`, which a redrive needs."""
+    columns = list(zip(*map(_row_of, runs), strict=True)) or [()] * len(SCHEMA)
+    return pa.table(
+        [pa.array(values, field.type) for values, field in zip(columns, SCHEMA, strict=True)], schema=SCHEMA
+    )
+
+
+def runs_of(rows: pa.Table) -> list[Run]:
+    """Return the runs in `rows`, in the same order."""
+    columns = [rows[name].cast(pa.int64()) if name == "due_at" else rows[name] for name in SCHEMA.names]
+    return [_run_of(*row) for row in zip(*(column.to_pylist() for column in columns), strict=True)]
+
+
+def split_run_id(run_id: str, job_id: str) -> tuple[int, str]:
+    """Return the due time and the `id_suffix` in the id of one of the job's runs."""
+    return int(run_id[:_DUE_DIGITS], 16), run_id[_DUE_DIGITS + 1 + len(job_id) :]
+
+
+def _row_of(run: Run) -> tuple[object, ...]:
+    extra = _Extra(*_extra_values(run))
+    if run.state is not RunState.DEAD:
+        extra.args = None
+    outcome = status = detail = attempts = None
+    if run.attempts:
+        last = run.attempts[-1]
+        outcome, status, detail = last.outcome, last.status, last.detail
+        if run.attempts != _single_attempt(run, outcome, status, detail):
+            attempts = msgspec.json.encode([_JsonAttempt(*msgspec.structs.astuple(item)) for item in run.attempts])
+    started_ms = run.release_ms if run.started_ms is None else run.started_ms
+    return (
+        run.job_id,
+        run.due_ms,
+        run.run_id[_DUE_DIGITS + 1 + len(run.job_id) :],
+        run.team,
+        run.kind,
+        run.state,
+        run.reason,
+        run.job_version,
+        run.node,
+        run.attempt,
+        run.retries,
+        run.created_ms - run.due_ms,
+        None if run.claimed_ms is None else run.claimed_ms - run.created_ms,
+        run.release_ms - run.due_ms,
+        None if run.started_ms is None else run.started_ms - run.release_ms,
+        None if run.finished_ms is None else run.finished_ms - started_ms,
+        outcome,
+        status,
+        detail,
+        run.log_bytes,
+        attempts,
+        msgspec.json.encode(extra),
+    )
+
+
+def _run_of(*values: Any) -> Run:
+    row = dict(zip(_NAMES, values, strict=True))
+    due_ms = row["due_at"]
+    created_ms, release_ms = due_ms + row["created_offset_ms"], due_ms + row["release_offset_ms"]
+    started_ms = _add(release_ms, row["start_delay_ms"])
+    run = Run(
+        run_id=f"{due_ms:012x}-{row['job_id']}{row['id_suffix']}",
+        due_ms=due_ms,
+        kind=RunKind(row["kind"]),
+        state=RunState(row["state"]),
+        created_ms=created_ms,
+        claimed_ms=_add(created_ms, row["claim_delay_ms"]),
+        release_ms=release_ms,
+        started_ms=started_ms,
+        finished_ms=_add(release_ms if started_ms is None else started_ms, row["duration_ms"]),
+        **{name: row[name] for name in _COPIED},
+        **msgspec.structs.asdict(_decode_extra(row["extra"])),
+    )
+    if row["attempts"] is not None:
+        attempts = tuple(Attempt(**msgspec.structs.asdict(item)) for item in _decode_attempts(row["attempts"]))
+    elif row["outcome"] is not None:
+        attempts = _single_attempt(run, AttemptOutcome(row["outcome"]), row["status"], row["detail"])
+    else:
+        return run
+    return msgspec.structs.replace(run, attempts=attempts)
+
+
+_NAMES = tuple(SCHEMA.names)
+_COPIED = ("job_id", "team", "reason", "job_version", "node", "attempt", "retries", "log_bytes")
+
+
+def _single_attempt(run: Run, outcome: AttemptOutcome, status: int | None, detail: str | None) -> tuple[Attempt, ...]:
+    """Return the attempts that a row implies when its `attempts` column is null."""
+    attempt = Attempt(
+        attempt=run.attempt,
+        node=run.node or "",
+        outcome=outcome,
+        status=status,
+        detail=detail,
+        started_ms=run.started_ms,
+        finished_ms=run.finished_ms,
+        log_bytes=run.log_bytes or 0,
+    )
+    return (attempt,)
+
+
+def _add(base_ms: int, difference_ms: int | None) -> int | None:
+    return None if difference_ms is None else base_ms + difference_ms

@@ -1,0 +1,116 @@
+"""The index that finds a job's row groups in a history file.
+
+Parsing a Parquet footer takes milliseconds, which is too slow when a query has to rule out thousands of files. This
+index answers in microseconds. It sits between the last row group and the footer, where Parquet readers ignore it:
+
+    row groups | Bloom filters | directory | directory size, CRC-32, magic | footer | footer size, "PAR1"
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from hashlib import blake2b
+from struct import Struct
+from typing import BinaryIO
+from zlib import crc32
+
+import msgspec
+
+_TRAILER = Struct("<II4s")
+_MAGIC = b"HJI1"
+_PARQUET_END = Struct("<I4s")
+_BLOCK = Struct("<QI")
+"""A block of a Bloom filter: 64 bits and their CRC-32. Without it, a flipped bit would hide a job's runs."""
+_JOBS_PER_BLOCK = 8
+"""Gives about 3% false positives for 1.5 bytes per job."""
+
+
+class RowGroup(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The directory entry of a row group. Ranges are inclusive."""
+
+    number: int
+    first_job_id: str
+    last_job_id: str
+    from_ms: int
+    until_ms: int
+    states: tuple[str, ...]
+    filter_offset: int
+    """The position of the Bloom filter, in bytes before the directory."""
+    filter_blocks: int
+
+
+_decode_directory = msgspec.msgpack.Decoder(list[RowGroup]).decode
+
+
+class IndexBuilder:
+    """The index of a file that is being written."""
+
+    def __init__(self) -> None:
+        self._groups: list[RowGroup] = []
+        self._filters: list[bytes] = []
+        self._filter_bytes = 0
+
+    def add_group(self, job_ids: Sequence[str], from_ms: int, until_ms: int, states: Sequence[str]) -> None:
+        """Add the next row group, given its distinct job ids in order and its range of due times."""
+        words = [0] * (len(job_ids) // _JOBS_PER_BLOCK + 1)
+        for job_id in job_ids:
+            position, bits = _hash(job_id)
+            words[position % len(words)] |= bits
+        self._filters.append(b"".join(_BLOCK.pack(word, _checksum(word)) for word in words))
+        self._filter_bytes += len(self._filters[-1])
+        ranges = job_ids[0], job_ids[-1], from_ms, until_ms
+        self._groups.append(RowGroup(len(self._groups), *ranges, tuple(states), self._filter_bytes, len(words)))
+
+    def insert_into(self, file: BinaryIO) -> None:
+        """Insert the index into a complete Parquet file. The footer stays valid, because no row group moves."""
+        start = file.seek(_footer_start(file))
+        footer = file.read()
+        directory = msgspec.msgpack.encode(self._groups)
+        file.seek(start)
+        file.writelines(reversed(self._filters))
+        file.write(directory + _TRAILER.pack(len(directory), crc32(directory), _MAGIC) + footer)
+
+
+def find_groups(file: BinaryIO, job_id: str) -> list[RowGroup]:
+    """Return the row groups that may contain runs of the job. Raise ValueError if the index is damaged."""
+    end = _footer_start(file) - _TRAILER.size
+    size, checksum, magic = _TRAILER.unpack(_read(file, end, _TRAILER.size))
+    start = end - size
+    if magic != _MAGIC or crc32(directory := _read(file, start, size)) != checksum:
+        raise ValueError("the job index is damaged")
+    position, bits = _hash(job_id)
+
+    def may_contain(group: RowGroup) -> bool:
+        offset = start - group.filter_offset + position % group.filter_blocks * _BLOCK.size
+        word, checksum = _BLOCK.unpack(_read(file, offset, _BLOCK.size))
+        if checksum != _checksum(word):
+            raise ValueError("a Bloom filter is damaged")
+        return bool(word & bits == bits)
+
+    groups = _decode_directory(directory)
+    return [group for group in groups if group.first_job_id <= job_id <= group.last_job_id and may_contain(group)]
+
+
+def _hash(job_id: str) -> tuple[int, int]:
+    """Return a number that selects the job's block, and the four bits that the job sets in it."""
+    high, low, a, b, c, d = blake2b(job_id.encode(), digest_size=6).digest()
+    return high << 8 | low, 1 << (a & 63) | 1 << (b & 63) | 1 << (c & 63) | 1 << (d & 63)
+
+
+def _checksum(word: int) -> int:
+    return crc32(word.to_bytes(8, "little"))
+
+
+def _footer_start(file: BinaryIO) -> int:
+    end = file.seek(0, os.SEEK_END) - _PARQUET_END.size
+    size, _ = _PARQUET_END.unpack(_read(file, end, _PARQUET_END.size))
+    return int(end - size)
+
+
+def _read(file: BinaryIO, offset: int, size: int) -> bytes:
+    if offset >= 0:
+        file.seek(offset)
+        if len(data := bytes(file.read(size))) == size:
+            return data
+    raise ValueError("the file is truncated")

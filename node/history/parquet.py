@@ -1,0 +1,152 @@
+"""Write, merge and read history files.
+
+A file is sorted by job and due time, so one job's runs are in few row groups. All functions block: call them in a
+thread. They raise OSError, or ValueError for a damaged file. Importing this module takes 0.1 s and 15 MB.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import BinaryIO
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from node.history.columns import KEY, SCHEMA, runs_of, table_of
+from node.history.job_index import IndexBuilder
+from statemachine.model.records import Run
+
+Source = Path | BinaryIO
+"""A local file, or an open file that supports `seek`."""
+
+GROUP_ROWS = 16_384
+"""Rows per row group. A query decodes whole groups, but each group makes the footer larger."""
+GROUP_BYTES_MAX = 8 * 1024 * 1024
+"""Approximate limit on the decoded size of a row group, for runs with many attempts or long details."""
+MERGE_BATCHES = 8
+"""A merge reads each row group in this many batches, and holds about two batches per source."""
+
+_ORDER = [(name, "ascending") for name in KEY] + [("retries", "descending")]
+"""Only a redrive changes a finished run, and it increments `retries`. So the newest copy of a run sorts first."""
+_ENCODINGS = {
+    "job_id": "DELTA_BYTE_ARRAY",
+    "id_suffix": "DELTA_BYTE_ARRAY",
+    "due_at": "PLAIN",
+}
+
+
+def write_runs(path: Path, runs: Sequence[Run]) -> None:
+    """Write finished runs, given in any order, to a new file."""
+    parts = (table_of(runs[start : start + 1024]) for start in range(0, max(len(runs), 1), 1024))
+    write_sorted(path, [_sorted(pa.concat_tables(parts))])
+
+
+def merge_files(sources: Sequence[Source], path: Path) -> int:
+    """Write the newest copy of each run in `sources` to a new file, and return the number of runs.
+
+    Memory grows with the number of sources, not with their size.
+    """
+    with ExitStack() as stack:
+        return write_sorted(path, _merged([_batches(stack.enter_context(open_parquet(item))) for item in sources]))
+
+
+def read_runs(source: Source) -> Iterator[Run]:
+    """Yield all runs of a file, in order of job and due time."""
+    with open_parquet(source) as file:
+        for batch in _batches(file):
+            yield from runs_of(batch)
+
+
+def open_parquet(source: Source) -> pq.ParquetFile:
+    """Open a file for reading, with verification of its page checksums."""
+    return pq.ParquetFile(source, page_checksum_verification=True, pre_buffer=False)
+
+
+def write_sorted(path: Path, parts: Iterable[pa.Table]) -> int:
+    """Write rows that are already in file order to a new file, and return their number."""
+    index, rows = IndexBuilder(), 0
+    with pq.ParquetWriter(
+        path,
+        SCHEMA,
+        compression="zstd",
+        compression_level=3,
+        use_dictionary=[name for name in SCHEMA.names if name not in _ENCODINGS],
+        column_encoding=_ENCODINGS,
+        write_statistics=["job_id", "due_at", "team", "state"],
+        write_page_checksum=True,
+        store_schema=False,
+    ) as writer:
+        for group in _row_groups(parts):
+            writer.write_table(group)
+            due = pc.min_max(group["due_at"])
+            job_ids, states = (pc.unique(group[name]).to_pylist() for name in ("job_id", "state"))
+            index.add_group(job_ids, due["min"].value, due["max"].value, states)
+            rows += len(group)
+    with path.open("r+b") as file:
+        index.insert_into(file)
+    return rows
+
+
+def _row_groups(parts: Iterable[pa.Table]) -> Iterator[pa.Table]:
+    pending = SCHEMA.empty_table()
+    for part in parts:
+        pending = pa.concat_tables([pending, part])
+        while len(pending) >= GROUP_ROWS or pending.nbytes > GROUP_BYTES_MAX:
+            rows = GROUP_ROWS
+            while rows > 1 and pending.slice(0, rows).nbytes > GROUP_BYTES_MAX:
+                rows //= 2
+            yield pending.slice(0, rows)
+            pending = pending.slice(min(rows, len(pending)))
+    if len(pending):
+        yield pending
+
+
+def _batches(file: pq.ParquetFile) -> Iterator[pa.Table]:
+    for number in range(file.num_row_groups):
+        rows = file.metadata.row_group(number).num_rows // MERGE_BATCHES + 1
+        for batch in file.iter_batches(rows, row_groups=[number], use_threads=False):
+            yield pa.Table.from_batches([batch])
+
+
+def _merged(sources: Sequence[Iterator[pa.Table]]) -> Iterator[pa.Table]:
+    """Merge sorted streams. Rows before the smallest key that any stream has reached are complete."""
+    reached: dict[int, tuple[object, ...]] = dict.fromkeys(range(len(sources)), ())
+    pending = [SCHEMA.empty_table()]
+    while reached:
+        number = min(reached, key=reached.__getitem__)
+        batch = next(sources[number], None)
+        if batch is None:
+            del reached[number]
+            continue
+        reached[number] = _key_at(batch, len(batch) - 1)
+        pending.append(batch)
+        if len(pending) > len(sources):
+            complete, rest = _split(_sorted(pa.concat_tables(pending)), min(reached.values()))
+            pending = [rest]
+            yield complete
+    yield _sorted(pa.concat_tables(pending))
+
+
+def _split(rows: pa.Table, key: tuple[object, ...]) -> tuple[pa.Table, pa.Table]:
+    """Split sorted rows into those before `key` and the rest."""
+    position = bisect_left(range(len(rows)), key, key=lambda row: _key_at(rows, row))
+    return rows.slice(0, position), rows.slice(position)
+
+
+def _key_at(rows: pa.Table, row: int) -> tuple[object, ...]:
+    return rows["job_id"][row].as_py(), rows["due_at"][row].value, rows["id_suffix"][row].as_py()
+
+
+def _sorted(rows: pa.Table) -> pa.Table:
+    """Sort rows into file order, and keep only the newest copy of each run."""
+    if len(rows) < 2:
+        return rows
+    rows = rows.combine_chunks()
+    order = pc.sort_indices(rows, _ORDER)
+    job, due, suffix = (pc.not_equal(column[1:], column[:-1]) for column in rows.select(KEY).take(order).columns)
+    is_new = pc.or_(pc.or_(job, due), suffix).combine_chunks()
+    return rows.take(pa.concat_arrays([order[:1], order[1:].filter(is_new)]))

@@ -1,0 +1,31 @@
+"""Finished runs for tests of the history files."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
+from statemachine.store.keys import run_id_of
+
+
+def finished_run(job_id: str, due_ms: int, nonce: str = "", **fields: Any) -> Run:
+    """Return a run that succeeded at its first attempt. With a nonce, it is a manual run."""
+    kind = RunKind.MANUAL if nonce else RunKind.SCHEDULED
+    times = {"started_ms": due_ms + 7, "finished_ms": due_ms + 30}
+    defaults = {
+        "run_id": run_id_of(job_id, due_ms, kind, nonce),
+        "job_version": 1,
+        "team": "default",
+        "kind": kind,
+        "release_ms": due_ms,
+        "priority": 5,
+        "state": RunState.SUCCEEDED,
+        "token": 1,
+        "node": "n1",
+        "created_ms": due_ms - 3000,
+        "claimed_ms": due_ms - 3000,
+        "attempts": (
+            Attempt(attempt=1, node="n1", outcome=AttemptOutcome.SUCCEEDED, status=200, log_bytes=0, **times),
+        ),
+    }
+    return Run(job_id=job_id, due_ms=due_ms, **defaults | times | fields)
