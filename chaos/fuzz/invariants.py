@@ -189,7 +189,11 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     named = {f"{name}\0{job.job_id}".encode() for job in jobs for name in job.exclude_calendars}
     assert set(driver.table("calendar_jobs")) == named
     assert {key.split(b"\0")[0] for key in named} <= set(driver.table("calendars"))
-    assert sorted(driver.table("job_names").values()) == sorted(job.job_id.encode() for job in jobs)
+    unmigrated = list(driver.table("job_names").values())
+    for table in ("names", "team_names"):
+        assert sorted([*driver.table(table).values(), *unmigrated]) == sorted(job.job_id.encode() for job in jobs)
+    paused = {job.job_id.encode() for job in jobs if job.paused_ms is not None}
+    assert paused.difference(unmigrated) <= set(driver.table("paused_jobs")) <= paused
     live = {
         (session.node, session.incarnation)
         for session in map(decode_session, driver.table("sessions").values())

@@ -95,8 +95,16 @@ def _read_labels(query: Query, parameter: Parameter) -> Labels:
     return tuple(labels)
 
 
-SEARCH = parameters.text("q", "Filter by a substring of the name, ignoring case.", NAME_LENGTH_MAX)
-NAME = parameters.text("name", "Filter by exact name. Faster than `q`.", NAME_LENGTH_MAX)
+SEARCH = parameters.text(
+    "q",
+    "Filter by a substring of the name, ignoring case. Among more than 10,000 jobs, the names that start with the text "
+    "are listed first, in name order.",
+    NAME_LENGTH_MAX,
+)
+NAME = parameters.text("name", "Filter by exact name.", NAME_LENGTH_MAX)
+PREFIX = parameters.text(
+    "prefix", "Filter by the start of the name, ignoring ASCII case. The default order is then `name`.", NAME_LENGTH_MAX
+)
 LABEL = Parameter(
     name="label",
     description="Filter by label: `env=prod`, or `env` for any value. If repeated, all labels must match.",
@@ -107,7 +115,8 @@ STATE = parameters.choice("state", "Filter by job state.", JobState)
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
 SORT = parameters.choice(
     "sort",
-    "Sort order. `next_run_at` lists jobs without a next run last. A cursor is valid for one order only.",
+    "Sort order. `name` and its reverse, `-name`, ignore ASCII case. `next_run_at` lists jobs without a next run last. "
+    "A cursor is valid for one order only.",
     JobSort,
 )
 
@@ -167,6 +176,7 @@ async def list_jobs(
     team: TeamFilter,
     text: Annotated[str | None, SEARCH],
     name: Annotated[str | None, NAME],
+    prefix: Annotated[str | None, PREFIX],
     labels: Annotated[Labels, LABEL],
     state: Annotated[JobState | None, STATE],
     target: Annotated[TargetType | None, TARGET],
@@ -178,7 +188,9 @@ async def list_jobs(
     Jobs are listed in creation order unless `sort` is set, and must match all filters. Each page scans at most 10,000
     jobs, so a short page can still have a `next_cursor`.
     """
-    where = JobFilter(team=scopes.team_filter(team), name=name, text=text, labels=labels, state=state, target=target)
+    where = JobFilter(
+        team=scopes.team_filter(team), name=name, prefix=prefix, text=text, labels=labels, state=state, target=target
+    )
     return page_response(await api.jobs.list(where=where, sort=sort, **page), render.job)
 
 

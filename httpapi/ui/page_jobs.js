@@ -35,7 +35,7 @@ export function showJobs(page) {
       if (requestId !== latestRequest || page.signal.aborted) return;
       rows.show(body.items, { append });
       cursor = body.next_cursor;
-      list.replaceChildren(...[staleNotice(staleSeconds), rows.size ? rows.root : emptyList(filtered())].filter(Boolean));
+      list.replaceChildren(...[staleNotice(staleSeconds), rows.size ? rows.root : cursor === null ? emptyList(filtered()) : empty("No matches yet. Show more jobs to continue the search.")].filter(Boolean));
       more.hidden = cursor === null;
       total.textContent = `${count(rows.size, "job")}${cursor === null ? "" : ", and more"}`;
     } catch (problem) {
@@ -69,7 +69,7 @@ export function showJobs(page) {
 function controlsOf(query) {
   const search = element("input", { type: "search", id: "search", placeholder: "Search by name   /", autocomplete: "off", spellcheck: "false", value: query.get("q") ?? "" });
   const state = choice("state", [["", "Any state"], ["active", "Active"], ["paused", "Paused"], ["quarantined", "Quarantined"]], query.get("state"));
-  const sort = choice("sort", [["", "Oldest first"], ["name", "By name"], ["next_run_at", "By next run"]], query.get("sort"));
+  const sort = choice("sort", [["", "Oldest first"], ["name", "By name"], ["-name", "By name, Z to A"], ["next_run_at", "By next run"]], query.get("sort"));
   const labelled = [
     ["search", "Search jobs", search],
     ["state", "State", state],

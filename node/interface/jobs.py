@@ -11,7 +11,7 @@ from statemachine.model.records import Job, JobStats, Run
 from statemachine.model.targets import TargetType
 
 ResumeFrom = Literal["now", "paused_at"]
-JobSort = Literal["name", "next_run_at"]
+JobSort = Literal["name", "-name", "next_run_at"]
 JobState = Literal["active", "paused", "quarantined"]
 LABEL_FILTERS_MAX = 8
 
@@ -30,6 +30,8 @@ class JobFilter:
     team: str | None = None
     name: str | None = None
     """Exact name."""
+    prefix: str | None = None
+    """Start of the name, ignoring ASCII case."""
     text: str | None = None
     """Case-insensitive substring of the name."""
     labels: tuple[tuple[str, str | None], ...] = ()
@@ -42,6 +44,7 @@ class JobFilter:
         return (
             self.team in (None, job.team)
             and self.name in (None, job.name)
+            and (self.prefix is None or job.name.encode().lower().startswith(self.prefix.encode().lower()))
             and (self.text is None or self.text.casefold() in job.name.casefold())
             and all(name in job.labels and value in (None, job.labels[name]) for name, value in self.labels)
             and self.state in (None, job_state(job))

@@ -9,7 +9,7 @@ from typing import Generic, Literal, TypedDict, TypeVar
 Consistency = Literal["linearizable", "local"]
 LIST_LIMIT_DEFAULT = 50
 LIST_LIMIT_MAX = 500
-CURSOR_LENGTH_MAX = 512
+CURSOR_LENGTH_MAX = 1024
 
 Item = TypeVar("Item", covariant=True)
 

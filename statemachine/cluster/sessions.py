@@ -17,6 +17,7 @@ from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, ke
 from statemachine.cluster.upgrades import set_first_version
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
+from statemachine.jobs.indexes import migrate_job_indexes
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
 from statemachine.protocol.commands import (
@@ -91,13 +92,14 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
 
 
 def _run_maintenance(ctx: ApplyContext) -> None:
-    """Roll up results and scan for late runs. In recovery, defer both, so that a bug cannot fail the renewal."""
+    """Do the background work of the state. In recovery, defer it, so that a bug cannot fail the renewal."""
     if ctx.deferred is None:
         roll_up(ctx, ROLLUP_MAX)
         scan_late_runs(ctx)
+        migrate_job_indexes(ctx)
     else:
         slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
-        ctx.deferred += [*slices, scan_late_runs]
+        ctx.deferred += [*slices, scan_late_runs, migrate_job_indexes]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:

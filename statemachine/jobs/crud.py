@@ -6,6 +6,7 @@ import msgspec
 
 from statemachine.access.grants import missing_grant
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
+from statemachine.jobs.indexes import index_job, job_id_by_name, unindex_job
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import Job
@@ -19,7 +20,7 @@ from statemachine.runs.overlap import mark_active_runs
 from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
-from statemachine.store.keys import pack_row, pair_key, team_prefix
+from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
@@ -144,8 +145,7 @@ def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:
 def _store(ctx: ApplyContext, job: Job) -> None:
     """Store and index the job, and schedule its first tick."""
     ctx.put_job(job)
-    ctx.transaction.put(pair_key(job.name, job.team), job.job_id.encode(), db=ctx.tables.job_names)
-    ctx.transaction.put(team_prefix(job.team) + job.job_id.encode(), b"", db=ctx.tables.team_jobs)
+    index_job(ctx, job)
     add_calendar_refs(ctx, job)
     if job.first_due_ms is not None and job.paused_ms is None:
         set_next_due(ctx, job, job.first_due_ms)
@@ -154,9 +154,8 @@ def _store(ctx: ApplyContext, job: Job) -> None:
 
 def _unindex(ctx: ApplyContext, job: Job) -> None:
     remove_calendar_refs(ctx, job)
-    ctx.transaction.delete(pair_key(job.name, job.team), db=ctx.tables.job_names)
-    ctx.transaction.delete(team_prefix(job.team) + job.job_id.encode(), db=ctx.tables.team_jobs)
+    unindex_job(ctx, job)
 
 
 def _is_name_taken(ctx: ApplyContext, job: Job) -> bool:
-    return ctx.transaction.get(pair_key(job.name, job.team), db=ctx.tables.job_names) is not None
+    return job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None

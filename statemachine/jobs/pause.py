@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from statemachine.access.grants import missing_grant
+from statemachine.jobs.indexes import index_pause_state
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.records import Job
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
@@ -90,6 +91,7 @@ def _put_next_version(ctx: ApplyContext, job: Job, **fields: str | int | None) -
     archive(ctx, job)
     changed = msgspec.structs.replace(job, version=job.version + 1, **fields)
     ctx.put_job(changed)
+    index_pause_state(ctx, changed)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=changed.version))
     return changed
 

@@ -164,6 +164,10 @@ RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
 ROLLUP_MAX = 2048
 """Results rolled up per renewal: about 40 ms. A three-node cluster renews twice a second."""
+MIGRATED_JOBS_MAX = 1024
+"""Jobs moved to the indexes of cluster version 2 per renewal: about 20 ms."""
+NAME_SORTED_BYTES_MAX = 200
+"""Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
 PRUNED_RUNS_MAX = 512
 """Runs deleted per PruneRuns: about 10 ms."""
 PRUNED_BACKFILLS_MAX = 64

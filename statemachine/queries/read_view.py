@@ -7,7 +7,6 @@ from heapq import merge
 from itertools import islice
 from typing import Any, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant, requires_tokens
@@ -72,9 +71,9 @@ from statemachine.protocol.codec import (
     decode_team,
     decode_timer,
     decode_token,
-    decoder_of,
 )
 from statemachine.protocol.commands import RepairTable
+from statemachine.queries.job_index import JobIndex
 from statemachine.queries.repair import RepairScan, find_stuck
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
@@ -92,7 +91,6 @@ from statemachine.store.keys import (
     need_of,
     outbox_key,
     pair_key,
-    pair_prefix,
     parse_run_id,
     row_prefix,
     row_run_id,
@@ -127,17 +125,6 @@ class RunsPage(NamedTuple):
 
     items: list[Run]
     next_key: str | None
-
-
-class NamedJob(msgspec.Struct, frozen=True, kw_only=True):
-    """The fields of a Job that listings sort by. Decoding only these is faster."""
-
-    job_id: str
-    name: str
-    team: str
-
-
-_decode_named = decoder_of(NamedJob)
 
 
 class ReadView:
@@ -175,12 +162,13 @@ class ReadView:
         self, team: str | None = None, name: str | None = None, after_id: str | None = None
     ) -> Iterator[Job]:
         """Yield the same jobs as `jobs`, without a limit."""
-        if team is not None and len(team) > TEAM_LENGTH_MAX:
-            return
-        after = (after_id or "")[:JOB_ID_LENGTH_MAX]
-        job_ids = self._job_ids(team, after) if name is None else self._named_ids(team, name, after)
-        for job_id in job_ids:
-            yield decode_job(self._job_bytes(job_id))
+        index = self.job_index()
+        for job_id in index.by_id(team, after_id) if name is None else index.named(team, name):
+            if job_id > (after_id or ""):
+                yield decode_job(self._job_bytes(job_id))
+
+    def job_index(self) -> JobIndex:
+        return JobIndex(self._transaction, self._tables)
 
     def quarantined_jobs(self, after_id: str | None = None) -> Iterator[Job]:
         """Yield the live quarantined jobs in order of id, starting after `after_id`."""
@@ -189,13 +177,6 @@ class ReadView:
             value = self._transaction.get(key, db=self._tables.jobs)
             if value is not None:
                 yield decode_job(value)
-
-    def named_jobs(self, team: str | None = None) -> Iterator[NamedJob]:
-        """Yield the id and name of each live job, optionally of one team, in order of id."""
-        if team is not None and len(team) > TEAM_LENGTH_MAX:
-            return
-        for job_id in self._job_ids(team, ""):
-            yield _decode_named(self._job_bytes(job_id))
 
     def job_version(self, job_id: str, version: int) -> Job | None:
         """Return a version of a job, or None if it is no longer kept."""
@@ -591,17 +572,6 @@ class ReadView:
         value: bytes | None = self._transaction.get(job_id.encode(), db=self._tables.jobs)
         assert value is not None, "a listed job must exist"
         return value
-
-    def _job_ids(self, team: str | None, after_id: str) -> Iterator[str]:
-        table = self._tables.jobs if team is None else self._tables.team_jobs
-        prefix = b"" if team is None else team_prefix(team)
-        for key, _ in self._scan_prefix(table, prefix, prefix + after_id.encode() + SEPARATOR):
-            yield key[len(prefix) :].decode()
-
-    def _named_ids(self, team: str | None, name: str, after_id: str) -> list[str]:
-        prefix = pair_prefix(name) if team is None else pair_key(name, team)
-        found = [value.decode() for _, value in self._scan_prefix(self._tables.job_names, prefix)]
-        return sorted(job_id for job_id in found if job_id > after_id)
 
     def _until(
         self, table: Any, horizon_ms: int, limit: int | None, after: DuePlace | None

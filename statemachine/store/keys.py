@@ -8,7 +8,7 @@ from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
-from statemachine.model.limits import JOB_ID_PATTERN, NONCE_LENGTH_MAX, TIME_MS_MAX
+from statemachine.model.limits import JOB_ID_PATTERN, NAME_SORTED_BYTES_MAX, NONCE_LENGTH_MAX, TIME_MS_MAX
 from statemachine.model.records import BUCKETS, RunKind
 from statemachine.model.targets import TARGET_TYPES
 
@@ -190,6 +190,17 @@ def pair_prefix(text: str) -> bytes:
 def pair_key(first: str, second: str) -> bytes:
     """Return a key of `job_names` (name, team), `idempotency` (team, key) or `targets` (team, name)."""
     return pair_prefix(first) + pair_prefix(second)
+
+
+def folded_name(name: str) -> bytes:
+    """Return the part of a job's name that it sorts by. Only ASCII is lowercased: Unicode rules vary between nodes."""
+    return name.encode().lower()[:NAME_SORTED_BYTES_MAX]
+
+
+def name_key(name: str) -> bytes:
+    """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
+    folded = folded_name(name)
+    return folded + b"\0\0" if folded == name.encode() and b"\0" not in folded else folded + b"\0\1" + pair_prefix(name)
 
 
 def dead_key(team: str, run_id: str) -> bytes:

@@ -52,7 +52,10 @@ class Tables:
     meta: Any  # applied_index, counters, queue_depth, clock, turn, late
     jobs: Any  # job_id → Job (live ones only)
     job_archive: Any  # job_id \0 version → Job: earlier versions, and the last one of a deleted job
-    job_names: Any  # digests of name, team → job_id
+    job_names: Any  # digests of name, team → job_id: jobs written under cluster version 1 (jobs/indexes.py)
+    names: Any  # name key, team → job_id
+    team_names: Any  # team \0 name key → job_id
+    paused_jobs: Any  # job_id → nothing
     team_jobs: Any  # team \0 job_id → nothing
     quarantine: Any  # job_id → nothing
     teams: Any  # team → Team

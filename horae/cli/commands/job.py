@@ -68,11 +68,12 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
 @job.command("list")
 @click.option("--team", shell_complete=complete_teams, help="Filter by team.")
 @click.option("--name", help="Filter by name.")
+@click.option("--prefix", help="Show jobs whose name starts with this text.")
 @click.option("-q", "--search", "q", help="Show jobs whose name contains this text.")
 @click.option("-l", "--label", metavar="NAME[=VALUE]", help="Filter by label.")
 @click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Filter by state.")
 @click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
-@click.option("--sort", type=click.Choice(["name", "next_run_at"]), help="Sort order. [default: name]")
+@click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
 @page_options()
 @watch_option
 @server_option

@@ -50,7 +50,7 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
 
 @_completer
 async def complete_jobs(client: Client, team: str | None, prefix: str) -> Candidates:
-    page = await client.jobs(team=team, q=prefix or None, limit=CANDIDATES_MAX)
+    page = await client.jobs(team=team, prefix=prefix or None, limit=CANDIDATES_MAX)
     return [CompletionItem(job["name"], help=f"team {job['team']}, {job['state']}") for job in page["items"]]
 
 

@@ -1,27 +1,35 @@
 """Filtered and sorted job lists, with bounded work per page.
 
-Only ID order and next-tick order have an index. Sorting by name scans every name, at about a microsecond each.
+Each order is a stream of (position, job) read from an index. A page applies the remaining filters to the stream until
+it is full or has scanned JOBS_SCAN_MAX jobs, and its cursor is the last position.
 """
 
 from __future__ import annotations
 
-from bisect import insort
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain, islice
 
-from node.interface import Invalid, JobFilter, JobSort
+from node.interface import JobFilter, JobSort
 from node.service.core.cursors import invalid_cursor
-from node.service.core.scans import PAGE_BYTES_MAX, in_turns, stored_bytes, take_page
-from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import Job
+from node.service.core.scans import PAGE_BYTES_MAX, in_turns, stored_bytes
+from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX
+from statemachine.model.records import BUCKETS, Job
+from statemachine.queries.job_index import NameEntry
 from statemachine.queries.read_view import DuePlace, ReadView
+from statemachine.store.keys import bucket_of, folded_name, name_key
 
 JOBS_SCAN_MAX = 10_000
 """Jobs scanned per page. At this limit, the page ends early with a cursor."""
-NAMES_SCAN_MAX = 200_000
-"""The most jobs that can be sorted by name."""
-NO_TICK = "-"
-"""Cursor prefix for positions among the jobs that have no next tick."""
+JOBS_SORTED_MAX = 5_000
+"""If an index narrows the list to this many jobs, they are sorted in memory instead of being searched for."""
+NO_TICK_MS = TIME_MS_MAX + 1
+"""The position of the jobs that have no next tick."""
+PLAIN, STARTS_WITH, CONTAINS = "=", "^", "~"
+"""The first character of a position in a search: the section of the result that it belongs to."""
+
+Entries = Iterable[tuple[str, Job | None]]
+"""Positions and their jobs. A job is None if it is listed at another position; it still counts as scanned."""
 
 
 @dataclass(kw_only=True)
@@ -38,82 +46,134 @@ def listing_of(sort: JobSort | None) -> str:
 
 
 async def find_jobs(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None, limit: int) -> Found:
-    """Return the page after `place`. Raise Malformed for an invalid position, or Invalid for too many names."""
-    if sort == "name":
-        return await _by_name(view, where, place, limit)
-    if sort == "next_run_at":
-        return await _by_tick(view, where, place, limit)
-    if where.state == "quarantined":
-        return await _take(view.quarantined_jobs(place), where.fits, lambda job: job.job_id, limit)
-    return await _take(view.jobs_after(where.team, where.name, place), where.fits, lambda job: job.job_id, limit)
-
-
-async def _take(jobs: Iterable[Job], fits: Callable[[Job], bool], place: Callable[[Job], str], limit: int) -> Found:
+    """Return the page after `place`. Raise Malformed for an invalid position."""
+    entries = await (_search if where.text else _in_order)(view, where, sort, place)
     found, last, scanned, size = Found(), None, 0, 0
-    async for job in in_turns(jobs):
+    async for position, job in in_turns(entries):
         if len(found.jobs) == limit or scanned == JOBS_SCAN_MAX or size >= PAGE_BYTES_MAX:
             found.place = last
-            return found
-        scanned += 1
-        last = place(job)
-        if fits(job):
+            break
+        scanned, last = scanned + 1, position
+        if job is not None and where.fits(job):
             found.jobs.append(job)
             size += stored_bytes(job)
     return found
 
 
-async def _by_name(view: ReadView, where: JobFilter, place: str | None, limit: int) -> Found:
-    after = None if place is None else tuple(place.split("\0", 1))
-    first: list[tuple[str, str]] = []
-    scanned = 0
-    async for entry in in_turns(view.named_jobs(where.team)):
-        scanned += 1
-        if scanned > NAMES_SCAN_MAX:
-            raise Invalid.of_field("sort", f"cannot sort more than {NAMES_SCAN_MAX} jobs by name; filter by team")
-        key = (entry.name, entry.job_id)
-        if (after is not None and key <= after) or (len(first) > limit and key >= first[-1]):
-            continue
-        job = view.job(entry.job_id)
-        assert job is not None, "a listed job must exist"
-        if where.fits(job):
-            insort(first, key)
-            del first[limit + 1 :]
-    jobs, more = take_page((view.job(job_id) for _, job_id in first), limit)
-    last = "\0".join(first[len(jobs) - 1]) if more else None
-    return Found(jobs=[job for job in jobs if job is not None], place=last)
+async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None) -> Entries:
+    """List the jobs for a substring search, which has no index.
 
-
-async def _by_tick(view: ReadView, where: JobFilter, place: str | None, limit: int) -> Found:
-    positions: dict[str, str] = {}
-
-    def jobs() -> Iterator[Job]:
-        after, after_id = _tick_place(place)
-        if after_id is None:
-            for due_ms, bucket, job_id, _ in view.due_until(TIME_MS_MAX, after=after):
-                job = view.job(job_id)
-                assert job is not None, "a job that is due must exist"
-                positions[job_id] = f"{due_ms}:{bucket}:{job_id}"
-                yield job
-        for job in view.jobs_after(where.team, where.name, after_id):
-            positions[job.job_id] = f"{NO_TICK}:{job.job_id}"
-            yield job
-
-    def fits(job: Job) -> bool:
-        # Filtered here, not in jobs(), so that jobs already listed by their tick count against the scan limit.
-        is_repeat = positions[job.job_id].startswith(NO_TICK) and view.next_run_ms(job.job_id) is not None
-        return not is_repeat and where.fits(job)
-
-    return await _take(jobs(), fits, lambda job: positions[job.job_id], limit)
-
-
-def _tick_place(place: str | None) -> tuple[DuePlace | None, str | None]:
-    """Parse a position into (key in the tick index, last ID among the jobs without a tick)."""
+    If one page cannot scan all jobs, the names that start with the text come first, so that a job is always found by
+    its name.
+    """
     if place is None:
-        return None, None
-    if place.startswith(NO_TICK):
-        return None, place.partition(":")[2]
+        is_large = _count(view, where.team) > JOBS_SCAN_MAX and where.name is None and where.prefix is None
+        section, after = STARTS_WITH if is_large else PLAIN, None
+    else:
+        section, after = place[:1], place[1:]
+    if section == PLAIN:
+        return ((PLAIN + position, job) for position, job in await _in_order(view, where, sort, after))
+    prefix = folded_name(where.text or "")
+    first: Entries = ()
+    if section == STARTS_WITH:
+        first, after = await _by_name(view, where, prefix, after, descending=False), None
+    rest = await _in_order(view, where, sort, after)
+    return chain(
+        ((STARTS_WITH + position, job) for position, job in first),
+        ((CONTAINS + at, None if job and folded_name(job.name).startswith(prefix) else job) for at, job in rest),
+    )
+
+
+async def _in_order(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None) -> Entries:
+    if sort == "next_run_at":
+        return await _by_tick(view, where, _tick_place(place))
+    if sort is not None or (where.prefix is not None and where.name is None):
+        return await _by_name(view, where, _name_prefix(where), place, descending=sort == "-name")
+    return ((job_id, view.job(job_id)) for job_id in _by_id(view, where, place))
+
+
+def _by_id(view: ReadView, where: JobFilter, after_id: str | None) -> Iterable[str]:
+    """Return job IDs in order, from the index that fits the filter best."""
+    index = view.job_index()
+    if where.name is not None:
+        return [job_id for job_id in index.named(where.team, where.name) if job_id > (after_id or "")]
+    if where.state == "quarantined":
+        return (job.job_id for job in view.quarantined_jobs(after_id))
+    if where.state == "paused" and index.is_complete() and index.paused_count() <= _count(view, where.team):
+        return index.paused(after_id)
+    return index.by_id(where.team, after_id)
+
+
+async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str | None, *, descending: bool) -> Entries:
+    index = view.job_index()
+    after = None if place is None else place.encode("latin-1", "replace")
+    few = _few(_by_id(view, where, None)) if where.state in ("paused", "quarantined") or where.name else None
+    entries: Iterable[NameEntry]
+    if few is None and index.is_complete():
+        entries = index.by_name(where.team, prefix, after, descending=descending)
+    else:  # An incomplete index means an upgrade is in progress. Reading every name is slow, but correct.
+        entries = []
+        async for job_id in in_turns(index.by_id(where.team) if few is None else few):
+            key, _ = entry = index.name_entry(where.team, job_id)
+            if key.startswith(prefix) and (after is None or (key < after if descending else key > after)):
+                entries.append(entry)
+            if len(entries) > 2 * JOBS_SCAN_MAX:
+                entries = sorted(entries, reverse=descending)[: JOBS_SCAN_MAX + 1]
+        entries.sort(reverse=descending)
+    return ((key.decode("latin-1"), view.job(job_id)) for key, job_id in entries)
+
+
+async def _by_tick(view: ReadView, where: JobFilter, after: DuePlace | None) -> Entries:
+    few = None
+    if where.prefix is not None and view.job_index().is_complete():
+        few = _few(job_id for _, job_id in view.job_index().by_name(where.team, _name_prefix(where)))
+    if few is None:
+        few = _few(_by_id(view, where, None))
+    if few is None:
+        return _scan_ticks(view, where, after)
+    places = sorted([_place_of(job_id, view.next_run_ms(job_id)) async for job_id in in_turns(few)])
+    return ((_tick_text(place), view.job(place[2])) for place in places if after is None or place > after)
+
+
+def _scan_ticks(view: ReadView, where: JobFilter, after: DuePlace | None) -> Iterator[tuple[str, Job | None]]:
+    """Yield the jobs in the tick index, then those without a next tick."""
+    after_id = after[2] if after is not None and after[0] == NO_TICK_MS else None
+    if after_id is None and where.state in (None, "active"):
+        for due_ms, bucket, job_id, entry in view.due_until(TIME_MS_MAX, after=after):
+            yield _tick_text((due_ms, bucket, job_id)), view.job(job_id) if where.team in (None, entry.team) else None
+    for job_id in _by_id(view, where, after_id):
+        yield _tick_text(_place_of(job_id, None)), view.job(job_id) if view.next_run_ms(job_id) is None else None
+
+
+def _few(job_ids: Iterable[str]) -> list[str] | None:
+    """Return the IDs, or None if there are too many to sort."""
+    first = list(islice(job_ids, JOBS_SORTED_MAX + 1))
+    return first if len(first) <= JOBS_SORTED_MAX else None
+
+
+def _count(view: ReadView, team: str | None) -> int:
+    return view.counters().jobs if team is None else view.team_use(team).jobs
+
+
+def _name_prefix(where: JobFilter) -> bytes:
+    return folded_name(where.prefix or "") if where.name is None else name_key(where.name)
+
+
+def _place_of(job_id: str, next_ms: int | None) -> DuePlace:
+    return (NO_TICK_MS, 0, job_id) if next_ms is None else (next_ms, bucket_of(job_id), job_id)
+
+
+def _tick_text(place: DuePlace) -> str:
+    return "{}:{}:{}".format(*place)
+
+
+def _tick_place(text: str | None) -> DuePlace | None:
+    if text is None:
+        return None
     try:
-        due_ms, bucket, job_id = place.split(":", 2)
-        return (int(due_ms), int(bucket), job_id), None
+        due_ms, bucket, job_id = text.split(":", 2)
+        if 0 <= int(due_ms) <= NO_TICK_MS and 0 <= int(bucket) < BUCKETS and len(job_id) <= JOB_ID_LENGTH_MAX:
+            return int(due_ms), int(bucket), job_id
     except ValueError:
-        raise invalid_cursor() from None
+        pass
+    raise invalid_cursor()

@@ -18,21 +18,9 @@ def test_jobs_are_listed_by_id_by_team_and_by_name(driver: Driver) -> None:
         assert [job.job_id for job in view.jobs(limit=None)] == ["A", "B", "C"]
 
 
-def test_named_jobs_returns_ids_names_and_teams(driver: Driver) -> None:
-    for job_id, team in (("A", "red"), ("B", "blue")):
-        driver.put(job_id, team=team, name=f"name {job_id}")
-    with driver.read_view() as view:
-        assert [(item.job_id, item.name, item.team) for item in view.named_jobs()] == [
-            ("A", "name A", "red"),
-            ("B", "name B", "blue"),
-        ]
-        assert [item.job_id for item in view.named_jobs("blue")] == ["B"]
-
-
 def test_an_invalid_team_has_no_jobs(driver: Driver) -> None:
     driver.put("A")
     with driver.read_view() as view:
-        assert list(view.named_jobs("x" * (TEAM_LENGTH_MAX + 1))) == []
         assert list(view.jobs_after("x" * (TEAM_LENGTH_MAX + 1))) == []
 
 

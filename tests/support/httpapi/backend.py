@@ -204,7 +204,7 @@ class Backend:
     def jobs(self) -> list[Job]:
         """Return the stored jobs, without deleted ones."""
         with self.reader.read_view() as view:
-            return [view.job(item.job_id) for item in view.named_jobs()]
+            return view.jobs(limit=None)
 
     def run(self, run_id: str) -> Run:
         with self.reader.read_view() as view:

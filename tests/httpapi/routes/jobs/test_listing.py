@@ -63,9 +63,14 @@ async def test_state_filter_finds_paused_jobs(api: TestClient, jobs: dict[str, s
 
 
 async def test_jobs_are_sorted_by_name(api: TestClient, jobs: dict[str, str]) -> None:
-    assert await names(api, "sort=name") == ["Nightly report", "beat", "daily report", "hourly"]
-    assert await names(api, "sort=name&team=red") == ["Nightly report", "hourly"]
-    assert await names(api, "sort=name&q=report") == ["Nightly report", "daily report"]
+    assert await names(api, "sort=name") == ["beat", "daily report", "hourly", "Nightly report"]
+    assert await names(api, "sort=-name&team=red") == ["Nightly report", "hourly"]
+    assert await names(api, "sort=name&q=report") == ["daily report", "Nightly report"]
+
+
+async def test_jobs_are_filtered_by_name_prefix(api: TestClient, jobs: dict[str, str]) -> None:
+    assert await names(api, "prefix=NIGHT") == ["Nightly report"]
+    assert await names(api, "prefix=report") == await names(api, "prefix=night&team=blue") == []
 
 
 async def test_sorting_by_next_run_puts_jobs_without_one_last(api: TestClient, jobs: dict[str, str]) -> None:

@@ -1,0 +1,87 @@
+"""Read the indexes that list jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import Any
+
+from statemachine.jobs.indexes import decode_indexed_fields, has_unmigrated_jobs, job_id_by_name
+from statemachine.model.limits import JOB_ID_LENGTH_MAX, TEAM_LENGTH_MAX
+from statemachine.store.keys import SEPARATOR, name_key, pair_prefix, team_prefix
+from statemachine.store.snapshot import KEY_BYTES_MAX
+from statemachine.store.tables import Tables
+
+NameEntry = tuple[bytes, str]
+"""A position in name order, and the id of the job there. Positions start with `name_key`."""
+
+_AFTER_ALL = b"\xff" * (KEY_BYTES_MAX + 1)
+
+
+class JobIndex:
+    """The ids of live jobs in the order of an index. A `team` of None means all teams."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+
+    def is_complete(self) -> bool:
+        """Return whether `by_name` and `paused` cover every job. During an upgrade to cluster version 2 they do not."""
+        return not has_unmigrated_jobs(self._transaction, self._tables)
+
+    def by_id(self, team: str | None, after_id: str | None = None) -> Iterator[str]:
+        if team is None:
+            return self._ids(self._tables.jobs, b"", after_id)
+        return self._ids(self._tables.team_jobs, _team_key(team), after_id)
+
+    def paused(self, after_id: str | None = None) -> Iterator[str]:
+        return self._ids(self._tables.paused_jobs, b"", after_id)
+
+    def paused_count(self) -> int:
+        return int(self._transaction.stat(self._tables.paused_jobs)["entries"])
+
+    def named(self, team: str | None, name: str) -> list[str]:
+        """Return the sorted ids of the jobs with exactly this name."""
+        if team is not None:
+            job_id = job_id_by_name(self._transaction, self._tables, team[: TEAM_LENGTH_MAX + 1], name)
+            return [] if job_id is None else [job_id.decode()]
+        rows = (*self._rows(self._tables.names, name_key(name)), *self._rows(self._tables.job_names, pair_prefix(name)))
+        return sorted(job_id.decode() for _, job_id in rows)
+
+    def by_name(
+        self, team: str | None, prefix: bytes = b"", after: bytes | None = None, *, descending: bool = False
+    ) -> Iterator[NameEntry]:
+        """Yield the entries whose position starts with `prefix`, from the one that follows `after`."""
+        table, scope = (self._tables.names, b"") if team is None else (self._tables.team_names, _team_key(team))
+        if descending:
+            rows = self._rows_before(table, scope + prefix, _AFTER_ALL if after is None else scope + after)
+        else:
+            rows = self._rows(table, scope + prefix, b"" if after is None else scope + after + SEPARATOR)
+        for key, job_id in rows:
+            yield key[len(scope) :], job_id.decode()
+
+    def name_entry(self, team: str | None, job_id: str) -> NameEntry:
+        """Compute a live job's entry in `by_name(team)`, without using the index."""
+        job = decode_indexed_fields(self._transaction.get(job_id.encode(), db=self._tables.jobs))
+        return name_key(job.name) + (job.team.encode() if team is None else b""), job_id
+
+    def _ids(self, table: Any, prefix: bytes, after_id: str | None) -> Iterator[str]:
+        start = prefix + (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
+        return (key[len(prefix) :].decode() for key, _ in self._rows(table, prefix, start))
+
+    def _rows(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        cursor = self._transaction.cursor(db=table)
+        if cursor.set_range(max(prefix, start)[:KEY_BYTES_MAX]):
+            yield from takewhile(lambda row: row[0].startswith(prefix), cursor)
+
+    def _rows_before(self, table: Any, prefix: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        cursor = self._transaction.cursor(db=table)
+        found = cursor.prev() if cursor.set_range(min(prefix + _AFTER_ALL, end)[:KEY_BYTES_MAX]) else cursor.last()
+        while found and cursor.key().startswith(prefix):
+            yield cursor.item()
+            found = cursor.prev()
+
+
+def _team_key(team: str) -> bytes:
+    """Return a team's key prefix. An overlong name is shortened to one that still matches no team."""
+    return team_prefix(team[: TEAM_LENGTH_MAX + 1])

@@ -1,0 +1,94 @@
+"""The job indexes, and their migration from cluster version 1."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from statemachine.jobs import indexes
+from statemachine.protocol.commands import DeleteJob, PauseJob, RaiseVersion, ResumeJob
+from tests.support.statemachine.driver import NOW_MS, Driver, open_session
+
+TABLES = ("job_names", "names", "team_names", "team_jobs", "paused_jobs")
+
+
+@pytest.fixture
+def upgraded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Driver]:
+    """A cluster that has just reached version 2, with jobs A to E from version 1. A and B are paused."""
+    monkeypatch.setattr(indexes, "MIGRATED_JOBS_MAX", 2)
+    driver = Driver(tmp_path / "upgraded", 1)
+    driver.apply(replace(open_session("n1", 1, slots=1, ahead=0), version_max=2))
+    create_jobs(driver)
+    driver.renew(renewal=1)
+    assert not any(driver.table(name) for name in ("names", "team_names", "paused_jobs"))
+    assert driver.apply(RaiseVersion(now_ms=NOW_MS, version=2, members=("n1",))).reply.code == "ok"
+    yield driver
+    driver.environment.close()
+
+
+def create_jobs(driver: Driver) -> None:
+    for job_id in "ABCDE":
+        driver.put(job_id)
+    driver.apply(PauseJob(now_ms=NOW_MS, job_id="A"), PauseJob(now_ms=NOW_MS, job_id="B"))
+
+
+def change_jobs(driver: Driver) -> None:
+    assert driver.put("F", name="job E").code == "name_taken"
+    assert driver.put("B", version=3, name="renamed").code == "ok"
+    assert driver.put("G", name="job B").code == "ok"
+    resume = ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=NOW_MS + 1000)
+    changes = driver.apply(resume, PauseJob(now_ms=NOW_MS, job_id="C"), DeleteJob(now_ms=NOW_MS, job_id="D"))
+    assert [reply.code for reply in changes.replies] == ["ok"] * 3
+
+
+def test_each_renewal_migrates_a_bounded_number_of_jobs(upgraded: Driver) -> None:
+    for renewal, left in enumerate((3, 1, 0), 2):
+        with upgraded.read_view() as view:
+            assert not view.job_index().is_complete()
+            assert [view.job_index().named(team, "job C") for team in ("t", None, "u")] == [["C"], ["C"], []]
+        upgraded.renew(renewal=renewal)
+        assert len(upgraded.table("job_names")) == left
+    with upgraded.read_view() as view:
+        index = view.job_index()
+        assert index.is_complete()
+        assert (list(index.paused()), index.paused_count()) == (["A", "B"], 2)
+
+
+@pytest.mark.parametrize("renewals_before", range(4))
+def test_changes_during_the_migration_give_the_indexes_of_a_new_cluster(
+    upgraded: Driver, driver: Driver, renewals_before: int
+) -> None:
+    for renewal in range(4):
+        if renewal == renewals_before:
+            change_jobs(upgraded)
+        upgraded.renew(renewal=renewal + 2)
+    create_jobs(driver)
+    change_jobs(driver)
+    assert [upgraded.table(name) for name in TABLES] == [driver.table(name) for name in TABLES]
+
+
+def test_names_that_sort_alike_are_distinct(driver: Driver) -> None:
+    names = ["ab", "AB", "Ab", "😀" * 199 + "x", "😀" * 199 + "y"]
+    for number, name in enumerate(names):
+        assert driver.put(f"J{number}", name=name, team="😀" * 64).code == "ok"
+        assert driver.put("again", name=name, team="😀" * 64).code == "name_taken"
+    with driver.read_view() as view:
+        assert [view.job_index().named(None, name) for name in names] == [[f"J{number}"] for number in range(5)]
+
+
+@pytest.mark.parametrize("team", [None, "red"])
+def test_name_order_in_both_directions(driver: Driver, team: str | None) -> None:
+    for job_id, name in {"D": "b", "B": "a-b", "A": "a", "C": "AB"}.items():
+        driver.put(job_id, name=name, team="red")
+    with driver.read_view() as view:
+        index = view.job_index()
+        entries = list(index.by_name(team))
+        assert entries == [index.name_entry(team, job_id) for job_id in "ABCD"]
+        assert list(index.by_name(team, descending=True)) == entries[::-1]
+        assert list(index.by_name(team, b"a", entries[0][0])) == entries[1:3]
+        assert list(index.by_name(team, b"a", descending=True)) == entries[2::-1]
+        assert list(index.by_name(team, b"", entries[1][0], descending=True)) == entries[:1]
+        assert list(index.by_name("re")) == list(index.by_name("x" * 1000, descending=True)) == []
