@@ -1,52 +1,45 @@
-"""The failover benchmark: kill the leader under steady load, then measure the outage and count lost ticks."""
+"""The failover benchmark: kill the leader under steady load, and measure how late the latest callback arrives."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import pairwise
+from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import ClassVar
 
-from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
-from bench.harness.stats import Round, unix_s
-from bench.sustained import Sustained, Window, run_window
-from node.base.clock import Clock
+from bench.harness.benchmark import Environment
+from bench.harness.cpu import CpuMeter
+from bench.harness.receiver import DUPLICATED, MISSING
+from bench.harness.stats import DELAY_MAX, Round
+from bench.harness.targets import Target, at_most
+from bench.sustained import start_load
 
-DOWN_S = 10.0
-"""Downtime of the killed node. It exceeds the session TTL, so that other nodes take over its claims."""
+KILL_AFTER_S = 2.95
+"""Seconds from the first measured tick to the kill. Just before a tick is the worst time for that tick's runs."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Failover:
-    """One round of the failover benchmark: sustained load, with the leader killed a quarter into the window."""
+    """`rate` callbacks per second. The leader gets SIGKILL and is not restarted, so other nodes take its claims."""
 
-    cluster: LocalCluster
-    load: Sustained = field(default_factory=lambda: Sustained(seconds=40))
-    limits: ClassVar[Mapping[str, float]] = {
-        "longest gap without a start (s)": 10.0,
-        "start delay max (s)": 12.0,
-        "ticks missed": 0.0,
-        "ticks doubled": 0.0,
-    }
+    rate: int = 1_000
+    seconds: int = 15
+    targets: ClassVar[Mapping[str, Target]] = {DELAY_MAX: at_most(4, 2), MISSING: at_most(0), DUPLICATED: at_most(0)}
+    """The delay is not scaled, because timeouts determine it."""
 
-    async def measure(self, api: Api, clock: Clock, label: str) -> Round:
-        async def kill_leader(window: Window) -> None:
-            quarter_ms = (window.to_ms - window.from_ms) // 4
-            await asyncio.sleep((window.from_ms + quarter_ms - clock.wall_ms()) / 1000)
+    @property
+    def description(self) -> str:
+        return f"leader killed under {self.rate:,} callbacks/s"
+
+    async def measure(self, env: Environment) -> Round:
+        async with env.cluster() as (cluster, api):
+            job_ids, ticks_s = await start_load(env, api, rate=self.rate, seconds=self.seconds)
+            cpu = await CpuMeter.start(cluster, api)
+            await env.sleep_until(ticks_s.start + KILL_AFTER_S - 0.3)
             leader = (await api.call("GET", "/v1/cluster"))["leader"]
-            await self.cluster.kill(leader)
-            await asyncio.sleep(DOWN_S)
-            self.cluster.start(leader)
-            await self.cluster.wait_ready(leader)
-
-        runs, figures = await run_window(self.load, api, clock, label, disturb=kill_leader)
-        return {"longest gap without a start (s)": longest_gap_s(runs), **figures}
-
-
-def longest_gap_s(runs: Sequence[Json]) -> float:
-    """Return the longest interval between consecutive attempt starts."""
-    attempts = (attempt for run in runs for attempt in (*run["attempts"], run))
-    starts = sorted({unix_s(attempt["started_at"]) for attempt in attempts if attempt.get("started_at")})
-    return max((later - earlier for earlier, later in pairwise(starts)), default=float("nan"))
+            cpu.sample()
+            await env.sleep_until(ticks_s.start + KILL_AFTER_S)
+            await cluster.kill(leader)
+            await env.sleep_until(ticks_s.stop)
+            cpu_figures = cpu.figures(self.rate * self.seconds)
+            await env.receiver.wait_for(job_ids, ticks_s)
+        return {**(await env.receiver.deliveries(job_ids, ticks_s)).figures(), **cpu_figures}

@@ -13,11 +13,12 @@ from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
 from bench.harness.api import Api, Json, spread
+from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import api_time, delete_jobs, final_runs
+from bench.harness.jobs import api_time, final_runs
 from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import Round, percentile, start_delay_s, unix_s
-from node.base.clock import Clock
+from bench.harness.targets import Target, at_most
 
 CREATES_PER_S = 300
 """Job creation rate of a slow machine, used to choose a due time by which all of the large team's jobs exist."""
@@ -30,7 +31,7 @@ RESOLUTION_S = 0.001
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Fairness:
-    """One round of the fairness benchmark: `jobs` runs due at once, each holding a slot for `hold_s` on average."""
+    """`jobs` runs due at once, each holding a slot for `hold_s` on average."""
 
     jobs: int = 10_000
     hold_s: float = 2.0
@@ -38,11 +39,16 @@ class Fairness:
     """Duration of the baseline measurement, in which only the small team has runs."""
     lead_s: float = 8.0
     """Seconds from creating jobs to measuring them. Must exceed the 5 s by which nodes schedule runs ahead."""
-    limits: ClassVar[Mapping[str, float]] = {"start delay p99 beside the crowd (s)": 2.0}
+    targets: ClassVar[Mapping[str, Target]] = {"start delay p99 beside the crowd (s)": at_most(2)}
 
-    async def measure(self, api: Api, clock: Clock, label: str) -> Round:
-        async with slow_sink() as url:
-            single = await self._create(api, f"{label}-single", "single", url=f"{url}/0", schedule="@every 1s")
+    @property
+    def description(self) -> str:
+        return f"one team with {self.jobs:,} callbacks of {self.hold_s:g} s due at once, another with 1 run/s"
+
+    async def measure(self, env: Environment) -> Round:
+        async with slow_sink() as url, env.cluster() as (_, api):
+            clock = env.clock
+            single = await self._create(api, "single", "single", url=f"{url}/0", schedule="@every 1s")
             alone_ms = clock.wall_ms() + round(self.lead_s * 1000)
             await asyncio.sleep(self.lead_s + self.alone_s)
             due_ms = math.ceil(clock.wall_ms() / 1000 + self.lead_s + self.jobs / CREATES_PER_S) * 1000
@@ -50,7 +56,7 @@ class Fairness:
                 range(self.jobs),
                 lambda number: self._create(
                     api,
-                    f"{label}-{number}",
+                    f"crowd-{number}",
                     "crowd",
                     url=f"{url}/{self.hold_time_s(number):.3f}",
                     run_at=api_time(due_ms),
@@ -63,7 +69,6 @@ class Fairness:
             started_ms = round(min(unix_s(run["started_at"]) for of_job in runs for run in of_job) * 1000)
             query = f"&from={api_time(alone_ms)}&to={api_time(ended_ms)}"
             [single_runs] = await final_runs(api, [single], query, timeout_s=FINISH_TIMEOUT_S)
-            await delete_jobs(api, [single, *crowd])
         spans = Spans(alone_ms / 1000, alone_ms / 1000 + self.alone_s, started_ms / 1000, ended_ms / 1000)
         return fairness_figures(single_runs, spans, self.jobs)
 

@@ -17,9 +17,11 @@ from types import TracebackType
 from typing import ClassVar
 
 from bench.harness.api import Api
+from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import api_time
 from bench.harness.stats import Round, percentile
+from bench.harness.targets import Target, at_most
 from node.base.clock import Clock
 
 WARM_UP = 10
@@ -44,28 +46,32 @@ class Sample:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Latency:
-    """One round of the latency benchmark: `writes` sequential creates at each of two nodes.
+    """`writes` sequential creates at each of two nodes."""
 
-    `directory` must be on the same disk as the nodes' data.
-    """
-
-    directory: Path
     writes: int = 200
-    limits: ClassVar[Mapping[str, float]] = {
-        "commit from the leader p50 (ms)": 10.0,
-        "commit from a follower p50 (ms)": 10.0,
+    targets: ClassVar[Mapping[str, Target]] = {
+        "commit from the leader p50 (ms)": at_most(10),
+        "commit from a follower p50 (ms)": at_most(10),
     }
 
-    async def measure(self, api: Api, clock: Clock, label: str) -> Round:
+    @property
+    def description(self) -> str:
+        return f"{self.writes:,} sequential creates each at the leader and at a follower"
+
+    async def measure(self, env: Environment) -> Round:
+        async with env.cluster() as (_, api):
+            return await self._measure(api, env.clock, env.directory)
+
+    async def _measure(self, api: Api, clock: Clock, directory: Path) -> Round:
         leader, follower = await _leader_and_follower(api)
         samples: list[Sample] = []
-        with Disk(self.directory / f"{label}.probe") as disk, Loopback() as loopback:
+        with Disk(directory / "probe") as disk, Loopback() as loopback:
             for number in range(WARM_UP + self.writes):
                 sample = Sample(
                     fdatasync_ms=await asyncio.to_thread(_took_ms, clock, disk.write),
                     round_trip_ms=await asyncio.to_thread(_took_ms, clock, loopback.round_trip),
-                    leader_ms=await _write_ms(api, clock, leader, f"{label}-leader-{number}"),
-                    follower_ms=await _write_ms(api, clock, follower, f"{label}-follower-{number}"),
+                    leader_ms=await _write_ms(api, clock, leader, f"leader-{number}"),
+                    follower_ms=await _write_ms(api, clock, follower, f"follower-{number}"),
                 )
                 samples.append(sample)
                 await asyncio.sleep(PAUSE_S)

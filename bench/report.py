@@ -1,61 +1,68 @@
-"""The benchmark report, as a table or as JSON."""
+"""Format benchmark results for people."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Iterator
 
 from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from bench.harness.stats import Figure
+from bench.harness.benchmark import Benchmark
+from bench.harness.targets import Target
+from bench.results import Result, Results, judge
+
+NOT_MEASURED = "not measured"
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Report:
-    """The results of one `horae bench` invocation."""
-
-    machine: Mapping[str, str]
-    settings: Mapping[str, Any]
-    figures: Sequence[Figure]
-
-    def as_json(self) -> dict[str, Any]:
-        return {
-            "machine": dict(self.machine),
-            "settings": dict(self.settings),
-            "figures": [
-                {
-                    "work": figure.benchmark,
-                    "figure": figure.name,
-                    "median": figure.median,
-                    "min": min(figure.values),
-                    "max": max(figure.values),
-                    "values": list(figure.values),
-                    "must": figure.limit,
-                    "holds": figure.is_within_limit,
-                }
-                for figure in self.figures
-            ],
-        }
-
-    def as_table(self) -> Group:
-        table = Table(title="horae bench")
-        for column in ("benchmark", "measurement", "median", "min", "max", "limit"):
-            table.add_column(column, justify="left" if column in ("benchmark", "measurement") else "right")
-        for figure in self.figures:
-            values = (figure.median, min(figure.values), max(figure.values))
-            table.add_row(figure.benchmark, figure.name, *(_number(value) for value in values), _limit(figure))
-        where = [Text(f"{name}: {value}", style="dim") for name, value in {**self.machine, **self.settings}.items()]
-        return Group(table, *where)
+def result_table(results: Results, name: str, benchmark: Benchmark) -> Group:
+    """Return the table of one benchmark. Its targets may refer to other benchmarks in `results`."""
+    return Group(*_result_parts(results, name, benchmark))
 
 
-def _number(value: float) -> str:
-    return f"{value:,.0f}" if value == round(value) or abs(value) >= 100 else f"{value:.3f}"
+def _result_parts(results: Results, name: str, benchmark: Benchmark) -> Iterator[Table | Text]:
+    result = results[name]
+    table = Table("figure", "result", "must", "aim", title=f"{name}: {result.description}", title_justify="left")
+    for figure in result.figures:
+        target = benchmark.targets.get(figure)
+        limits = () if target is None else format_limits(results, name, figure, target)
+        table.add_row(figure, format_value(result, figure), *limits)
+    if result.figures:
+        yield table
+    if result.error is not None:
+        yield Text(f"{name} failed: {result.error}", style="red")
+    yield Text("; ".join(f"{key}: {value}" for key, value in result.machine.items()) + "\n", style="dim")
 
 
-def _limit(figure: Figure) -> str:
-    if figure.limit is None:
-        return ""
-    return f"≤ {figure.limit:g} {'ok' if figure.is_within_limit else 'FAIL'}"
+def format_value(result: Result | None, figure: str) -> str:
+    """Format a figure's median, followed by its range if the rounds differ."""
+    if result is None or (median := result.median(figure)) is None:
+        return NOT_MEASURED
+    low, high = min(result.values(figure)), max(result.values(figure))
+    return format_number(median) + ("" if low == high else f" ({format_number(low)} to {format_number(high)})")
+
+
+def format_limits(results: Results, name: str, figure: str, target: Target) -> tuple[str, str]:
+    """Format a target's `must` and `aim`, each with its verdict and, if it is scaled, its unscaled limit."""
+
+    def describe(stated: float | None) -> str:
+        if stated is None:
+            return ""
+        verdict, sign = judge(results, name, figure, target, stated), "≥" if target.is_minimum else "≤"
+        basis = format_number(stated) + (f" x {target.relative_to}" if target.relative_to else "")
+        if verdict.limit is None or verdict.is_met is None:
+            return f"{sign} {basis}"
+        text = f"{sign} {format_number(verdict.limit)} {_word(verdict.is_met)}"
+        if target.scaled and (value := results[name].median(figure)) is not None:
+            return f"{text} (unscaled {basis} {_word(target.is_met(value, stated))})"
+        return f"{text} ({basis})" if target.relative_to else text
+
+    return describe(target.must), describe(target.aim)
+
+
+def format_number(value: float) -> str:
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def _word(is_met: bool) -> str:
+    return "met" if is_met else "MISSED"

@@ -1,102 +1,107 @@
-"""Run the selected benchmarks, each on a new cluster, and build the report."""
+"""Configure and run one benchmark."""
 
 from __future__ import annotations
 
+import dataclasses
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import ClassVar, Protocol
+from typing import Any
 
-from bench.burst import Burst
-from bench.callbacks import Callbacks
-from bench.failover import Failover
-from bench.fairness import Fairness
-from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+import msgspec
+
+from bench.harness.bare_client import measure_bare_rate
+from bench.harness.benchmark import Benchmark, Environment
+from bench.harness.errors import BenchFailed
 from bench.harness.machine import describe_machine
-from bench.harness.stats import Figure, Round, collect_figures
-from bench.latency import Latency
-from bench.report import Report
-from bench.sustained import Sustained
+from bench.harness.receiver import run_receiver
+from bench.harness.stats import Round
+from bench.results import BARE, Result
 from node.base.clock import Clock, SystemClock
 
-NODES = 3
-BENCHMARKS = ("burst", "callbacks", "sustained", "failover", "latency", "fairness")
+BARE_REQUESTS = 5_000
 
 
-class Benchmark(Protocol):
-    """A benchmark: `measure` runs one round, and `limits` gives upper limits for its measurements."""
-
-    limits: ClassVar[Mapping[str, float]]
-
-    async def measure(self, api: Api, clock: Clock, label: str) -> Round: ...
+def parameters(benchmark: Any) -> dict[str, bool | int | float | str]:
+    """Return the fields of a benchmark that `configure` can change, with their values."""
+    values = {field.name: getattr(benchmark, field.name) for field in dataclasses.fields(benchmark)}
+    return {name: value for name, value in values.items() if isinstance(value, bool | int | float | str)}
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BenchSettings:
-    """Benchmark selection and parameters. Node data goes in a temporary directory, under `directory` if set."""
-
-    benchmarks: Sequence[str] = BENCHMARKS
-    rounds: int = 3
-    burst: Burst = field(default_factory=Burst)
-    callbacks: Callbacks = field(default_factory=Callbacks)
-    sustained: Sustained = field(default_factory=Sustained)
-    failover_seconds: int = 40
-    writes: int = 200
-    fairness: Fairness = field(default_factory=Fairness)
-    directory: Path | None = None
-
-
-async def run_bench(settings: BenchSettings, progress: Callable[[str], None], clock: Clock | None = None) -> Report:
-    """Run the benchmarks, passing status messages to `progress`. Raises BenchFailed, NodeDied or TimeoutError."""
-    figures: list[Figure] = []
-    with tempfile.TemporaryDirectory(prefix="horae-bench-", dir=settings.directory) as root:
-        for name in settings.benchmarks:
-            figures += await _measure(name, settings, Path(root) / name, progress, clock or SystemClock())
-        machine = describe_machine(Path(root))
-    return Report(machine=machine, settings=_describe_settings(settings), figures=figures)
+def configure(benchmarks: Mapping[str, Any], settings: Mapping[str, str]) -> dict[str, Benchmark]:
+    """Apply each setting to the benchmarks that have it. Raises ValueError if it is unknown or malformed."""
+    configured = dict(benchmarks)
+    for key, text in settings.items():
+        owners = [name for name, benchmark in benchmarks.items() if key in parameters(benchmark)]
+        if not owners:
+            known = sorted({known for benchmark in benchmarks.values() for known in parameters(benchmark)})
+            raise ValueError(f"the selected benchmarks have no parameter {key!r}; use {', '.join(known)}")
+        for name in owners:
+            configured[name] = dataclasses.replace(
+                configured[name], **{key: _convert(key, text, parameters(benchmarks[name])[key])}
+            )
+    return configured
 
 
-async def _measure(
-    name: str, settings: BenchSettings, root: Path, progress: Callable[[str], None], clock: Clock
-) -> list[Figure]:
-    progress(f"{name}: starting {NODES} nodes")
-    async with LocalCluster(root, size=NODES) as cluster, Api(cluster.urls) as api:
-        benchmark = _create_benchmark(name, settings, cluster, root)
-        rounds: list[Round] = []
-        for number in range(1, settings.rounds + 1):
-            progress(f"{name}: round {number} of {settings.rounds}")
-            rounds.append(await benchmark.measure(api, clock, f"{name}-{number}"))
-    return collect_figures(name, rounds, benchmark.limits)
+def _convert(key: str, text: str, default: bool | float | str) -> Any:
+    try:
+        value = msgspec.convert(text, type(default), strict=False)
+    except msgspec.ValidationError:
+        raise ValueError(f"{key} must be a value like {str(default).lower()}, not {text!r}") from None
+    if isinstance(value, int | float) and not isinstance(value, bool) and default and value <= 0:
+        raise ValueError(f"{key} must be greater than 0")
+    return value
 
 
-def _create_benchmark(name: str, settings: BenchSettings, cluster: LocalCluster, root: Path) -> Benchmark:
-    match name:
-        case "burst":
-            return settings.burst
-        case "callbacks":
-            return settings.callbacks
-        case "sustained":
-            return settings.sustained
-        case "failover":
-            return Failover(cluster=cluster, load=replace(settings.sustained, seconds=settings.failover_seconds))
-        case "latency":
-            return Latency(directory=root, writes=settings.writes)
-        case "fairness":
-            return settings.fairness
-    raise ValueError(f"unknown benchmark {name!r}")
+async def run_benchmark(
+    benchmark: Benchmark,
+    progress: Callable[[str], None],
+    *,
+    rounds: int = 1,
+    directory: Path | None = None,
+    bare_requests: int = BARE_REQUESTS,
+) -> Result:
+    """Run the rounds, each with a new cluster and receiver in a temporary directory under `directory`.
+
+    A failure ends the benchmark. It is returned as the result's `error`, along with the rounds that finished.
+    """
+    clock = SystemClock()
+    machine = describe_machine(directory or Path(tempfile.gettempdir()))
+    figures: dict[str, list[float | None]] = {}
+    error = None
+    try:
+        for _ in range(rounds):
+            with tempfile.TemporaryDirectory(prefix="horae-bench-", dir=directory) as root:
+                for name, value in (await _run_round(benchmark, Path(root), clock, progress, bare_requests)).items():
+                    figures.setdefault(name, []).append(round(value, 4))
+    except Exception as failure:  # the remaining benchmarks must still run
+        error = _explain(failure)
+        progress(f"failed: {error}")
+    return Result(
+        description=benchmark.description,
+        parameters=parameters(benchmark),
+        machine=machine,
+        date=datetime.fromtimestamp(clock.wall_ms() / 1000, UTC).date().isoformat(),
+        figures=figures,
+        error=error,
+    )
 
 
-def _describe_settings(settings: BenchSettings) -> dict[str, str]:
-    load, crowd = settings.sustained, settings.fairness
-    descriptions = {
-        "burst": f"{settings.burst.jobs:,} noop jobs due in the same second",
-        "callbacks": f"{settings.callbacks.jobs:,} HTTP jobs due in the same second, calling a local sink",
-        "sustained": f"{load.rate:,} runs/s for {load.seconds} s from noop jobs @every {load.every_s}s",
-        "failover": f"{load.rate:,} runs/s for {settings.failover_seconds} s from noop jobs @every {load.every_s}s",
-        "latency": f"{settings.writes:,} sequential creates each at the leader and at a follower",
-        "fairness": f"one team with {crowd.jobs:,} callbacks of {crowd.hold_s:g} s due at once, another with 1 run/s",
-    }
-    selected = {name: text for name, text in descriptions.items() if name in settings.benchmarks}
-    return {"nodes": f"{NODES} on this machine", "rounds": str(settings.rounds), **selected}
+async def _run_round(
+    benchmark: Benchmark, root: Path, clock: Clock, progress: Callable[[str], None], bare_requests: int
+) -> Round:
+    async with run_receiver(root / "nginx") as receiver:
+        bare_per_s = await measure_bare_rate(receiver.url, bare_requests)
+        progress(f"the bare client sends {bare_per_s:,.0f} requests/s")
+        (directory := root / "data").mkdir()
+        env = Environment(directory=directory, clock=clock, receiver=receiver, bare_per_s=bare_per_s, progress=progress)
+        return {**await benchmark.measure(env), BARE: bare_per_s}
+
+
+def _explain(failure: BaseException) -> str:
+    while isinstance(failure, BaseExceptionGroup):
+        failure = failure.exceptions[0]
+    if isinstance(failure, TimeoutError):
+        return "the cluster did not respond in time"
+    return str(failure) if isinstance(failure, BenchFailed) else f"{type(failure).__name__}: {failure}"

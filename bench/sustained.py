@@ -1,94 +1,69 @@
-"""The sustained benchmark: a steady load of recurring jobs. The failover benchmark uses the same load."""
+"""The sustained benchmarks: a steady load of recurring HTTP jobs. The failover benchmark uses the same load."""
 
 from __future__ import annotations
 
-import asyncio
-from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar
 
-from bench.harness.api import Api, Json
-from bench.harness.jobs import api_time, create_noop_jobs, delete_jobs, final_runs
-from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
-from node.base.clock import Clock
+from bench.harness.api import Api
+from bench.harness.benchmark import Environment
+from bench.harness.cpu import CpuMeter
+from bench.harness.jobs import api_time, create_jobs, names
+from bench.harness.receiver import EXACTLY_ONCE, Deliveries
+from bench.harness.stats import DELAY_P99, Round
+from bench.harness.targets import REFERENCE_BARE_PER_S, Target, at_least, at_most
 
-WARM_UP_S = 7.0
-"""Seconds from creating the last job to measuring. Nodes schedule runs 5 s ahead, so the load is steady by then."""
-FINISH_TIMEOUT_S = 120.0
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Window:
-    """The measured interval. Every job must have exactly one run for each tick in [from_ms, to_ms)."""
-
-    from_ms: int
-    to_ms: int
-    every_ms: int
-
-    @property
-    def ticks_ms(self) -> range:
-        return range(self.from_ms, self.to_ms, self.every_ms)
+RATE = "callbacks per s"
+START_AFTER_S = 8
+"""Seconds from creating the jobs to their first tick. It exceeds the 5 s by which nodes prepare runs."""
+WARM_UP_S = 5
+"""Seconds of load before the measurement, in which connections open."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Sustained:
-    """One round of the sustained benchmark: `rate` runs per second from `rate * every_s` jobs, spread by jitter."""
+    """`rate` jobs that each run every second, without jitter, for `seconds` seconds."""
 
-    rate: int = 1_000
+    rate: int = 3_000
     seconds: int = 60
-    every_s: int = 1
-    limits: ClassVar[Mapping[str, float]] = {"start delay p99 (s)": 0.25, "ticks missed": 0.0, "ticks doubled": 0.0}
+    scale_rate: bool = False
+    """Multiply `rate` by the machine's speed, as the target is."""
 
-    async def measure(self, api: Api, clock: Clock, label: str) -> Round:
-        _, figures = await run_window(self, api, clock, label, disturb=_nothing)
-        return figures
+    @property
+    def description(self) -> str:
+        scaled = ", scaled to the machine," if self.scale_rate else ""
+        return f"{self.rate:,} callbacks/s{scaled} for {self.seconds} s"
 
+    @property
+    def targets(self) -> Mapping[str, Target]:
+        return {RATE: at_least(3_000, 10_000, scaled=self.scale_rate), DELAY_P99: at_most(0.5), **EXACTLY_ONCE}
 
-async def _nothing(window: Window) -> None:
-    """Leave the cluster undisturbed."""
-
-
-async def run_window(
-    load: Sustained, api: Api, clock: Clock, label: str, *, disturb: Callable[[Window], Awaitable[None]]
-) -> tuple[list[Json], Round]:
-    """Create the jobs and return the runs and measurements of one window. `disturb` may inject a fault into it."""
-    job_ids = await create_noop_jobs(
-        api,
-        [f"{label}-{i}" for i in range(load.rate * load.every_s)],
-        schedule=f"@every {load.every_s}s",
-        jitter_s=load.every_s,
-    )
-    window = next_window(load, clock.wall_ms() + round(WARM_UP_S * 1000))
-    await disturb(window)
-    await asyncio.sleep(window.to_ms / 1000 + load.every_s + 1.0 - clock.wall_ms() / 1000)
-    query = f"&from={api_time(window.from_ms)}&to={api_time(window.to_ms)}"
-    runs = await final_runs(api, job_ids, query, timeout_s=FINISH_TIMEOUT_S)
-    await delete_jobs(api, job_ids)
-    return [run for of_job in runs for run in of_job], window_figures(runs, window)
+    async def measure(self, env: Environment) -> Round:
+        rate = int(self.rate * env.bare_per_s / REFERENCE_BARE_PER_S) + 1 if self.scale_rate else self.rate
+        async with env.cluster() as (cluster, api):
+            job_ids, ticks_s = await start_load(env, api, rate=rate, seconds=self.seconds)
+            cpu = await CpuMeter.start(cluster, api)
+            await env.sleep_until(ticks_s.stop)
+            cpu_figures = cpu.figures(rate * self.seconds)
+            await env.receiver.wait_for(job_ids, ticks_s)
+        return {**sustained_figures(await env.receiver.deliveries(job_ids, ticks_s), ticks_s), **cpu_figures}
 
 
-def next_window(load: Sustained, earliest_ms: int) -> Window:
-    every_ms = load.every_s * 1000
-    from_ms = -(-earliest_ms // every_ms) * every_ms
-    return Window(from_ms=from_ms, to_ms=from_ms + load.seconds * 1000, every_ms=every_ms)
+async def start_load(env: Environment, api: Api, *, rate: int, seconds: int) -> tuple[list[str], range]:
+    """Start `rate` callbacks per second, which continue until the cluster stops.
+
+    Returns just after the warm-up, with the job IDs and the next `seconds` ticks in Unix seconds.
+    """
+    first_s = env.clock.wall_ms() // 1000 + START_AFTER_S
+    fields = {"schedule": "@every 1s", "starts_at": api_time(first_s * 1000), "target": env.receiver.target}
+    job_ids = await create_jobs(api, names("load", rate), **fields)
+    start_s = max(first_s, env.clock.wall_ms() // 1000 + 1) + WARM_UP_S
+    await env.sleep_until(start_s - 0.1)
+    env.progress(f"measuring {rate:,} callbacks/s for {seconds} s")
+    return job_ids, range(start_s, start_s + seconds)
 
 
-def window_figures(runs_of_jobs: Sequence[Sequence[Json]], window: Window) -> Round:
-    """Compute a window's measurements from the runs due in it, grouped by job."""
-    expected = {tick_ms / 1000 for tick_ms in window.ticks_ms}
-    missed = doubled = 0
-    succeeded: list[Json] = []
-    for runs in runs_of_jobs:
-        run_counts = Counter(unix_s(run["due_at"]) for run in runs if run["state"] != "skipped")
-        missed += len(expected - run_counts.keys())
-        doubled += sum(count - 1 for count in run_counts.values())
-        succeeded += [run for run in runs if run["state"] == "succeeded"]
-    seconds = (window.to_ms - window.from_ms) / 1000
-    return {
-        "runs per s": len(succeeded) / seconds,
-        **delay_figures([start_delay_s(run) for run in succeeded]),
-        "ticks missed": missed,
-        "ticks doubled": doubled,
-        "more than one attempt": sum(run["attempt"] > 1 for run in succeeded),
-    }
+def sustained_figures(deliveries: Deliveries, ticks_s: range) -> Round:
+    """Compute the figures of a steady load. The rate counts only callbacks that arrived before the window ended."""
+    in_time = sum(arrived_s < ticks_s.stop for _, arrived_s in deliveries.times_s)
+    return {RATE: in_time / len(ticks_s), **deliveries.figures()}

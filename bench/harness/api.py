@@ -6,14 +6,18 @@ Unlike `httpapi.client`, it spreads requests over all nodes or targets a specifi
 from __future__ import annotations
 
 import asyncio
+import io
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import aiohttp
+import msgspec
 
 REQUEST_TIMEOUT_S = 15.0
 """Request timeout. It exceeds the ten seconds after which a node without a quorum responds with an error."""
+BATCH_TIMEOUT_S = 130.0
+"""Timeout of a batch request. It exceeds the 120 s after which the node ends a batch."""
 RETRY_FOR_S = 60.0
 RETRY_EVERY_S = 0.2
 CONNECTIONS_MAX = 128
@@ -60,6 +64,18 @@ class Api:
         async with self._session.request(method, url, json=json) as response:
             body = await response.json(content_type=None) if response.content_type.endswith("json") else {}
             return response.status, body or {}
+
+    async def batch(self, jobs: Sequence[Json]) -> list[Json]:
+        """Send one batch of jobs, without retries, and return the result lines. Raises Refused."""
+        async with self._session.post(
+            self._urls[next(self._turn)] + "/v1/jobs:batch",
+            data=io.BytesIO(msgspec.json.Encoder().encode_lines(jobs)),
+            headers={"Content-Type": "application/x-ndjson"},
+            timeout=aiohttp.ClientTimeout(total=BATCH_TIMEOUT_S),
+        ) as response:
+            if response.status != 200:
+                raise Refused(response.status, await response.text())
+            return msgspec.json.Decoder(Json).decode_lines(await response.read())
 
     async def text(self, path: str, *, node: str) -> tuple[int, str]:
         """Send one GET request and return its status and text body."""

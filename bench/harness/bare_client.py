@@ -1,18 +1,23 @@
-"""The baseline of the callbacks benchmark: a separate process that only sends the same HTTP requests."""
+"""The baseline of the benchmarks: a separate process that only sends the same HTTP requests."""
 
 from __future__ import annotations
 
 import asyncio
+import statistics
+import subprocess
 import sys
 
 import aiohttp
 import uvloop
 
+from bench.harness.errors import BenchFailed
+from bench.harness.local_cluster import death_signal
 from node.base.clock import SystemClock
 
 ENTRY = "from bench.harness.bare_client import main; main()"
 CONNECTIONS = 256
 """Concurrent connections. More did not increase throughput on the development machine."""
+PASSES = 3
 HEADERS = {
     "User-Agent": "Horae",
     "Accept-Encoding": "identity",
@@ -27,21 +32,36 @@ HEADERS = {
 """Headers of the same size as those of a real callback."""
 
 
-async def send(url: str, count: int) -> float:
-    """Send `count` requests over CONNECTIONS connections and return the elapsed seconds."""
+async def measure_bare_rate(url: str, count: int) -> float:
+    """Run the bare client in its own process and return its requests per second. Raises BenchFailed."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-c", ENTRY, url, str(count)), stdout=subprocess.PIPE, preexec_fn=death_signal()
+    )
+    output, _ = await process.communicate()
+    if process.returncode != 0:
+        raise BenchFailed(f"the bare client exited with code {process.returncode}")
+    return float(output)
+
+
+async def _median_rate(url: str, count: int) -> float:
+    """Send `count` requests PASSES times and return the median rate. Only the first pass opens connections."""
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=CONNECTIONS)) as session:
+        return statistics.median([await _rate(session, url, count) for _ in range(PASSES)])
+
+
+async def _rate(session: aiohttp.ClientSession, url: str, count: int) -> float:
     clock, left = SystemClock(), iter(range(count))
 
-    async def sender(session: aiohttp.ClientSession) -> None:
+    async def sender() -> None:
         for _ in left:
             async with session.post(url, data=b"null", headers=HEADERS) as response:
                 await response.read()
 
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=CONNECTIONS)) as session:
-        started = clock.monotonic()
-        await asyncio.gather(*(sender(session) for _ in range(CONNECTIONS)))
-        return clock.monotonic() - started
+    started = clock.monotonic()
+    await asyncio.gather(*(sender() for _ in range(CONNECTIONS)))
+    return count / (clock.monotonic() - started)
 
 
 def main() -> None:
-    """Run as `python -c ENTRY URL COUNT` and print the elapsed seconds."""
-    sys.stdout.write(f"{uvloop.run(send(sys.argv[1], int(sys.argv[2])))}\n")
+    """Run as `python -c ENTRY URL COUNT` and print the requests per second."""
+    sys.stdout.write(f"{uvloop.run(_median_rate(sys.argv[1], int(sys.argv[2])))}\n")

@@ -1,4 +1,4 @@
-"""Bulk job creation, deletion and run retrieval through the public API."""
+"""Bulk job creation and run retrieval through the public API."""
 
 from __future__ import annotations
 
@@ -7,39 +7,43 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from bench.harness.api import Api, Json, Refused, spread
+from bench.harness.api import Api, Json, spread
+from bench.harness.errors import BenchFailed
+from node.base.clock import Clock
 
 FINAL = frozenset({"succeeded", "dead", "cancelled", "skipped"})
 POLL_EVERY_S = 0.5
 PAGE = 500
+BATCH_JOBS = 5_000
+BATCHES_AT_ONCE = 3
 
 
-async def create_noop_jobs(api: Api, names: Sequence[str], **fields: Any) -> list[str]:
-    """Create one noop job per name and return the job IDs."""
-    return await create_jobs(api, names, target={"type": "noop"}, **fields)
+def names(prefix: str, count: int) -> list[str]:
+    """Return `count` distinct job names."""
+    return [f"{prefix}-{number}" for number in range(count)]
 
 
-async def create_jobs(api: Api, names: Sequence[str], **fields: Any) -> list[str]:
-    """Create one job per name and return the job IDs in order. The name is also the idempotency key."""
-
-    async def create(name: str) -> str:
-        body = {"name": name, "idempotency_key": name, **fields}
-        return str((await api.call("POST", "/v1/jobs", json=body))["job_id"])
-
-    return await spread(names, create)
+def distant_schedule(clock: Clock) -> str:
+    """Return a daily cron expression whose next tick is about twelve hours away."""
+    return f"0 {(clock.wall_ms() // 3_600_000 + 12) % 24} * * *"
 
 
-async def delete_jobs(api: Api, job_ids: Sequence[str]) -> None:
-    """Delete jobs. A 404 counts as success, because a delete is retried if its response was lost."""
+async def create_jobs(api: Api, job_names: Sequence[str], **fields: Any) -> list[str]:
+    """Create one job per name through the batch API, and return the job IDs in order.
 
-    async def delete(job_id: str) -> None:
-        try:
-            await api.call("DELETE", f"/v1/jobs/{job_id}")
-        except Refused as rejection:
-            if rejection.status != 404:
-                raise
+    `fields` are the other job fields. Raises BenchFailed if a job is rejected.
+    """
 
-    await spread(job_ids, delete)
+    async def create(first: int) -> list[str]:
+        jobs = [{"name": name, "tz": "UTC", **fields} for name in job_names[first : first + BATCH_JOBS]]
+        results = await api.batch(jobs)
+        for result in results:
+            if result["status"] >= 400:
+                raise BenchFailed(f"the cluster rejected a job: {result}")
+        return [result["job_id"] for result in results]
+
+    batches = await spread(range(0, len(job_names), BATCH_JOBS), create, at_once=BATCHES_AT_ONCE)
+    return [job_id for batch in batches for job_id in batch]
 
 
 async def final_runs(api: Api, job_ids: Sequence[str], query: str, *, timeout_s: float) -> list[list[Json]]:

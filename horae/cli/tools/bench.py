@@ -3,98 +3,92 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import click
 from rich.console import Console
 
-from bench.burst import Burst
-from bench.callbacks import Callbacks
-from bench.fairness import Fairness
+from bench.catalog import BENCHMARKS
 from bench.harness.errors import BenchFailed
-from bench.harness.local_cluster import NodeDied
-from bench.run import BENCHMARKS, BenchSettings, run_bench
-from bench.sustained import Sustained
-
-
-def _count_option(*names: str, default: int, text: str, minimum: int = 1) -> Callable[[Any], Any]:
-    return click.option(*names, type=click.IntRange(minimum), default=default, show_default=True, help=text)
+from bench.harness.receiver import find_nginx
+from bench.report import result_table
+from bench.results import encode_results, load_results, save_result
+from bench.run import configure, parameters, run_benchmark
 
 
 @click.command()
-@click.argument("benchmarks", metavar="[BENCHMARK]...", nargs=-1, type=click.Choice(BENCHMARKS, case_sensitive=False))
+@click.argument("names", metavar="[BENCHMARK]...", nargs=-1, type=click.Choice(list(BENCHMARKS), case_sensitive=False))
+@click.option("--list", "list_only", is_flag=True, help="List the benchmarks and their parameters, and exit.")
+@click.option(
+    "--set", "settings", metavar="NAME=VALUE", multiple=True, help="Change a parameter of the selected benchmarks."
+)
+@click.option(
+    "--runs", "rounds", type=click.IntRange(1), default=1, show_default=True, help="Times to repeat each benchmark."
+)
 @click.option(
     "-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True, help="Output format."
 )
-@_count_option("--runs", "rounds", default=3, text="Number of times to repeat each benchmark.")
-@_count_option("--jobs", default=10_000, text="Number of jobs due at once in the burst benchmark.")
-@_count_option("--callbacks", default=5_000, text="Number of HTTP jobs due at once in the callbacks benchmark.")
-@_count_option("--rate", default=1_000, text="Runs per second in the sustained and failover benchmarks.")
-@_count_option("--seconds", default=60, text="Duration of the sustained benchmark, in seconds.")
-@_count_option("--every", default=1, text="Seconds between a job's runs in the sustained and failover benchmarks.")
-@_count_option("--failover-seconds", default=40, minimum=24, text="Duration of the failover benchmark, in seconds.")
-@_count_option(
-    "--writes", default=200, text="Writes to time per node (the leader and one follower) in the latency benchmark."
+@click.option(
+    "--save",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    help="JSON file to which each result is added when its benchmark ends. Results of other benchmarks are kept.",
 )
-@_count_option("--crowd", default=10_000, text="Runs that the busy team queues in the fairness benchmark.")
 @click.option(
     "--directory",
-    type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path),
+    type=click.Path(exists=True, file_okay=False, writable=True, resolve_path=True, path_type=Path),
     help="Directory for the nodes' temporary data. Choose one on the disk that you want to measure. [default: "
     "the system's temporary directory]",
 )
 def bench(
-    benchmarks: tuple[str, ...],
-    output: str,
+    names: tuple[str, ...],
+    list_only: bool,
+    settings: tuple[str, ...],
     rounds: int,
-    jobs: int,
-    callbacks: int,
-    rate: int,
-    seconds: int,
-    every: int,
-    failover_seconds: int,
-    writes: int,
-    crowd: int,
+    output: str,
+    save: Path | None,
     directory: Path | None,
 ) -> None:
     """Benchmark a temporary three-node cluster.
 
-    Runs the named benchmarks, or all of them:
-
-    \b
-      burst      start delay of many runs due in the same second
-      callbacks  HTTP callback throughput, compared with a bare client
-      sustained  start delay and missed ticks under steady load
-      failover   outage and missed ticks when the leader is killed
-      latency    write latency of an idle cluster
-      fairness   start delay of a small team next to a busy one
+    Runs the named benchmarks, or all of them, and compares the results with their targets. Callbacks are timed at
+    nginx, which must be installed. The exit code is 1 if a benchmark could not finish, but not if it missed a target.
 
     \b
     Examples:
-      horae bench burst
-      horae bench sustained --rate 2000 --seconds 30 --runs 1 -o json
+      horae bench --list
+      horae bench burst failover --runs 3
+      horae bench sustained --set rate=2000 --set seconds=30 --save results.json
     """
-    settings = BenchSettings(
-        benchmarks=benchmarks or BENCHMARKS,
-        rounds=rounds,
-        burst=Burst(jobs=jobs),
-        callbacks=Callbacks(jobs=callbacks),
-        sustained=Sustained(rate=rate, seconds=seconds, every_s=every),
-        failover_seconds=failover_seconds,
-        writes=writes,
-        fairness=Fairness(jobs=crowd),
-        directory=directory,
-    )
-    console = Console(stderr=True)
     try:
-        with console.status("starting") as status:
-            report = asyncio.run(run_bench(settings, status.update))
-    except (BenchFailed, NodeDied, TimeoutError) as error:
-        raise click.ClickException(str(error) or "the cluster did not respond in time") from error
+        selected = {name: BENCHMARKS[name] for name in names or BENCHMARKS}
+        benchmarks = configure(selected, dict(setting.partition("=")[::2] for setting in settings))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--set") from error
+    if list_only:
+        for name, benchmark in benchmarks.items():
+            values = " ".join(f"{key}={str(value).lower()}" for key, value in parameters(benchmark).items())
+            click.echo(f"{name:18}{benchmark.description}\n{'':18}{values}")
+        return
+    if save is not None and not save.parent.is_dir():
+        raise click.BadParameter(f"the directory {save.parent} does not exist", param_hint="--save")
+    try:
+        find_nginx()
+        results = {} if save is None else load_results(save)
+        for name, benchmark in benchmarks.items():
+            progress = partial(_show_progress, name)
+            results[name] = asyncio.run(run_benchmark(benchmark, progress, rounds=rounds, directory=directory))
+            if save is not None:
+                save_result(save, name, results[name])
+            if output == "table":
+                Console().print(result_table(results, name, benchmark))
+    except (BenchFailed, OSError) as error:
+        raise click.ClickException(str(error)) from error
     if output == "json":
-        click.echo(json.dumps(report.as_json(), indent=2))
-    else:
-        Console().print(report.as_table())
+        click.echo(encode_results({name: results[name] for name in benchmarks}), nl=False)
+    if failed := [name for name in benchmarks if results[name].error is not None]:
+        raise click.ClickException(f"these benchmarks did not finish: {', '.join(failed)}")
+
+
+def _show_progress(name: str, text: str) -> None:
+    click.echo(f"{name}: {text}", err=True)

@@ -1,0 +1,55 @@
+"""The interface of a benchmark, and the environment in which it runs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Protocol
+
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.receiver import Receiver
+from bench.harness.stats import Round
+from bench.harness.targets import Target
+from node.base.clock import Clock
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Environment:
+    """The resources of one round of one benchmark."""
+
+    directory: Path
+    """An empty directory on the disk under test. It is deleted after the round."""
+    clock: Clock
+    receiver: Receiver
+    bare_per_s: float
+    """Requests per second that the bare client reached against `receiver` just before the round."""
+    progress: Callable[[str], None]
+
+    @asynccontextmanager
+    async def cluster(self, name: str = "cluster", **options: Any) -> AsyncIterator[tuple[LocalCluster, Api]]:
+        """Run a ready cluster and a client for it. Without `options`, it has three nodes with default settings."""
+        self.progress("starting the cluster")
+        async with LocalCluster(self.directory / name, **options) as cluster, Api(cluster.urls) as api:
+            yield cluster, api
+
+    async def sleep_until(self, unix_s: float) -> None:
+        await asyncio.sleep(unix_s - self.clock.wall_ms() / 1000)
+
+
+class Benchmark(Protocol):
+    """A benchmark. Implement it as a frozen dataclass: `horae bench --set` changes its fields."""
+
+    @property
+    def description(self) -> str:
+        """A short description of the load, including its size."""
+
+    @property
+    def targets(self) -> Mapping[str, Target]:
+        """The targets by figure name. Figures without a target are reported too."""
+
+    async def measure(self, env: Environment) -> Round:
+        """Run one round and return its figures. Raises BenchFailed if it cannot measure them."""

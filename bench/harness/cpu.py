@@ -1,0 +1,56 @@
+"""CPU time of a cluster's processes, read from /proc."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.stats import Round
+
+
+class CpuMeter:
+    """Measures CPU time from its creation, by role. Processes with the same role are added up."""
+
+    def __init__(self, cluster: LocalCluster, leader: str) -> None:
+        self._owners = {cluster.pid(name): "leader" if name == leader else "followers" for name in cluster.running}
+        self._latest = dict(_read_processes(self._owners))
+        self._first = dict(self._latest)
+
+    @classmethod
+    async def start(cls, cluster: LocalCluster, api: Api) -> CpuMeter:
+        """Start measuring. The roles are those of the nodes at this time."""
+        return cls(cluster, (await api.call("GET", "/v1/cluster"))["leader"])
+
+    def sample(self) -> None:
+        """Record the current times. Call it before killing a node, whose times are lost when it exits."""
+        self._latest.update(_read_processes(self._owners))
+
+    def figures(self, count: int, unit: str = "run") -> Round:
+        """Return the CPU microseconds per `unit`, in total and by role, given that `count` were processed."""
+        self.sample()
+        used = Counter[str]()
+        for (pid, role), ticks in self._latest.items():
+            used[role] += ticks - self._first.get((pid, role), 0)
+        us_per_tick = 1e6 / os.sysconf("SC_CLK_TCK") / count
+        by_role = {f"CPU per {unit}, {role} (µs)": used[role] * us_per_tick for role in sorted(used)}
+        return {f"CPU per {unit} (µs)": used.total() * us_per_tick, **by_role}
+
+
+def _read_processes(owners: Mapping[int, str]) -> Iterator[tuple[tuple[int, str], int]]:
+    """Yield the pid, role and clock ticks of each node process and of the processes that it started."""
+    for entry in Path("/proc").glob("[0-9]*"):
+        try:
+            fields = (entry / "stat").read_text().rpartition(")")[2].split()
+            pid, parent, group = int(entry.name), int(fields[1]), int(fields[2])
+            owner = owners.get(group) or owners.get(parent)
+            if owner is None or fields[0] == "Z":
+                continue
+            is_raft = b"raft_process" in (entry / "cmdline").read_bytes()
+        except OSError:
+            continue  # the process has exited
+        kind = "node" if pid in owners else "Raft" if is_raft else "other"
+        yield (pid, f"{owner}: {kind}"), int(fields[11]) + int(fields[12])

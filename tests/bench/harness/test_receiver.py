@@ -1,0 +1,69 @@
+"""Tests for the nginx receiver and the figures that are computed from its log."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from bench.burst import RATE_TO_BARE, burst_figures
+from bench.harness.errors import BenchFailed
+from bench.harness.jobs import api_time
+from bench.harness.receiver import DUPLICATED, MISSING, REPEATED, find_nginx, match_deliveries, run_receiver
+from bench.harness.stats import DELAY_MAX
+from bench.sustained import RATE, sustained_figures
+from tests.support.programs import program
+
+DUE_S = 1_800_000_000
+
+
+def line(job: str, *, tick: int = 0, arrived: float = 0.1, run: str = "r") -> str:
+    return f"{DUE_S + arrived:.3f} {api_time((DUE_S + tick) * 1000)} {job} {run}"
+
+
+def test_missing_duplicated_and_repeated_ticks_are_counted_separately() -> None:
+    lines = [
+        *(line("a"), line("a", arrived=9), line("a", arrived=9), line("a", tick=1, arrived=1.5)),
+        *(line("b"), line("b", run="other"), line("b", tick=2, arrived=2)),
+        *(line("unknown"), "1.000 - - -"),
+    ]
+    figures = match_deliveries(lines, ["a", "b"], [DUE_S, DUE_S + 1]).figures()
+    assert (figures[MISSING], figures[DUPLICATED], figures[REPEATED], figures[DELAY_MAX]) == (1, 1, 2, 0.5)
+
+
+def test_no_deliveries_is_a_failure() -> None:
+    with pytest.raises(BenchFailed):
+        match_deliveries([line("unknown")], ["a"], [DUE_S])
+
+
+def test_burst_rate_counts_from_the_due_instant() -> None:
+    deliveries = match_deliveries([line("a", arrived=3.75), line("b", arrived=4)], ["a", "b"], [DUE_S])
+    assert burst_figures(deliveries, DUE_S, bare_per_s=2)[RATE_TO_BARE] == 0.25
+
+
+def test_sustained_rate_excludes_a_backlog() -> None:
+    ticks_s = range(DUE_S, DUE_S + 2)
+    deliveries = match_deliveries([line("a"), line("a", tick=1, arrived=5)], ["a"], ticks_s)
+    assert sustained_figures(deliveries, ticks_s)[RATE] == 0.5
+
+
+@pytest.mark.slow
+async def test_nginx_logs_callbacks(tmp_path: Path) -> None:
+    program("nginx")
+    headers = {"Horae-Job-Id": "a", "Horae-Run-Id": "r", "Horae-Due-At": api_time(DUE_S * 1000)}
+    async with run_receiver(tmp_path / "nginx") as receiver, aiohttp.ClientSession() as session:
+        async with session.post(receiver.url, headers=headers) as response:
+            assert response.status == 200
+        await receiver.wait_for(["a"], [DUE_S])
+        await receiver.wait_for(["a", "b"], [DUE_S], idle_timeout_s=0)
+        deliveries = await receiver.deliveries(["a", "b"], [DUE_S])
+    assert (deliveries.expected, len(deliveries.times_s)) == (2, 1)
+
+
+def test_missing_nginx_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
+    with pytest.raises(BenchFailed, match="nginx"):
+        find_nginx()
