@@ -25,6 +25,7 @@ from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
 from statemachine.cluster.upgrades import raise_version
 from statemachine.dispatch.dispatcher import dispatch
+from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.outbox import report_notification
 from statemachine.history.retention import prune_runs
 from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
@@ -123,6 +124,9 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.ClaimBackup: claim_backup,
     c.ReportBackup: report_backup,
     c.PruneRuns: prune_runs,
+    c.ChangeHistoryFiles: change_history_files,
+    c.ArchiveRuns: archive_runs,
+    c.RestoreRun: restore_run,
     c.Repair: repair,
     c.CreateToken: create_token,
     c.RevokeToken: revoke_token,

@@ -171,7 +171,10 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that every index row has a record and every record has its index rows."""
     rows = {run_id: row_key(key) for run_id in runs if (key := parse_run_id(run_id))}
     assert set(rows) == set(runs)
-    assert set(driver.table("job_runs")) == set(rows.values())
+    stubs = set(driver.table("job_runs")) ^ set(rows.values())
+    with driver.read_view() as view:
+        assert len(stubs) <= view.history_status().runs_archived
+    assert all(b"\0s" in key for key in stubs) and stubs.isdisjoint(rows.values())
     active = {key.split(b"\0", 1)[1].decode() for key in driver.table("active_by_job")}
     assert active == {run_id for run_id, run in runs.items() if run.exclusive and run.state not in FINAL_STATES}
     dead = {dead_key(run.team, run_id) for run_id, run in runs.items() if run.state is RunState.DEAD}
@@ -215,7 +218,7 @@ def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
         assert key is not None
         stats[key.job_id] = with_rollup_entry(stats.get(key.job_id, JobStats()), ending)
     with driver.read_view() as view:
-        pruned = view.counters().runs_pruned
+        pruned = view.counters().runs_pruned + view.history_status().runs_archived
     for job_id, found in stats.items():
         states = Counter(run.state for run in runs.values() if run.job_id == job_id)
         missing = {state: getattr(found, state.value) - states[state] for state in FINAL_STATES}

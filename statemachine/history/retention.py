@@ -68,15 +68,15 @@ def find_expired(
     """Return a job's expired records, with at most `runs_max` runs. `now_ms` is the cluster clock."""
     if transaction.get(job.job_id.encode(), db=tables.quarantine) is not None:
         return ExpiredRecords(None, 0)  # keep the history for diagnosis
-    needed_ms, latest_ms = _needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
+    needed_ms, latest_ms = needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
     scanned = 0
     for run_id, ended_before_ms in _expiry_candidates(transaction, tables, job.job_id, keep, latest_ms):
         if len(found) == runs_max or scanned == PRUNE_SCAN_MAX:
             break
         scanned += 1
-        run = decode_run(transaction.get(run_id.encode(), db=tables.runs))
-        if _is_prunable(run, needed_ms, min(ended_before_ms, latest_ms)):
+        value = transaction.get(run_id.encode(), db=tables.runs)
+        if _is_prunable(run_id, value and decode_run(value), needed_ms, min(ended_before_ms, latest_ms)):
             found[run_id] = None
     versions = next(_old_versions(transaction, tables, job), None) is not None
     backfills = _expired_backfills(transaction, tables, job, now_ms)
@@ -150,7 +150,7 @@ def deleted_jobs(transaction: Any, tables: Tables, after_id: str | None) -> Iter
 # Checks shared by the scan and apply
 
 
-def _needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
+def needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
     """Return the time from which the job's scheduled runs must be kept, or None if none must be."""
     if job.deleted_ms is None and job.paused_ms is not None:
         # A resume or an update can fire again any tick whose jitter delay had not passed when the pause began.
@@ -162,8 +162,16 @@ def _needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
     return job.first_due_ms if row is None else row.due_ms
 
 
-def _is_prunable(run: Run, needed_ms: int | None, ended_before_ms: int) -> bool:
-    if run.state not in FINAL_STATES or max(run.finished_ms or 0, run.until_ms or run.due_ms) >= ended_before_ms:
+def ended_ms(run: Run) -> int:
+    """Return the time from which a finished run's age is counted."""
+    return max(run.finished_ms or 0, run.until_ms or run.due_ms)
+
+
+def _is_prunable(run_id: str, run: Run | None, needed_ms: int | None, ended_before_ms: int) -> bool:
+    """Return whether a row of `job_runs` may be deleted with its run. `run` is None for a stub (archive.py)."""
+    if run is None:
+        return needed_ms is None or int(run_id[:12], 16) < needed_ms
+    if run.state not in FINAL_STATES or ended_ms(run) >= ended_before_ms:
         return False
     return run.kind is not RunKind.SCHEDULED or needed_ms is None or run.due_ms < needed_ms
 
@@ -288,15 +296,16 @@ def _prune_backfills(ctx: ApplyContext, job: Job, item: PruneItem) -> None:
 
 
 def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
-    needed_ms, latest_ms = _needed_from_ms(ctx.transaction, ctx.tables, job), ctx.now_ms - PRUNE_AFTER_MS
+    needed_ms, latest_ms = needed_from_ms(ctx.transaction, ctx.tables, job), ctx.now_ms - PRUNE_AFTER_MS
     pruned = []
     for run_id in item.run_ids:
         key, run = parse_run_id(run_id), ctx.run(run_id)
-        if key is None or run is None or run.job_id != job.job_id or not _is_prunable(run, needed_ms, latest_ms):
+        if key is None or key.job_id != job.job_id or not _is_prunable(run_id, run, needed_ms, latest_ms):
             continue
-        ctx.drop_run(run_id)
-        if run.state is RunState.DEAD:
-            ctx.transaction.delete(dead_key(run.team, run_id), db=ctx.tables.dead_runs)
         ctx.transaction.delete(row_key(key), db=ctx.tables.job_runs)
-        pruned.append(run)
+        if run is not None:
+            ctx.drop_run(run_id)
+            if run.state is RunState.DEAD:
+                ctx.transaction.delete(dead_key(run.team, run_id), db=ctx.tables.dead_runs)
+            pruned.append(run)
     return pruned

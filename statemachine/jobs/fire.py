@@ -30,7 +30,7 @@ from statemachine.runs.skips import collides, is_valid_skip, record_skip
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key
-from statemachine.store.schedule_cursor import set_next_due
+from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
 
 
 def fire(ctx: ApplyContext, command: Fire) -> FireReply:
@@ -122,7 +122,8 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun) -> None:
     run = scheduled_run(ctx, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
     before = ctx.run(run_id)
     if before is None:
-        create(ctx, run)
+        if tick.due_ms >= ctx.now_ms or not is_archived_tick(ctx, job.job_id, tick.due_ms):
+            create(ctx, run)
     elif is_rearmed_by(before, job):
         rearmed = rearm(ctx, before, run)
         if run.state is RunState.QUEUED:

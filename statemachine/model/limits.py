@@ -170,6 +170,14 @@ NAME_SORTED_BYTES_MAX = 200
 """Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
 PRUNED_RUNS_MAX = 512
 """Runs deleted per PruneRuns: about 10 ms."""
+ARCHIVE_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS
+"""Minimum age of an archived run. By then, a repeat of the RunNow that created it is rejected as `clock_off`."""
+ARCHIVED_RUNS_MAX = 512
+"""Runs deleted per ArchiveRuns: about 10 ms."""
+STUBS_DELETED_MAX = 8
+"""Stubs of one job deleted per ArchiveRuns. A job normally has one."""
+HISTORY_FILES_REMOVED_MAX = 256
+"""Files removed from the archive's manifest per command."""
 PRUNED_BACKFILLS_MAX = 64
 """Backfills of one job deleted per PruneRuns."""
 BACKFILLS_KEPT_MS = 30 * 24 * 3600 * 1000

@@ -11,14 +11,18 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from statemachine.model.cluster_version import since
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import (
     ADDRESS_LENGTH_MAX,
+    ARCHIVED_RUNS_MAX,
     ARGS_BYTES_MAX,
     BACKFILL_SLICE_MAX,
     CALENDAR_NAME_LENGTH_MAX,
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
+    HISTORY_FILES_REMOVED_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
@@ -49,6 +53,7 @@ from statemachine.model.records import (
     DigestReport,
     Job,
     KeyReport,
+    Run,
     Secret,
     Team,
     Token,
@@ -765,6 +770,38 @@ class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
     items: Annotated[tuple[PruneItem, ...], Meta(max_length=PRUNED_RUNS_MAX)]
 
 
+@since(2)
+class ChangeHistoryFiles(Command, frozen=True, kw_only=True, tag="change_history_files"):
+    """Change the archive's manifest and increment its sequence number. The added file must already be durable.
+
+    Errors: `version_conflict` (the manifest has another sequence number, or lacks a file to remove).
+    """
+
+    sequence: Count
+    added: HistoryFile | None = None
+    removed: Annotated[tuple[HistoryFile, ...], Meta(max_length=HISTORY_FILES_REMOVED_MAX)] = ()
+
+
+@since(2)
+class ArchiveRuns(Command, frozen=True, kw_only=True, tag="archive_runs"):
+    """Delete runs that a file of the archive holds. Errors: `version_conflict` (the file is not in the manifest)."""
+
+    file: HistoryFile
+    runs: Annotated[tuple[tuple[RunId, Count], ...], Meta(max_length=ARCHIVED_RUNS_MAX)]
+    """(run id, CRC-32 of the record that was written to the file), in order of job and due time."""
+
+
+@since(2)
+class RestoreRun(Command, frozen=True, kw_only=True, tag="restore_run"):
+    """Copy a dead run back from the archive, which had this sequence number when it was read.
+
+    Errors: `version_conflict` (the archive has changed), `unknown_job` (deleted), `unknown_backfill` (expired).
+    """
+
+    run: Run
+    sequence: Count
+
+
 HEALTHY = "healthy"
 RepairTable = Literal[
     "timers",
@@ -863,6 +900,9 @@ AnyCommand = (
     | ClaimBackup
     | ReportBackup
     | PruneRuns
+    | ChangeHistoryFiles
+    | ArchiveRuns
+    | RestoreRun
     | Repair
     | CreateToken
     | RevokeToken

@@ -12,9 +12,11 @@ from msgspec.structs import replace
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
+from statemachine.history.archive import StoredRun, is_archivable, nth_newest_dead, stored_runs
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
 from statemachine.history.rollup import read_stats
+from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
     INT_MAX,
@@ -102,6 +104,7 @@ from statemachine.store.keys import (
     split_waiting_key,
     team_prefix,
 )
+from statemachine.store.manifest import history_files, read_history_status
 from statemachine.store.ready_queue import read_depth
 from statemachine.store.schedule_cursor import (
     first_unrecorded,
@@ -305,7 +308,9 @@ class ReadView:
             if len(items) == limit or scanned == RUNS_SCAN_MAX:
                 return RunsPage(items, last)
             last = run_id
-            run = self._existing_run(run_id)
+            run = self.run(run_id)
+            if run is None:  # archived
+                continue
             if from_ms is not None and run.due_ms < from_ms:
                 break
             if not states or run.state in states:
@@ -543,6 +548,25 @@ class ReadView:
     ) -> ExpiredRecords:
         """Return the job's records that have expired under `keep`. `now_ms` is the cluster clock."""
         return find_expired(self._transaction, self._tables, job, keep, now_ms, runs_max)
+
+    def history_status(self) -> HistoryStatus:
+        return read_history_status(self._transaction, self._tables)
+
+    def history_files(self, from_ms: int | None = None, to_ms: int | None = None) -> Iterator[HistoryFile]:
+        """Yield the archive's files that may have runs due in [`from_ms`, `to_ms`), newest day first."""
+        return history_files(self._transaction, self._tables, from_ms, to_ms)
+
+    def stored_runs(self, after_id: str, before_ms: int) -> Iterator[StoredRun]:
+        """Yield the runs with ids above `after_id` that were due before `before_ms`, in order of id."""
+        return stored_runs(self._transaction, self._tables, after_id, before_ms)
+
+    def is_archivable(self, job: Job, run: Run, ended_before_ms: int) -> bool:
+        """Return whether the job's run ended before `ended_before_ms` and the state machine no longer needs it."""
+        return is_archivable(self._transaction, self._tables, job, run, ended_before_ms)
+
+    def nth_newest_dead(self, team: str, count: int) -> str | None:
+        """Return the id of the team's `count`-th newest dead run, or None if it has fewer. Reads `count` rows."""
+        return nth_newest_dead(self._transaction, self._tables, team, count)
 
     def find_stuck(
         self, table: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None

@@ -25,8 +25,9 @@ def upcoming_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int 
     for _ in range(RUNS_AHEAD_MAX):
         if not found or not cursor.key().startswith(prefix):
             break
-        run: Run = decode_run(transaction.get(row_run_id(job.job_id, cursor.key()).encode(), db=tables.runs))
-        if run.job_version == job.version and run.state in _UNSTARTED:
+        value = transaction.get(row_run_id(job.job_id, cursor.key()).encode(), db=tables.runs)
+        run: Run | None = value and decode_run(value)
+        if run is not None and run.job_version == job.version and run.state in _UNSTARTED:
             return run.due_ms
         found = cursor.next()
     return next_tick(transaction, tables, job)

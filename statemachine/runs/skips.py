@@ -8,7 +8,7 @@ from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_code
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of, tick_row_key
-from statemachine.store.schedule_cursor import first_unrecorded, skipped_until
+from statemachine.store.schedule_cursor import first_unrecorded, is_archived_tick, skipped_until
 
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
 
@@ -45,7 +45,8 @@ def collides(ctx: ApplyContext, job_id: str, ticks: FireSkip | None) -> bool:
     """Return whether storing the range would overwrite a record that its proposer did not see."""
     if ticks is None or ticks.recorded == ticks.count:
         return False
-    return ctx.run(run_id_of(job_id, ticks.from_ms + ticks.offset_ms)) is not None
+    due_ms = ticks.from_ms + ticks.offset_ms
+    return ctx.run(run_id_of(job_id, due_ms)) is not None or is_archived_tick(ctx, job_id, due_ms)
 
 
 def record_skip(ctx: ApplyContext, job: Job, ticks: FireSkip, row: bytes) -> None:

@@ -263,6 +263,10 @@ class ApplyContext:
             self._stopping.pop(run.run_id, None)
         self._runs[run.run_id.encode()] = run
 
+    def has_written_run(self, run_id: str) -> bool:
+        """Return whether this apply has a change to the run that is not stored yet."""
+        return run_id.encode() in self._runs
+
     def drop_run(self, run_id: str) -> None:
         key = run_id.encode()
         self._runs.pop(key, None)

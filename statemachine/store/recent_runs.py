@@ -20,7 +20,9 @@ def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
     for scheduled in (True, False):
         rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None)
         for key, _ in islice(rows, limit):
-            yield row_run_id(job_id, key)
+            run_id = row_run_id(job_id, key)
+            if ctx.version < 2 or ctx.run(run_id) is not None:  # otherwise it was archived
+                yield run_id
 
 
 def newest_runs(ctx: ApplyContext, job: Job, limit: int) -> Iterator[Run]:

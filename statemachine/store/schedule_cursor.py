@@ -22,6 +22,7 @@ from statemachine.store.keys import (
     row_due_ms,
     row_prefix,
     run_id_of,
+    tick_row_key,
     unpack_row,
 )
 from statemachine.store.tables import Tables
@@ -84,6 +85,11 @@ def is_range(run: Run) -> bool:
     Return False for a single tick excluded by a calendar: it is recorded in advance, so an update may still run it.
     """
     return run.until_ms is not None and not (run.until_ms == run.due_ms and run.reason == SkipReason.CALENDAR)
+
+
+def is_archived_tick(ctx: ApplyContext, job_id: str, due_ms: int) -> bool:
+    """Return whether a tick without a run has a stub, which means that its run was archived (history/archive.py)."""
+    return ctx.version >= 2 and ctx.transaction.get(tick_row_key(job_id, due_ms), db=ctx.tables.job_runs) is not None
 
 
 def skipped_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:

@@ -40,6 +40,7 @@ LATE_KEY = b"late"
 LATE_UNMATCHED_KEY = b"late_unmatched"
 ALARMS_KEY = b"alarms"
 BACKUPS_KEY = b"backups"
+HISTORY_KEY = b"history"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 VERSIONS_KEY = b"cluster_versions"
@@ -77,6 +78,7 @@ class Tables:
     stops: Any  # like claims: the claims that must be stopped
     run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
     ended: Any  # sequence number → RollupEntry
+    history_files: Any  # day, sequence number → HistoryFile: the manifest of the archive
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing
     dead_counts: Any  # team → total number of runs that ended dead

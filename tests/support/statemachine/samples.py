@@ -9,6 +9,7 @@ from statemachine.protocol.codec import (
     encode_command,
 )
 from tests.support.statemachine.driver import a_job, fire, open_session, put_job, skipped, tick
+from tests.support.statemachine.history import DEAD_RUN, a_file
 
 HTTP_JOB = a_job(
     target=HttpTarget(url="http://a/", headers={"X-Env": "prod", "A": "ä"}), labels={"z": "1", "a": "2"}, timeout_s=1.5
@@ -78,6 +79,9 @@ COMMANDS: list[c.Command] = [
     c.ClearAlarm(now_ms=1, node="n1"),
     c.PauseCluster(now_ms=1, reason="r"),
     c.ResumeCluster(now_ms=1, skip_missed=True),
+    c.ChangeHistoryFiles(now_ms=1, sequence=0, added=a_file()),
+    c.ArchiveRuns(now_ms=1, file=a_file(), runs=(("000000000001-j", 0),)),
+    c.RestoreRun(now_ms=1, run=DEAD_RUN, sequence=1),
     c.ClaimBackup(now_ms=1, node="n1", due_ms=0),
     c.ReportBackup(now_ms=1, node="n1", due_ms=0, location="/backups/a", size_bytes=5),
     c.NoteAction(now_ms=1, verb="drain", about="n1"),

@@ -1,0 +1,187 @@
+"""Move finished runs to the history archive: maintain its manifest, and delete the runs that a listed file holds.
+
+The run of a job's last tick is deleted too, but its row in `job_runs` stays as a *stub*. The stub stores the next tick,
+and keeps an update or resume from firing the tick again. It is deleted with the job's next archived run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import Any, NamedTuple
+from zlib import crc32
+
+from msgspec.structs import replace
+
+from statemachine.history.retention import ended_ms, needed_from_ms
+from statemachine.model.history_files import DAY_MS, HistoryFile
+from statemachine.model.limits import ARCHIVE_AFTER_MS, STUBS_DELETED_MAX
+from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
+from statemachine.protocol.codec import decode_run, encode
+from statemachine.protocol.commands import ArchiveRuns, ChangeHistoryFiles, PlainReply, RestoreRun
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import (
+    dead_key,
+    job_id_of,
+    pack_row,
+    parse_run_id,
+    row_key,
+    row_prefix,
+    row_run_id,
+    team_prefix,
+    tick_row_key,
+)
+from statemachine.store.manifest import file_key, read_history_status
+from statemachine.store.schedule_cursor import last_version, rows_before
+from statemachine.store.tables import HISTORY_KEY, Tables
+
+
+class StoredRun(NamedTuple):
+    """A run and the CRC-32 of its stored bytes, which ArchiveRuns compares."""
+
+    run: Run
+    checksum: int
+
+
+# Scanning, outside apply
+
+
+def stored_runs(transaction: Any, tables: Tables, after_id: str, before_ms: int) -> Iterator[StoredRun]:
+    """Yield the runs with ids above `after_id` that were due before `before_ms`, in order of id."""
+    cursor, end = transaction.cursor(db=tables.runs), b"%012x" % max(before_ms, 0)
+    for key, value in cursor if cursor.set_range(after_id.encode() + b"\0") else ():
+        if key >= end:
+            return
+        yield StoredRun(decode_run(value), crc32(value))
+
+
+def nth_newest_dead(transaction: Any, tables: Tables, team: str, count: int) -> str | None:
+    """Return the id of the team's `count`-th newest dead run, or None if it has fewer."""
+    if transaction.stat(tables.dead_runs)["entries"] < count:
+        return None
+    prefix = team_prefix(team)
+    cursor = transaction.cursor(db=tables.dead_runs)
+    found = cursor.prev() if cursor.set_range(prefix + b"\xff") else cursor.last()
+    while found and cursor.key().startswith(prefix):
+        count -= 1
+        if count == 0:
+            return str(cursor.key()[len(prefix) :].decode())
+        found = cursor.prev()
+    return None
+
+
+def is_archivable(transaction: Any, tables: Tables, job: Job, run: Run, ended_before_ms: int) -> bool:
+    """Return whether ArchiveRuns would delete a run of this job that ended before `ended_before_ms`."""
+    if job.quarantine is not None or run.state not in FINAL_STATES or ended_ms(run) >= ended_before_ms:
+        return False
+    # A skipped tick may be re-armed with its fencing token, and a skipped range must not be counted twice.
+    return run.state is not RunState.SKIPPED or not _is_needed(run, needed_from_ms(transaction, tables, job))
+
+
+def _is_needed(run: Run, needed_ms: int | None) -> bool:
+    return run.kind is RunKind.SCHEDULED and needed_ms is not None and run.due_ms >= needed_ms
+
+
+# Applying
+
+
+def change_history_files(ctx: ApplyContext, command: ChangeHistoryFiles) -> PlainReply:
+    """Add and remove files atomically, if the manifest has not changed since the proposer read it."""
+    status, added = read_history_status(ctx.transaction, ctx.tables), command.added
+    if added is not None and (added.sequence != command.sequence or added.until_ms // DAY_MS != added.day):
+        return PlainReply(code="malformed", detail="a file must have the command's sequence number and cover one day")
+    if command.sequence != status.sequence or not all(_is_listed(ctx, file) for file in command.removed):
+        return PlainReply(code="version_conflict")
+    for file in command.removed:
+        ctx.transaction.delete(file_key(file), db=ctx.tables.history_files)
+    if added is not None:
+        ctx.transaction.put(file_key(added), encode(added), db=ctx.tables.history_files)
+    ctx.transaction.put(HISTORY_KEY, encode(replace(status, sequence=status.sequence + 1)), db=ctx.tables.meta)
+    return PlainReply()
+
+
+def _is_listed(ctx: ApplyContext, file: HistoryFile) -> bool:
+    return bool(ctx.transaction.get(file_key(file), db=ctx.tables.history_files) == encode(file))
+
+
+def archive_runs(ctx: ApplyContext, command: ArchiveRuns) -> PlainReply:
+    """Delete the listed runs, silently skipping those that have changed or must be kept."""
+    if not _is_listed(ctx, command.file):
+        return PlainReply(code="version_conflict")
+    deleted = 0
+    for job_id, items in ctx.each(groupby(command.runs, lambda item: job_id_of(item[0])), lambda group: group[0]):
+        if runs := list(_unchanged(ctx, items)):
+            deleted += _delete_runs(ctx, job_id, runs)
+    status = read_history_status(ctx.transaction, ctx.tables)
+    status = replace(status, runs_archived=status.runs_archived + deleted)
+    ctx.transaction.put(HISTORY_KEY, encode(status), db=ctx.tables.meta)
+    return PlainReply()
+
+
+def _unchanged(ctx: ApplyContext, items: Iterable[tuple[str, int]]) -> Iterator[Run]:
+    for run_id, checksum in dict(items).items():
+        value = ctx.transaction.get(run_id.encode(), db=ctx.tables.runs)
+        if value is not None and crc32(value) == checksum and not ctx.has_written_run(run_id):
+            yield decode_run(value)
+
+
+def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
+    """Delete those of a job's runs that may be archived, and return their number."""
+    transaction, tables, before_ms = ctx.transaction, ctx.tables, ctx.now_ms - ARCHIVE_AFTER_MS
+    if ctx.is_quarantined(job_id):
+        return 0
+    job = ctx.job(job_id) or last_version(transaction, tables, job_id)
+    assert job is not None, "a job's last version outlives its runs"
+    runs = [run for run in runs if is_archivable(transaction, tables, job, run, before_ms)]
+    needed_ms = needed_from_ms(transaction, tables, job)
+    first_tick_ms = next((run.due_ms for run in runs if run.kind is RunKind.SCHEDULED), None)
+    if first_tick_ms is not None:
+        _delete_stubs(ctx, job_id, first_tick_ms if needed_ms is None else min(first_tick_ms, needed_ms))
+    for run in runs:
+        ctx.drop_run(run.run_id)
+        if run.state is RunState.DEAD:
+            transaction.delete(dead_key(run.team, run.run_id), db=tables.dead_runs)
+        if not _is_needed(run, needed_ms):
+            transaction.delete(_row_key(run), db=tables.job_runs)
+    return len(runs)
+
+
+def _delete_stubs(ctx: ApplyContext, job_id: str, before_ms: int) -> None:
+    """Delete the stubs that directly precede a tick. Retention deletes any others."""
+    stubs: list[bytes] = []
+    prefix = row_prefix(job_id, scheduled=True)
+    for key, _ in rows_before(ctx.transaction, ctx.tables, prefix, tick_row_key(job_id, before_ms)):
+        if len(stubs) == STUBS_DELETED_MAX or ctx.run(row_run_id(job_id, key)) is not None:
+            break
+        stubs.append(key)
+    for key in stubs:
+        ctx.transaction.delete(key, db=ctx.tables.job_runs)
+
+
+def _row_key(run: Run) -> bytes:
+    if run.kind is RunKind.SCHEDULED:
+        return tick_row_key(run.job_id, run.due_ms)
+    key = parse_run_id(run.run_id)
+    assert key is not None
+    return row_key(key)
+
+
+def restore_run(ctx: ApplyContext, command: RestoreRun) -> PlainReply:
+    """Store an archived dead run again, so that it can be redriven. Statistics already include it."""
+    run, key = command.run, parse_run_id(command.run.run_id)
+    if key is None or key[:3] != (run.due_ms, run.job_id, run.kind) or run.state is not RunState.DEAD:
+        return PlainReply(code="malformed", detail="only a dead run can be restored")
+    if ctx.run(run.run_id) is not None:
+        return PlainReply()
+    # A later copy, with a higher fencing token, may have been archived since the proposer read this one.
+    if command.sequence != read_history_status(ctx.transaction, ctx.tables).sequence:
+        return PlainReply(code="version_conflict")
+    if ctx.job(run.job_id) is None:
+        return PlainReply(code="unknown_job")
+    if run.kind is RunKind.BACKFILL and ctx.transaction.get(key.nonce.encode(), db=ctx.tables.backfills) is None:
+        return PlainReply(code="unknown_backfill")
+    ctx.put_run(run)
+    ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
+    row = pack_row(0, None) if run.kind is RunKind.SCHEDULED else b""  # no job version takes its next tick from it
+    ctx.transaction.put(row_key(key), row, overwrite=False, db=ctx.tables.job_runs)
+    return PlainReply()

@@ -1,0 +1,210 @@
+"""Archiving deletes only the runs that a listed file holds, and never lets a tick fire twice."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.fuzz import invariants
+from statemachine.history.retention import RetentionRule
+from statemachine.model.history_files import DAY_MS
+from statemachine.model.records import AttemptOutcome, RunKind, RunState
+from statemachine.protocol import commands as c
+from statemachine.store.keys import run_id_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
+from tests.support.statemachine.history import DEAD_RUN, a_file
+from tests.support.statemachine.runs import SECOND, claims, die, finish, manual, run_now
+
+LATER_MS = NOW_MS + 3_600_000
+DUES = [NOW_MS + SECOND * number for number in range(1, 4)]
+FILE = a_file()
+
+
+def change(driver: Driver, sequence: int, **fields: Any) -> str:
+    return str(driver.apply(c.ChangeHistoryFiles(now_ms=NOW_MS, sequence=sequence, **fields)).reply.code)
+
+
+def succeed(driver: Driver, dues: list[int], *, now_ms: int = NOW_MS) -> None:
+    for due_ms in dues:
+        driver.apply(fire(tick(due_ms, due_ms + SECOND), now_ms=now_ms))
+        driver.apply(finish(run_id_of("A", due_ms)))
+
+
+def wait(driver: Driver, now_ms: int = LATER_MS) -> None:
+    for renewal in (now_ms, now_ms + 1):
+        driver.apply(c.RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal))
+
+
+def archive_all(driver: Driver, now_ms: int = LATER_MS) -> c.ArchiveRuns:
+    """Return a command that archives every stored run, after listing its file."""
+    change(driver, 0, added=FILE)
+    with driver.read_view() as view:
+        runs = sorted((run.job_id, run.run_id, checksum) for run, checksum in view.stored_runs("", 2 * LATER_MS))
+    return c.ArchiveRuns(now_ms=now_ms, file=FILE, runs=tuple(run[1:] for run in runs))
+
+
+def stored(driver: Driver) -> list[str]:
+    invariants.check(driver)
+    return [key.decode() for key in driver.table("runs")]
+
+
+@pytest.fixture
+def archived(owned: Driver) -> Driver:
+    """Job A, whose runs are all archived."""
+    owned.put(first_due_ms=DUES[0])
+    succeed(owned, DUES)
+    wait(owned)
+    owned.apply(archive_all(owned))
+    return owned
+
+
+def test_manifest_changes_are_a_compare_and_set(owned: Driver) -> None:
+    assert change(owned, 0, added=FILE) == "ok"
+    assert change(owned, 0, added=a_file(runs=2)) == "version_conflict"
+    assert change(owned, 1, removed=(a_file(runs=2),)) == "version_conflict"
+    assert change(owned, 1, added=FILE) == "malformed"
+    assert change(owned, 1, added=a_file(1, until_ms=NOW_MS + DAY_MS)) == "malformed"
+    assert change(owned, 1) == "ok"
+    assert change(owned, 2, added=a_file(2), removed=(FILE,)) == "ok"
+    with owned.read_view() as view:
+        assert list(view.history_files()) == [a_file(2)]
+        assert view.history_status().sequence == 3
+
+
+def test_files_are_listed_by_due_time(owned: Driver) -> None:
+    times = [5 * DAY_MS + 10, 3 * DAY_MS, 5 * DAY_MS + 20, 9 * DAY_MS]
+    for sequence, from_ms in enumerate(times):
+        change(owned, sequence, added=a_file(sequence, from_ms))
+    with owned.read_view() as view:
+        assert [file.sequence for file in view.history_files()] == [3, 2, 0, 1]
+        assert [file.sequence for file in view.history_files(5 * DAY_MS + 11, 9 * DAY_MS)] == [2]
+        assert [file.path for file in view.history_files(to_ms=times[0])] == [
+            "day=1970-01-04/000000000001-0000000000000000.parquet"
+        ]
+
+
+def test_last_tick_leaves_a_stub_with_the_next_tick(archived: Driver) -> None:
+    assert stored(archived) == []
+    assert len(archived.table("job_runs")) == 1
+    with archived.read_view() as view:
+        assert view.next_run_ms("A") == DUES[-1] + SECOND
+        assert view.runs_of_job("A").items == []
+        assert view.history_status().runs_archived == view.job_stats("A").succeeded == 3
+
+
+def test_next_archived_run_deletes_the_stub(archived: Driver) -> None:
+    succeed(archived, [DUES[-1] + SECOND], now_ms=LATER_MS)
+    wait(archived, 2 * LATER_MS - NOW_MS)
+    archived.apply(archive_all(archived, 2 * LATER_MS - NOW_MS))
+    assert stored(archived) == []
+    assert len(archived.table("job_runs")) == 1
+
+
+@pytest.mark.parametrize("max_runs", [None, 5])
+def test_update_does_not_fire_an_archived_tick_again(archived: Driver, max_runs: int | None) -> None:
+    archived.put(version=2, now_ms=LATER_MS, first_due_ms=DUES[-1], overlap_policy="skip", max_runs=max_runs)
+    skip = tick(DUES[-1], version=2, runs=(), skips=(skipped(DUES[-1], DUES[-1], 1),))
+    assert archived.apply(fire(skip, now_ms=LATER_MS)).reply.codes == ("not_due",)
+    outcome = archived.apply(fire(tick(DUES[-1], LATER_MS, version=2), now_ms=LATER_MS))
+    assert (outcome.reply.codes, claims(outcome), stored(archived)) == (("ok",), [], [])
+
+
+def test_retention_deletes_a_stub_only_when_it_is_not_needed(archived: Driver) -> None:
+    prune = c.PruneRuns(
+        now_ms=LATER_MS, items=(c.PruneItem(job_id="A", version=1, run_ids=(run_id_of("A", DUES[-1]),)),)
+    )
+    archived.apply(prune)
+    assert len(archived.table("job_runs")) == 1
+    archived.apply(c.DeleteJob(now_ms=LATER_MS, job_id="A"))
+    with archived.read_view() as view:
+        job = view.job("A")
+        assert job is not None
+        assert view.find_expired(job, RetentionRule(after_ms=LATER_MS, runs=None), LATER_MS).item == prune.items[0]
+    archived.apply(prune)
+    assert archived.table("job_runs") == {}
+
+
+def test_unfinished_and_recent_runs_stay(owned: Driver) -> None:
+    owned.put(first_due_ms=DUES[0])
+    owned.apply(fire(tick(DUES[0], DUES[1])), run_now("A", "n"))
+    owned.apply(finish(manual("A", "n")))
+    succeed(owned, DUES[1:])
+    owned.apply(archive_all(owned, NOW_MS))
+    assert len(stored(owned)) == 4
+    wait(owned)
+    owned.apply(archive_all(owned))
+    assert stored(owned) == [run_id_of("A", DUES[0])]
+
+
+def test_last_skipped_range_stays(owned: Driver) -> None:
+    owned.put(first_due_ms=NOW_MS - 9)
+    owned.apply(fire(tick(NOW_MS - 9, DUES[0], runs=(), skips=(skipped(NOW_MS - 9, NOW_MS - 1, 2),))))
+    wait(owned)
+    owned.apply(archive_all(owned))
+    assert stored(owned) == [run_id_of("A", NOW_MS - 9)]
+
+
+def test_runs_stay_unless_their_file_is_listed(owned: Driver) -> None:
+    die(owned, "A")
+    wait(owned)
+    assert owned.apply(replace(archive_all(owned), file=a_file(1))).reply.code == "version_conflict"
+    assert len(stored(owned)) == 1
+
+
+def test_quarantined_job_keeps_its_runs(owned: Driver) -> None:
+    die(owned, "A")
+    wait(owned)
+    with owned.machine.begin(write=True) as transaction:
+        transaction.put(b"A", b"", db=transaction.tables.quarantine)
+    owned.apply(archive_all(owned))
+    assert len(owned.table("runs")) == 1
+
+
+def test_run_that_changed_after_it_was_written_stays(owned: Driver) -> None:
+    die(owned, "A")
+    wait(owned)
+    command, run_id = archive_all(owned), run_id_of("A", DUES[0])
+    owned.apply(c.Redrive(now_ms=LATER_MS, run_id=run_id), command)
+    owned.apply(finish(run_id, AttemptOutcome.FAILED, token=2))
+    wait(owned, LATER_MS + DAY_MS)
+    owned.apply(replace(command, now_ms=LATER_MS + DAY_MS))
+    assert (stored(owned), owned.run(run_id).state) == ([run_id], RunState.DEAD)
+
+
+def test_restored_run_is_redriven_with_a_new_token(owned: Driver) -> None:
+    die(owned, "A")
+    wait(owned)
+    run = owned.run(run_id_of("A", DUES[0]))
+    owned.apply(archive_all(owned))
+    assert stored(owned) == []
+    restore = c.RestoreRun(now_ms=LATER_MS, run=run, sequence=1)
+    assert owned.apply(replace(restore, sequence=0)).reply.code == "version_conflict"
+    owned.apply(restore, c.Redrive(now_ms=LATER_MS, run_id=run.run_id))
+    assert owned.apply(restore).reply.code == "ok"
+    assert (stored(owned), owned.run(run.run_id).token) == ([run.run_id], 2)
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [
+        ({}, "ok"),
+        ({"state": RunState.SUCCEEDED}, "malformed"),
+        ({"due_ms": 2}, "malformed"),
+        ({"job_id": "B", "run_id": run_id_of("B", 1)}, "unknown_job"),
+        ({"kind": RunKind.BACKFILL, "run_id": run_id_of("A", 1, RunKind.BACKFILL, "b")}, "unknown_backfill"),
+    ],
+)
+def test_restore_is_validated(owned: Driver, fields: dict[str, Any], code: str) -> None:
+    owned.put()
+    assert owned.apply(c.RestoreRun(now_ms=NOW_MS, run=replace(DEAD_RUN, **fields), sequence=0)).reply.code == code
+
+
+def test_nth_newest_dead_run_is_counted_per_team(owned: Driver) -> None:
+    for job_id, team in (("A", "t"), ("B", "t"), ("C", "u")):
+        die(owned, job_id, team=team)
+    with owned.read_view() as view:
+        assert view.nth_newest_dead("t", 2) == run_id_of("A", DUES[0])
+        assert view.nth_newest_dead("u", 2) is view.nth_newest_dead("t", 4) is None
+        assert list(view.stored_runs("", DUES[0])) == list(view.stored_runs("g", LATER_MS)) == []
