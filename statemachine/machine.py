@@ -24,6 +24,7 @@ from statemachine.cluster.pause import pause_cluster, pause_restored, resume_clu
 from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
 from statemachine.cluster.upgrades import raise_version
+from statemachine.cluster.workers import forget_workers, renew_workers, worker_request
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.outbox import report_notification
@@ -112,6 +113,9 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.SuspectSession: suspect_session,
     c.ExpireSession: expire_session,
     c.ExpireLeases: expire_leases,
+    c.WorkerRequest: lambda ctx, command: worker_request(ctx, command, _handle),
+    c.RenewWorkers: renew_workers,
+    c.ForgetWorkers: forget_workers,
     c.AssignBuckets: assign_buckets,
     c.RaiseAlarm: raise_alarm,
     c.ClearAlarm: clear_alarm,

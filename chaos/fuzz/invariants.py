@@ -148,7 +148,7 @@ def check_usage(driver: Driver, runs: dict[str, Run]) -> None:
         for name, use in uses.items()
         for node in use.claims
         for is_ahead in (False, True)
-        for kind, count in zip(TARGET_TYPES, use.claims_on(node, is_ahead), strict=False)
+        for kind, count in zip(TARGET_TYPES, use.claims[node][is_ahead], strict=False)
     }
     assert Counter(by_node) == Counter((run.team, run.node, run.ahead, kind_of_lane(run.lane)) for run in claimed)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
+from typing import NamedTuple
 
 import msgspec
 
@@ -11,8 +12,9 @@ from statemachine.dispatch.capacity import Capacity, spare_fraction
 from statemachine.model.records import Run, RunState, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
-from statemachine.store.apply_context import NodeState
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, kind_of_lane
+from statemachine.store.node_state import NodeState
+from statemachine.store.usage import TeamUse
 
 UNPLACEABLE_COUNTED_MAX = 10_000
 """The count of unplaceable runs stops here, which bounds the cost of a scrape."""
@@ -81,14 +83,20 @@ def _quota(view: ReadView, run: Run) -> str | None:
     return f"team {run.team} has reached its max_concurrent limit of {team.max_concurrent}"
 
 
+class _Team(NamedTuple):
+    name: str
+    weight: int
+    use: TeamUse
+
+
 def _headroom(view: ReadView, live: Sequence[Session], run: Run) -> str | None:
     nodes = [NodeState(session) for session in live if run.run_on.items() <= session.tags.items()]
     capacity = Capacity((node for node in nodes if node.takes_claims), run.lane[1] & KIND_MASK)
-    use, team = view.team_use(run.team), view.team(run.team)
-    weight = 1 if team is None else team.weight
-    if run.parked or not capacity.has_free(ahead=False) or capacity.admit(use, weight, ahead=False):
+    record = view.team(run.team)
+    team = _Team(run.team, 1 if record is None else record.weight, view.team_use(run.team))
+    if run.parked or not capacity.has_free(ahead=False) or capacity.admit(team, ahead=False):
         return None
-    return f"team {run.team} holds {capacity.held_by(use, ahead=False)} slots; {_HEADROOM}"
+    return f"team {run.team} holds {capacity.held_by(team, ahead=False)} slots; {_HEADROOM}"
 
 
 def _node_queue(view: ReadView, run: Run) -> str | None:

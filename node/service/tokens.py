@@ -102,6 +102,8 @@ class Tokens(BaseService):
             raise Unauthorized("The token is invalid or has been revoked.")
         if token.expires_ms is not None and token.expires_ms <= now_ms:
             raise Unauthorized(f"The token {token.name} has expired.")
+        if token.role == "worker":
+            raise Unauthorized(f"The token {token.name} is a worker token, which has no access to the API.")
         return Caller(caller_id=token.token_id, name=token.name, role=token.role, team=token.team)
 
     def verify_completion_token(self, run_id: str, text: str) -> int | None:

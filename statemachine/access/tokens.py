@@ -7,7 +7,9 @@ from collections.abc import Callable
 import msgspec
 
 from statemachine.model.limits import (
+    LABEL_LENGTH_MAX,
     NAME_LENGTH_MAX,
+    RUN_ON_MAX,
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
     TOKEN_DIGEST_BYTES,
@@ -30,7 +32,7 @@ def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
     if error is not None:
         return TokenReply(code="malformed", detail=error)
     tables, name_key = ctx.tables, _name_key(token)
-    if ctx.transaction.get(name_key, db=tables.token_names) is not None or _token(ctx, token.token_id) is not None:
+    if ctx.transaction.get(name_key, db=tables.token_names) is not None or find_token(ctx, token.token_id) is not None:
         return TokenReply(code="token_name_taken")
     held, used = count_of(ctx, tables.token_counts, token.team), ctx.transaction.stat(tables.tokens)["entries"]
     if not within_share(held=held, used=used, capacity=TOKENS_MAX, use_reserve=token.team is None):
@@ -44,7 +46,7 @@ def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
 
 def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
     """Delete a token."""
-    token = _token(ctx, command.token_id)
+    token = find_token(ctx, command.token_id)
     if token is None or command.team not in (None, token.team):
         return TokenReply(code="unknown_token")
     add_to_count(ctx, ctx.tables.token_counts, token.team, -1)
@@ -57,9 +59,15 @@ def _name_key(token: Token) -> bytes:
     return pair_key(token.name, token.team or "")
 
 
-def _token(ctx: ApplyContext, token_id: str) -> Token | None:
+def find_token(ctx: ApplyContext, token_id: str) -> Token | None:
     value = ctx.transaction.get(token_id.encode(), db=ctx.tables.tokens)
     return None if value is None else decode_token(value)
+
+
+def is_worker_token(ctx: ApplyContext, token_id: str) -> bool:
+    """Return whether the token is a worker token that is neither revoked nor expired."""
+    token = find_token(ctx, token_id)
+    return token is not None and token.admits_workers(ctx.now_ms)
 
 
 def _validation_error(token: Token) -> str | None:
@@ -70,6 +78,8 @@ _CHECKS: tuple[tuple[str, Callable[[Token], bool]], ...] = (
     ("token_id", lambda token: 1 <= len(token.token_id) <= TOKEN_ID_LENGTH_MAX and "\0" not in token.token_id),
     ("name", lambda token: 1 <= len(token.name) <= NAME_LENGTH_MAX),
     ("team", lambda token: token.team is None or 1 <= len(token.team) <= TEAM_LENGTH_MAX),
+    ("tags", lambda token: len(token.tags) <= RUN_ON_MAX),
+    ("tags", lambda token: all(len(text) <= LABEL_LENGTH_MAX for tag in token.tags.items() for text in tag)),
     ("digest", lambda token: len(token.digest) == TOKEN_DIGEST_BYTES),
     ("expires_ms", lambda token: token.expires_ms is None or 0 <= token.expires_ms <= TIME_MS_MAX),
 )

@@ -23,7 +23,7 @@ from statemachine.store.keys import session_prefix
 def keep_with_node(ctx: ApplyContext, run: Run) -> None:
     """Move a leased claim to its node's live session, or file it as disconnected if there is none."""
     assert run.node is not None
-    session = ctx.nodes[run.node].session
+    session = ctx.session(run.node)
     moved = move_claim(ctx, run, session.incarnation if session.live else DISCONNECTED)
     if session.live:
         ctx.emit(run.node, claim_event(moved))
@@ -39,7 +39,7 @@ def adopt(ctx: ApplyContext, node: str, incarnation: int) -> None:
 
 def expire_leases(ctx: ApplyContext, command: ExpireLeases) -> Reply:
     """Revoke claims of a disconnected node, unless it has had a newer session or renewal than the proposer saw."""
-    node_state = ctx.nodes.get(command.node)
+    node_state = ctx.node(command.node)
     if node_state is None:
         return PlainReply(code="unknown_session")
     session = node_state.session

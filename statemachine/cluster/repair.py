@@ -47,7 +47,7 @@ def _repair_item(ctx: ApplyContext, item: RepairItem) -> str:
 
 def _inspector_of(ctx: ApplyContext, clock_ms: int) -> Inspector:
     def session(node: str) -> Session | None:
-        node_state = ctx.nodes.get(node)
+        node_state = ctx.node(node)
         return None if node_state is None else node_state.current()
 
     return Inspector(

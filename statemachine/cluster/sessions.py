@@ -33,24 +33,25 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.runs.losses import revoke_claim
-from statemachine.store.apply_context import EVERY_NODE, ApplyContext, NodeState
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix
+from statemachine.store.node_state import NodeState
 
 
 def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     """Open a session, end the node's previous one if it is still live, and adopt its started attempts."""
-    node_state = ctx.nodes.get(command.node)
-    latest = DISCONNECTED if node_state is None else node_state.session.incarnation
+    node_state = ctx.node(command.node)
+    latest = latest_incarnation(node_state)
     if command.incarnation <= latest:
         return PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
     if node_state is not None and node_state.session.live:
-        _end(ctx, node_state)
+        end_session(ctx, node_state)
     if command.requires_tokens:
         if command.first_token is not None and not requires_tokens(ctx.transaction, ctx.tables):
             create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))
         require_tokens(ctx.transaction, ctx.tables)
     set_first_version(ctx, command.version_min)
-    ctx.add_session(_session_of(ctx, command))
+    ctx.add_session(session_of(ctx, command))
     # Adopt in this apply, or dispatch would give the slots of these attempts to other runs.
     adopt(ctx, command.node, DISCONNECTED)
     adopt(ctx, command.node, latest)
@@ -58,17 +59,29 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     return SessionReply()
 
 
+def latest_incarnation(node_state: NodeState | None) -> int:
+    return DISCONNECTED if node_state is None else node_state.session.incarnation
+
+
+def renewal_error(node_state: NodeState, incarnation: int, renewal: int) -> str | None:
+    """Return the code that rejects a renewal, or None. A repeat of the last renewal succeeds."""
+    session = node_state.session
+    if incarnation < session.incarnation:
+        return "stale_incarnation"
+    if incarnation != session.incarnation or not session.live:
+        return "unknown_session"
+    return "renewed" if renewal < session.renewal else None
+
+
 def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
-    """Renew a live session. A repeat of the last renewal succeeds; an older renewal is rejected."""
+    """Renew a live session of a node that has a replica."""
     if command.digest is not None:  # First, because a diverged replica may have the wrong sessions.
         record_report(ctx, command.node, command.digest)
     node_state = ctx.nodes.get(command.node)
-    if node_state is not None and command.incarnation < node_state.session.incarnation:
-        return PlainReply(code="stale_incarnation")
-    if node_state is None or command.incarnation != node_state.session.incarnation or not node_state.session.live:
+    if node_state is None:
         return PlainReply(code="unknown_session")
-    if command.renewal < node_state.session.renewal:
-        return PlainReply(code="renewed")
+    if error := renewal_error(node_state, command.incarnation, command.renewal):
+        return PlainReply(code=error)
     has_peers = any(other is not node_state and other.session.live for other in ctx.nodes.values())
     node_state.session = msgspec.structs.replace(
         node_state.session,
@@ -104,7 +117,7 @@ def _run_maintenance(ctx: ApplyContext) -> None:
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:
     """Stop dispatching to a session until its next renewal."""
-    node_state = ctx.nodes.get(command.node)
+    node_state = ctx.node(command.node)
     if node_state is None or command.incarnation != node_state.session.incarnation or not node_state.session.live:
         return PlainReply(code="unknown_session")
     if command.renewal < node_state.session.renewal:
@@ -116,7 +129,7 @@ def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:
 
 def expire_session(ctx: ApplyContext, command: ExpireSession) -> Reply:
     """End a session if it is live, and revoke one batch of its claims."""
-    node_state = ctx.nodes.get(command.node)
+    node_state = ctx.node(command.node)
     if node_state is None or command.incarnation > node_state.session.incarnation:
         return PlainReply(code="unknown_session")
     if command.incarnation == node_state.session.incarnation and node_state.session.live:
@@ -124,11 +137,11 @@ def expire_session(ctx: ApplyContext, command: ExpireSession) -> Reply:
             return PlainReply(code="renewed")
         if not node_state.session.draining:
             ctx.count("sessions_expired")
-        _end(ctx, node_state)
+        end_session(ctx, node_state)
     return SessionReply(remaining=reap(ctx, command.node, command.incarnation))
 
 
-def _end(ctx: ApplyContext, node_state: NodeState) -> None:
+def end_session(ctx: ApplyContext, node_state: NodeState) -> None:
     session = node_state.session
     node_state.session = msgspec.structs.replace(session, live=False)
     ctx.invalidate_clock()
@@ -162,7 +175,7 @@ def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: i
     ctx.emit(EVERY_NODE, renewed)
 
 
-def _session_of(ctx: ApplyContext, command: OpenSession) -> Session:
+def session_of(ctx: ApplyContext, command: OpenSession) -> Session:
     return Session(
         node=command.node,
         incarnation=command.incarnation,

@@ -6,13 +6,18 @@ also limited per target kind (`kind_slots`). The headroom rule applies to every 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Protocol
 
+from statemachine.dispatch.worker_ring import WorkerRing
 from statemachine.model.headroom import admits, headroom
 from statemachine.model.records import Run
 from statemachine.model.targets import TARGET_TYPES
-from statemachine.store.apply_context import ApplyContext, NodeState
-from statemachine.store.usage import TeamUse
+from statemachine.model.workers import WorkerPool
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.node_state import NodeState
+from statemachine.store.usage import TeamUse, claims_in
+from statemachine.store.workers import WorkerState
 
 
 def takes_claims(ctx: ApplyContext, node_state: NodeState) -> bool:
@@ -20,8 +25,19 @@ def takes_claims(ctx: ApplyContext, node_state: NodeState) -> bool:
     return node_state.takes_claims and not ctx.is_clock_skewed(node_state.wall_ms)
 
 
+class Claimant(Protocol):
+    """The team that asks for a claim."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def weight(self) -> int: ...
+    @property
+    def use(self) -> TeamUse: ...
+
+
 class Capacity:
-    """The sessions that can run one target kind, given by its index in TARGET_TYPES."""
+    """The sessions of nodes with a replica that can run one target kind, given by its index in TARGET_TYPES."""
 
     def __init__(self, nodes: Iterable[NodeState], code: int) -> None:
         self._code = code
@@ -31,54 +47,59 @@ class Capacity:
             for node_state in nodes
             if kind not in node_state.session.down and node_state.session.kind_slots.get(kind) != 0
         }
+        self._limits: dict[str, Mapping[str, int]] = {
+            node: node_state.session.kind_slots for node, node_state in self._nodes.items()
+        }
+        """The limits per kind, for each key of `TeamUse.claims` that is part of this capacity."""
 
     def has_free(self, *, ahead: bool) -> bool:
         """Return whether any session has a free slot, reserved or not."""
         return any(self._free(node_state, ahead) > 0 for node_state in self._nodes.values())
 
-    def admit(self, use: TeamUse, weight: int, *, ahead: bool) -> bool:
+    def admit(self, team: Claimant, *, ahead: bool) -> bool:
         """Return whether any session accepts one more claim of this team."""
-        return any(self._admits(node_state, use, weight, ahead) for node_state in self._nodes.values())
+        return any(self._admits(node_state, team, ahead) for node_state in self._nodes.values())
 
-    def held_by(self, use: TeamUse, *, ahead: bool) -> int:
+    def held_by(self, team: Claimant, *, ahead: bool) -> int:
         """Count the team's claims on these sessions. If a session limits this target kind, count only that kind."""
         held = 0
-        for node, counts in use.claims.items():
-            node_state = self._nodes.get(node)
-            if node_state is not None:
-                held += counts[ahead][self._code] if self._kind in node_state.session.kind_slots else sum(counts[ahead])
+        for holder, counts in team.use.claims.items():
+            limits = self._limits.get(holder)
+            if limits is not None:
+                held += counts[ahead][self._code] if self._kind in limits else sum(counts[ahead])
         return held
 
-    def choose(self, run: Run, use: TeamUse, weight: int, owner: str | None, *, ahead: bool) -> str | None:
-        """Return the node for a run, or None if no session admits it.
+    def choose(self, run: Run, team: Claimant, owner: str | None, *, ahead: bool) -> NodeState | None:
+        """Return the session for a run, or None if none admits it.
 
         Prefer the bucket owner unless it is busy, then the least busy node. A retry avoids the previous attempt's node.
         """
-        last = run.attempts[-1].node if run.attempts else None
+        last = _last_node(run)
         if owner != last and owner in self._nodes:
             node_state = self._nodes[owner]
-            if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(
-                node_state, use, weight, ahead
-            ):
-                return owner
+            if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(node_state, team, ahead):
+                return node_state
         ranked = sorted(
             [(node == last, -self._spare(node_state, ahead), node) for node, node_state in self._nodes.items()]
         )
         for _, _, node in ranked:
-            if self._admits(self._nodes[node], use, weight, ahead):
-                return node
+            if self._admits(self._nodes[node], team, ahead):
+                return self._nodes[node]
         return None
 
-    def _admits(self, node_state: NodeState, use: TeamUse, weight: int, ahead: bool) -> bool:
+    def note_claim(self, team: Claimant, node_state: NodeState) -> None:
+        """Note that the session that `choose` returned got the claim."""
+
+    def _admits(self, node_state: NodeState, team: Claimant, ahead: bool) -> bool:
         session = node_state.session
         capacity, used = (session.ahead, node_state.held_ahead) if ahead else (session.slots, node_state.held_due)
         limit = session.kind_slots.get(self._kind)
         if limit is None and capacity - used > headroom(capacity):  # Outside the reserve, any team is admitted.
             return True
-        held = use.claims_on(session.node, ahead)
-        if not admits(capacity, used, sum(held), weight):
+        held = _claims_of(team, node_state, ahead)
+        if not admits(capacity, used, sum(held), team.weight):
             return False
-        return limit is None or admits(limit, self._used_of_kind(node_state, ahead), held[self._code], weight)
+        return limit is None or admits(limit, self._used_of_kind(node_state, ahead), held[self._code], team.weight)
 
     def _free(self, node_state: NodeState, ahead: bool) -> int:
         session = node_state.session
@@ -92,6 +113,64 @@ class Capacity:
 
     def _used_of_kind(self, node_state: NodeState, ahead: bool) -> int:
         return (node_state.kinds_ahead if ahead else node_state.kinds_due).get(self._kind, 0)
+
+
+class CapacityWithWorkers(Capacity):
+    """A capacity that includes stateless workers. They take turns, and go first while they have spare slots."""
+
+    def __init__(self, ctx: ApplyContext, nodes: Iterable[NodeState], pools: dict[str, WorkerPool], code: int) -> None:
+        super().__init__(nodes, code)
+        self._ctx = ctx
+        self._pools = pools
+        self._limits |= {pool_id: pool.kind_slots for pool_id, pool in pools.items()}
+        self._rings: dict[str, WorkerRing | None] = {}
+
+    def has_free(self, *, ahead: bool) -> bool:
+        return super().has_free(ahead=ahead) or any(
+            WorkerRing(self._ctx, self._pools, self._code).candidates(ahead=ahead)
+        )
+
+    def admit(self, team: Claimant, *, ahead: bool) -> bool:
+        return super().admit(team, ahead=ahead) or self._next_worker(team, None, ahead) is not None
+
+    def choose(self, run: Run, team: Claimant, owner: str | None, *, ahead: bool) -> NodeState | None:
+        last = _last_node(run)
+        worker = self._next_worker(team, last, ahead)
+        if worker is not None and worker.session.node != last and spare_fraction(worker, self._kind) > 0:
+            return worker
+        found = filter(None, (super().choose(run, team, owner, ahead=ahead), worker))
+        return min(found, key=lambda node: (node.session.node == last, -self._spare(node, ahead)), default=None)
+
+    def note_claim(self, team: Claimant, node_state: NodeState) -> None:
+        ring = self._ring(team.name)
+        if ring is not None and isinstance(node_state, WorkerState):
+            ring.advance(node_state)
+
+    def _next_worker(self, team: Claimant, avoid: str | None, ahead: bool) -> WorkerState | None:
+        """Return the next worker that admits the team. It is the node `avoid` only if no other does."""
+        ring, found = self._ring(team.name), None
+        for worker in () if ring is None else ring.candidates(ahead=ahead):
+            if self._admits(worker, team, ahead):
+                found = worker
+                if worker.session.node != avoid:
+                    break
+        return found
+
+    def _ring(self, team: str) -> WorkerRing | None:
+        if team not in self._rings:
+            pool_ids = [pool_id for pool_id, pool in self._pools.items() if pool.team in (None, team)]
+            self._rings[team] = WorkerRing(self._ctx, pool_ids, self._code) if pool_ids else None
+        return self._rings[team]
+
+
+def _last_node(run: Run) -> str | None:
+    return run.attempts[-1].node if run.attempts else None
+
+
+def _claims_of(team: Claimant, node_state: NodeState, ahead: bool) -> Sequence[int]:
+    if isinstance(node_state, WorkerState):
+        return claims_in(node_state.teams, team.name, ahead)
+    return claims_in(team.use.claims, node_state.session.node, ahead)
 
 
 def spare_fraction(node_state: NodeState, kind: str) -> float:

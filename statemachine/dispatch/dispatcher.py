@@ -13,18 +13,20 @@ from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from typing import NamedTuple
 
-from statemachine.dispatch.capacity import Capacity, takes_claims
+from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
+from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
-from statemachine.model.records import Run, RunKind, RunState, SkipReason
+from statemachine.model.records import Run, RunKind, RunState, Session, SkipReason
 from statemachine.model.transitions import Transition
+from statemachine.model.workers import WorkerPool
 from statemachine.protocol.events import RunClaimed
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import end_by_fields, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, skip
 from statemachine.runs.supersede import is_superseded, supersede
-from statemachine.store.apply_context import ApplyContext, NodeState
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     KIND_MASK,
     LANE_END,
@@ -35,6 +37,7 @@ from statemachine.store.keys import (
     split_waiting_key,
     waiting_key,
 )
+from statemachine.store.node_state import NodeState
 from statemachine.store.recent_runs import newest_run_ids
 
 _DUE, _AHEAD, _STALE = range(3)
@@ -46,8 +49,9 @@ def dispatch(ctx: ApplyContext) -> None:
     if not ctx.waiting or ctx.scheduling.pause is not None:
         return
     nodes = {node: node_state for node, node_state in ctx.nodes.items() if takes_claims(ctx, node_state)}
-    if nodes:
-        _Dispatcher(ctx, nodes).run()
+    pools = available_pools(ctx)
+    if nodes or pools:
+        _Dispatcher(ctx, nodes, pools).run()
 
 
 class _Head(NamedTuple):
@@ -88,11 +92,13 @@ class _Team:
 class _Dispatcher:
     """One round of dispatch, which runs at the end of an apply."""
 
-    def __init__(self, ctx: ApplyContext, nodes: dict[str, NodeState]) -> None:
+    def __init__(self, ctx: ApplyContext, nodes: dict[str, NodeState], pools: dict[str, WorkerPool]) -> None:
         self._ctx = ctx
         self._nodes = nodes
+        self._pools = pools
         self._now_ms = ctx.now_ms
-        self._slow_limit = max(1, sum(node_state.session.slots for node_state in nodes.values()) // SLOW_SHARE)
+        slots = sum(node_state.session.slots for node_state in nodes.values())
+        self._slow_limit = max(1, (slots + sum(pool.totals.slots for pool in pools.values())) // SLOW_SHARE)
         self._runs_left = DISPATCH_MAX
         self._scan = QueueScan(ctx)
         self._capacities: dict[bytes, Capacity | None] = {}
@@ -138,6 +144,7 @@ class _Dispatcher:
         if need in self._capacities:
             return self._capacities[need]
         ctx, nodes, is_stale = self._ctx, list(self._nodes.values()), False
+        pools = {pool_id: pool for pool_id, pool in self._pools.items() if not pool.required_tags}
         if len(need) > 1:
             # All runs of a need resolve to the same nodes, so any one of them will do.
             run_id = split_waiting_key(key)[3]
@@ -145,9 +152,11 @@ class _Dispatcher:
                 return None
             [placement] = [ctx.topology.place(self._load(subject).run_on) for subject in ctx.each([run_id])]
             nodes = [self._nodes[node] for node in placement.nodes if node in self._nodes]
+            pools = {pool_id: self._pools[pool_id] for pool_id in placement.nodes if pool_id in self._pools}
             is_stale = placement.digest != need[1:]
-        capacity = self._capacities[need] = None if is_stale else Capacity(nodes, need[0] & KIND_MASK)
-        return capacity
+        code = need[0] & KIND_MASK
+        capacity = CapacityWithWorkers(ctx, nodes, pools, code) if pools else Capacity(nodes, code)
+        return self._capacities.setdefault(need, None if is_stale else capacity)
 
     def _add_queues(self, keys: Iterable[bytes]) -> None:
         """Make every lane that has the same need and team as one of `keys` a candidate for dispatch."""
@@ -200,7 +209,7 @@ class _Dispatcher:
             ahead = stage == _AHEAD
             is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit
             is_blocked = is_throttled or need in team.blocked or team.is_full(ahead=ahead)
-            if not is_blocked and capacity.admit(team.use, team.weight, ahead=ahead):
+            if not is_blocked and capacity.admit(team, ahead=ahead):
                 return True
             team.blocked.add(need)
             heappop(team.heads)
@@ -209,7 +218,7 @@ class _Dispatcher:
     def _rank(self, team: _Team) -> tuple[float, int, str]:
         """Return the team's sort key: its share of the slots that its next run needs, then when it was last served."""
         head = team.heads[0]
-        held = 0 if head.capacity is None else head.capacity.held_by(team.use, ahead=head.stage == _AHEAD)
+        held = 0 if head.capacity is None else head.capacity.held_by(team, ahead=head.stage == _AHEAD)
         return (held + team.discarded) / team.weight, team.use.turn, team.name
 
     def _serve_lane(self, team: _Team, *, alone: bool) -> None:
@@ -243,7 +252,7 @@ class _Dispatcher:
         run, node = self._load(run_id), None
         if capacity is not None:
             ahead = run.release_ms > self._now_ms
-            node = capacity.choose(run, team.use, team.weight, ctx.owner_of(run.job_id), ahead=ahead)
+            node = capacity.choose(run, team, ctx.owner_of(run.job_id), ahead=ahead)
             if node is None:
                 return False
         if is_superseded(ctx, run):
@@ -255,8 +264,9 @@ class _Dispatcher:
         elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:
             self._move(team, run, lane)
         else:
-            assert node is not None, "a run in a stale lane must move"
-            claim(ctx, run, node)
+            assert capacity is not None and node is not None, "a run in a stale lane must move"
+            claim(ctx, run, node.session)
+            capacity.note_claim(team, node)
             ctx.usage.count_dispatch(team.use, team.weight)
             return True
         team.discarded += 1
@@ -283,21 +293,20 @@ def _is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
     return run.kind is RunKind.SCHEDULED and not run.has_started and run.created_ms <= ctx.scheduling.skip_until_ms
 
 
-def claim(ctx: ApplyContext, run: Run, node: str) -> None:
-    """Give the run to the node's session, under the next fencing token."""
-    session = ctx.nodes[node].session
+def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
+    """Give the run to the session, under the next fencing token."""
     claimed = change(
         ctx,
         run,
         Transition.CLAIM,
-        node=node,
+        node=session.node,
         session=session.incarnation,
         token=max(run.token, ctx.scheduling.token_floor) + 1,
         ahead=run.release_ms > ctx.now_ms,
         claimed_ms=ctx.now_ms,
         **end_by_fields(ctx, run),
     )
-    ctx.emit(node, claim_event(claimed))
+    ctx.emit(session.node, claim_event(claimed))
 
 
 def claim_event(run: Run) -> RunClaimed:

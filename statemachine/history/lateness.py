@@ -56,7 +56,7 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes) -> bytes:
 
 
 def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
-    return any(
+    return any(pool.totals.live and pool.matches(run.run_on) for pool in ctx.workers.pools.values()) or any(
         node_state.session.live and run.run_on.items() <= node_state.session.tags.items()
         for node_state in ctx.nodes.values()
     )

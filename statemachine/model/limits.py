@@ -52,6 +52,16 @@ TAGS_MAX = 32
 RUN_ON_MAX = 8
 """Tags in a job's `run_on` selector."""
 KIND_SLOTS_MAX = 16
+WORKERS_MAX = 20_000
+"""Stateless workers, including those that have stopped and are not yet forgotten. One token can use half."""
+WORKER_POOLS_MAX = 256
+"""Combinations of token, tags and limits per target type. An apply that dispatches reads all of them."""
+WORKER_INCARNATION_MAX = 2**32
+"""Far below INT_MAX, so that a member can always open a later session under the same id."""
+WORKER_RENEWALS_MAX = 512
+"""Renewals per RenewWorkers, and workers per ForgetWorkers: about 10 ms."""
+WORKER_PROBES_MAX = 8
+"""Workers with only reserved slots left that are asked to admit a run."""
 SCHEDULES_MAX = 16
 EXPRESSION_LENGTH_MAX = 512
 WORD_LENGTH_MAX = 64

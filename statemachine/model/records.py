@@ -11,6 +11,7 @@ from typing import Annotated, Literal, get_args
 
 import msgspec
 
+from statemachine.model.cluster_version import since
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.targets import TargetType
@@ -274,6 +275,10 @@ class ReplicaCheck(Record, frozen=True, kw_only=True):
     """The number of times that the node has reported this checkpoint."""
 
 
+ClaimCounts = tuple[list[int], list[int]]
+"""The numbers of due claims and of claims ahead of time, each indexed like TARGET_TYPES."""
+
+
 class Session(Record, frozen=True, kw_only=True):
     """A node's lease, with the capacity that the node offers."""
 
@@ -389,6 +394,8 @@ class AuditEntry(Record, frozen=True, kw_only=True):
 Role = Literal["viewer", "operator", "editor", "admin"]
 ROLES: tuple[Role, ...] = get_args(Role)
 """Roles in order of privilege. Each includes the permissions of the previous ones."""
+TokenRole = Annotated[Literal["viewer", "operator", "editor", "admin", "worker"], since(2, "worker")]
+"""A worker token connects stateless workers, and grants nothing in the API."""
 ANONYMOUS = "anonymous"
 """The caller id of requests to a cluster that requires no tokens."""
 
@@ -402,12 +409,17 @@ class Token(Record, frozen=True, kw_only=True):
 
     token_id: str
     name: str
-    role: Role
+    role: TokenRole
     team: str | None = None
     """The only team that the token can access. None means cluster-wide access."""
     digest: bytes
     created_ms: int = 0
     expires_ms: int | None = None
+    tags: Annotated[dict[str, str], since(2)] = {}
+    """Added to the tags of the token's workers, which then get only the runs whose `run_on` has all of them."""
+
+    def admits_workers(self, now_ms: int) -> bool:
+        return self.role == "worker" and (self.expires_ms is None or now_ms < self.expires_ms)
 
 
 class Secret(Record, frozen=True, kw_only=True):

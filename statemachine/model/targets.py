@@ -5,6 +5,7 @@ the content of the fields.
 """
 
 import re
+from functools import cache
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, get_args
 
 import msgspec
@@ -175,6 +176,12 @@ else:
     _NEWER = [kind for kind in get_args(Target) if version_of(kind) > VERSION_FIRST]
     _MARKS = [since(version_of(kind), kind.__struct_config__.tag) for kind in _NEWER]
     TargetType = Annotated[Literal[TARGET_TYPES], *_MARKS] if _MARKS else Literal[TARGET_TYPES]
+
+
+@cache
+def target_types_at(version: int) -> tuple[str, ...]:
+    """Return the part of TARGET_TYPES that exists at a cluster version."""
+    return TARGET_TYPES[: sum(version_of(kind) <= version for kind in get_args(Target))]
 
 
 def host_of(url: str) -> str:

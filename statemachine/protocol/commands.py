@@ -45,6 +45,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
+    WORKER_RENEWALS_MAX,
 )
 from statemachine.model.records import (
     AttemptLease,
@@ -85,6 +86,7 @@ JobId = Annotated[str, Meta(min_length=1, max_length=JOB_ID_LENGTH_MAX)]
 RunId = Annotated[str, Meta(min_length=1, max_length=RUN_ID_LENGTH_MAX)]
 BackfillId = Annotated[str, Meta(min_length=1, max_length=NONCE_LENGTH_MAX)]
 NodeId = Annotated[str, Meta(min_length=1, max_length=NODE_LENGTH_MAX, pattern=r"\A[0-9A-Za-z._-]+\Z")]
+TokenId = Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
 Address = Annotated[str, Meta(max_length=ADDRESS_LENGTH_MAX)]
 Tag = Annotated[str, Meta(max_length=LABEL_LENGTH_MAX)]
 Word = Annotated[str, Meta(max_length=WORD_LENGTH_MAX)]
@@ -562,6 +564,56 @@ class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
     remaining: bool = False
 
 
+@since(2)
+class WorkerRequest(Command, frozen=True, kw_only=True, tag="worker_request"):
+    """A stateless worker's encoded OpenSession, ExpireSession or attempt report. The reply is that command's reply.
+
+    `now_ms` and the API address `http` are those of the proposing member, which has authenticated the token.
+    """
+
+    node: NodeId
+    token_id: TokenId
+    http: Address
+    command: bytes
+
+
+@since(2)
+class WorkerRenewal(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """One worker's renewal. The fields are those of RenewSession; `wall_ms` is the worker's clock."""
+
+    node: NodeId
+    token_id: TokenId
+    incarnation: Count
+    renewal: Count
+    wall_ms: TimeMs
+    draining: bool = False
+    running: Slots = 0
+    down: Down = ()
+
+
+@since(2)
+class RenewWorkers(Command, frozen=True, kw_only=True, tag="renew_workers"):
+    """Renew the sessions of stateless workers that are connected to the member with the API address `http`."""
+
+    http: Address
+    renewals: Annotated[tuple[WorkerRenewal, ...], Meta(max_length=WORKER_RENEWALS_MAX)]
+
+
+@since(2)
+class RenewWorkersReply(Reply, frozen=True, kw_only=True, tag="renew_workers"):
+    """One code per renewal."""
+
+    codes: tuple[str, ...] = ()
+
+
+@since(2)
+class ForgetWorkers(Command, frozen=True, kw_only=True, tag="forget_workers"):
+    """Delete the records of workers that are gone. Those that are live, hold claims or have renewed since are kept."""
+
+    nodes: Annotated[tuple[NodeId, ...], Meta(max_length=WORKER_RENEWALS_MAX)]
+    renewed_before_ms: TimeMs
+
+
 class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise_version"):
     """Raise the cluster version. It never falls, so a version that is not higher is ignored.
 
@@ -892,6 +944,9 @@ AnyCommand = (
     | SuspectSession
     | ExpireSession
     | ExpireLeases
+    | WorkerRequest
+    | RenewWorkers
+    | ForgetWorkers
     | AssignBuckets
     | RaiseVersion
     | PutTeam
@@ -927,6 +982,7 @@ AnyReply = (
     | CalendarReply
     | FireReply
     | SessionReply
+    | RenewWorkersReply
     | AssignReply
     | RepairReply
     | TokenReply
@@ -956,6 +1012,8 @@ ERROR_CODES = {
     "unknown_run": "no such run",
     "unknown_notification": "no such notification, or this delivery attempt was already reported",
     "unknown_session": "no such session, or it has ended",
+    "node_taken": "the node id belongs to a member or to a worker of another token",
+    "workers_limit": "the limit on workers is reached",
     "cluster_paused": "the cluster is paused",
     "draining": "the node is draining",
     "takes_no_buckets": "the node is a worker and owns no buckets",

@@ -56,6 +56,7 @@ from statemachine.model.records import (
     TimerEntry,
     Token,
 )
+from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
 from statemachine.protocol.codec import (
     decode_audit_entry,
     decode_backfill,
@@ -118,6 +119,7 @@ from statemachine.store.snapshot import digest_of
 from statemachine.store.tables import Tables, read_applied_index
 from statemachine.store.usage import TeamUse, read_use
 from statemachine.store.version_history import read_version
+from statemachine.store.workers import decode_worker, read_pools, read_worker
 
 DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
@@ -399,11 +401,22 @@ class ReadView:
         if not 1 <= len(node) <= NODE_LENGTH_MAX:
             return None
         value = self._get(self._tables.sessions, node.encode())
-        return None if value is None else decode_session(value)
+        return read_worker(self._transaction, self._tables, node) if value is None else decode_session(value)
 
     def sessions(self) -> list[Session]:
-        """Return each node's latest session, live or not, in order of node id."""
+        """Return the latest session, live or not, of each node that has a replica, in order of node id."""
         return [decode_session(value) for _, value in self._scan_prefix(self._tables.sessions, b"")]
+
+    def workers(self, after: str = "") -> Iterator[WorkerSession]:
+        """Yield the latest session, live or not, of each stateless worker whose id follows `after`, in order of id."""
+        start = after[:NODE_LENGTH_MAX].encode() + SEPARATOR
+        return (decode_worker(value) for _, value in self._scan_prefix(self._tables.workers, b"", start))
+
+    def worker_pools(self) -> list[WorkerPool]:
+        return list(read_pools(self._transaction, self._tables).values())
+
+    def worker_totals(self) -> WorkerTotals:
+        return WorkerTotals(*map(sum, zip(*(pool.totals for pool in self.worker_pools()), strict=True)))
 
     def ended_sessions(self) -> list[tuple[str, int]]:
         """Return (node, incarnation) for ended sessions that still have claims to revoke."""

@@ -12,6 +12,7 @@ from statemachine.store.apply_context import NO_OWNER, read_clock_ms
 from statemachine.store.errors import is_local_error
 from statemachine.store.keys import U16, U64
 from statemachine.store.tables import Tables
+from statemachine.store.workers import read_worker
 
 
 class RepairScan(NamedTuple):
@@ -82,7 +83,7 @@ def _inspector(transaction: Any, tables: Tables, clock_ms: int) -> Inspector:
 
     def session(node: str) -> Session | None:
         value = get(tables.sessions, node.encode())
-        return None if value is None else decode_session(value)
+        return read_worker(transaction, tables, node) if value is None else decode_session(value)
 
     def owner(bucket: int) -> BucketOwner:
         value = get(tables.buckets, U16.pack(bucket))

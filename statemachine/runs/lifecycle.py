@@ -30,6 +30,7 @@ from statemachine.store.keys import (
     session_prefix,
     waiting_key,
 )
+from statemachine.store.workers import WorkerState
 
 UNCLAIMED: dict[str, Any] = {
     "node": None,
@@ -283,9 +284,14 @@ def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
 
 def hold(ctx: ApplyContext, run: Run, change: int) -> None:
     """Update the session's and team's claim counts when a claim starts (+1) or ends (-1)."""
-    ctx.usage[run.team].hold_claim(run, change)
-    node_state = ctx.holder_of(run)
-    if node_state is not None:
+    assert run.node is not None
+    node_state = ctx.node(run.node)
+    if isinstance(node_state, WorkerState):
+        node_state.hold_for_team(run, change)
+        ctx.usage[run.team].hold_claim(run, node_state.session.pool_id, change)
+    else:
+        ctx.usage[run.team].hold_claim(run, run.node, change)
+    if node_state is not None and node_state.session.incarnation == run.session:
         node_state.hold(run, change)
 
 

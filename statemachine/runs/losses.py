@@ -80,7 +80,7 @@ def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> None:
 
 def _cause(ctx: ApplyContext, run: Run) -> LossCause:
     if run.session == DISCONNECTED:
-        return LossCause.NODE_SHUTDOWN if ctx.nodes[run.node or ""].session.draining else LossCause.LEASE_EXPIRED
+        return LossCause.NODE_SHUTDOWN if ctx.session(run.node or "").draining else LossCause.LEASE_EXPIRED
     node_state = ctx.holder_of(run)
     if node_state is None:
         return LossCause.SESSION_REPLACED

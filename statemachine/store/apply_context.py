@@ -13,7 +13,18 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
-from statemachine.model.records import BucketOwner, Counters, Job, RollupEntry, Run, Scheduling, Session, Team
+from statemachine.model.records import (
+    BucketOwner,
+    ClaimCounts,
+    Counters,
+    Job,
+    RollupEntry,
+    Run,
+    Scheduling,
+    Session,
+    Team,
+)
+from statemachine.model.workers import WorkerPool, WorkerSession
 from statemachine.protocol.codec import (
     APPLYING_VERSION,
     decode_bucket,
@@ -28,12 +39,14 @@ from statemachine.protocol.codec import (
 )
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
-from statemachine.store.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
+from statemachine.store.keys import U16, U64, bucket_of, job_id_of
+from statemachine.store.node_state import NodeState
 from statemachine.store.ready_queue import WaitingQueue
 from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
 from statemachine.store.usage import Usage
+from statemachine.store.workers import Workers, WorkerState
 
 EVERY_NODE = "*"
 """The topic of events for all nodes. An event for one node uses its id as the topic."""
@@ -53,57 +66,6 @@ class Event(NamedTuple):
 
     topic: str
     body: bytes
-
-
-class NodeState:
-    """A node's session, with mutable copies of the fields that change with every run."""
-
-    __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "wall_ms")
-
-    def __init__(self, session: Session) -> None:
-        self.session = session
-        self.held_due = session.held_due
-        self.held_ahead = session.held_ahead
-        self.kinds_due = dict(session.kinds_due)
-        self.kinds_ahead = dict(session.kinds_ahead)
-        self.wall_ms = session.wall_ms
-
-    @property
-    def takes_claims(self) -> bool:
-        return self.session.live and not self.session.draining and not self.session.suspect
-
-    def hold(self, run: Run, change: int) -> None:
-        if run.ahead:
-            self.held_ahead += change
-        else:
-            self.held_due += change
-        assert self.held_due >= 0 and self.held_ahead >= 0
-        if self.session.kind_slots:
-            self._hold_kind(run, change)
-
-    def _hold_kind(self, run: Run, change: int) -> None:
-        kind = kind_of_lane(run.lane)
-        if kind in self.session.kind_slots:
-            held = self.kinds_ahead if run.ahead else self.kinds_due
-            count = held.pop(kind, 0) + change
-            assert count >= 0
-            if count:
-                held[kind] = count
-
-    def current(self) -> Session:
-        """Return the session record to store."""
-        session = self.session
-        now = (self.held_due, self.held_ahead, self.wall_ms, self.kinds_due, self.kinds_ahead)
-        if (session.held_due, session.held_ahead, session.wall_ms, session.kinds_due, session.kinds_ahead) == now:
-            return session
-        return msgspec.structs.replace(
-            session,
-            held_due=self.held_due,
-            held_ahead=self.held_ahead,
-            wall_ms=self.wall_ms,
-            kinds_due=dict(sorted(self.kinds_due.items())),
-            kinds_ahead=dict(sorted(self.kinds_ahead.items())),
-        )
 
 
 class ApplyContext:
@@ -131,6 +93,7 @@ class ApplyContext:
         self.waiting = WaitingQueue(transaction, tables)
         self.usage = Usage(transaction, tables)
         self.targets = Targets(transaction, tables)
+        self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
         """Jobs whose parked runs may have become unblocked (runs/overlap.py)."""
@@ -180,13 +143,15 @@ class ApplyContext:
         node_state = self.nodes.get(self.proposer)
         if (
             node_state is not None
+            and wall_ms > node_state.wall_ms
             and node_state.session.live
             and not is_clock_skewed(node_state.wall_ms, self._stored_clock_ms)
         ):
-            node_state.wall_ms = max(node_state.wall_ms, wall_ms)
+            node_state.wall_ms = wall_ms
+            self._clocks_changed = True
         if wall_ms > self._proposer_ms:
             self._proposer_ms = wall_ms
-        self._clocks_changed = True
+            self._clocks_changed = True
 
     def invalidate_clock(self) -> None:
         """Recompute the cluster clock on next use, after a session changed."""
@@ -295,30 +260,63 @@ class ApplyContext:
 
     @property
     def nodes(self) -> dict[str, NodeState]:
-        """Each node's latest session, in order of node id."""
+        """The latest session of each node that has a replica, in order of node id. It excludes stateless workers."""
         if self._nodes is None:
             cursor = self.transaction.cursor(db=self.tables.sessions)
             self._stored_sessions = {key.decode(): decode_session(value) for key, value in cursor}
             self._nodes = {node: NodeState(session) for node, session in self._stored_sessions.items()}
         return self._nodes
 
+    def node(self, node: str) -> NodeState | None:
+        """Return the latest session of any node, including a stateless worker."""
+        return self.nodes.get(node) or self.workers.get(node)
+
+    def session(self, node: str) -> Session:
+        """Return the latest session of a node that must have one, such as the holder of a claim."""
+        node_state = self.node(node)
+        assert node_state is not None, "the node must have a session"
+        return node_state.session
+
     @property
     def topology(self) -> Topology:
-        """The tags of all nodes, for resolving `run_on` selectors."""
+        """The tags of all nodes and worker pools, for resolving `run_on` selectors."""
         if self._topology is None:
-            self._topology = Topology({node: node_state.session.tags for node, node_state in self.nodes.items()})
+            tags = {node: node_state.session.tags for node, node_state in self.nodes.items()}
+            self._topology = Topology(tags, self.workers.pools)
         return self._topology
 
     def holder_of(self, run: Run) -> NodeState | None:
         """Return the session that holds the run's claim, or None if a newer incarnation replaced it."""
         assert run.node is not None
-        node_state = self.nodes.get(run.node)
+        node_state = self.node(run.node)
         return node_state if node_state is not None and node_state.session.incarnation == run.session else None
 
     def add_session(self, session: Session) -> None:
+        """Add a replica's session. It replaces a worker with the same id, so that no worker can keep a member out."""
+        self._replace_worker(session.node, counted_as=session.node)
         self._nodes = dict(sorted((self.nodes | {session.node: NodeState(session)}).items()))
         self._topology = None
         self.invalidate_clock()
+
+    def add_worker(self, session: WorkerSession, pool: WorkerPool) -> None:
+        teams = self._replace_worker(session.node, counted_as=session.pool_id)
+        self.workers.add(msgspec.structs.replace(session, teams=teams), pool)
+        self._topology = None
+
+    def remove_worker(self, worker: WorkerState) -> None:
+        self.workers.remove(worker)
+        self._topology = None
+
+    def _replace_worker(self, node: str, *, counted_as: str) -> dict[str, ClaimCounts]:
+        """Remove a worker, if any, and count its claims under another key of `TeamUse.claims`. Return them by team."""
+        worker = self.workers.get(node)
+        if worker is None:
+            return {}
+        session = worker.current()
+        for team, counts in session.teams.items():
+            self.usage[team].move_claims(counts, session.pool_id, counted_as)
+        self.remove_worker(worker)
+        return session.teams
 
     # Teams
 
@@ -375,6 +373,7 @@ class ApplyContext:
             session = node_state.current()
             if session is not self._stored_sessions.get(node):
                 put(node.encode(), encode(session), db=tables.sessions)
+        self.workers.flush()
         self.waiting.flush()
         self._flush_rollup_entries()
         self.usage.flush()

@@ -1,7 +1,8 @@
 """Resolve `run_on` selectors to sets of nodes.
 
 Runs are queued by the set of nodes that their selector matches, not by the selector itself. Users can write any number
-of selectors but cannot add nodes, so they cannot inflate the number of queues that the dispatcher reads.
+of selectors but cannot add nodes, so they cannot inflate the number of queues that the dispatcher reads. A pool of
+stateless workers counts as one node.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from functools import cached_property
 from hashlib import blake2b
 from typing import NamedTuple
 
+from statemachine.model.workers import WorkerPool
 from statemachine.protocol.codec import encode
 from statemachine.store.keys import LANE_TAGGED, LANE_UNMATCHED, TAGS_BYTES
 
@@ -28,7 +30,9 @@ class Placement(NamedTuple):
 class Topology:
     """The tags of every node that ever had a session. Stopped nodes count, so that a restart moves no runs."""
 
-    def __init__(self, tags_by_node: Mapping[str, Mapping[str, str]]) -> None:
+    def __init__(self, tags_by_node: Mapping[str, Mapping[str, str]], pools: Mapping[str, WorkerPool]) -> None:
+        tags_by_node = {**tags_by_node, **{pool_id: pool.tags for pool_id, pool in pools.items()}}
+        self._pools = pools
         self._nodes_by_tag: dict[Tag, set[str]] = {}
         for node, tags in tags_by_node.items():
             for tag in tags.items():
@@ -56,7 +60,8 @@ class Topology:
         for tag in tags:
             if tag not in self._nodes_by_tag:
                 return Placement((), LANE_UNMATCHED, _digest(tag))
-        nodes = tuple(sorted(set.intersection(*(self._nodes_by_tag[tag] for tag in tags))))
+        found, selector = set.intersection(*(self._nodes_by_tag[tag] for tag in tags)), dict(tags)
+        nodes = tuple(sorted(node for node in found if node not in self._pools or self._pools[node].matches(selector)))
         return Placement(nodes, LANE_TAGGED, _digest((self._version, nodes)))
 
 

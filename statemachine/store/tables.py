@@ -87,6 +87,9 @@ class Tables:
     outbox: Any  # next_ms, number → Notification
     outbox_counts: Any  # team \0 → number of its pending notifications
     sessions: Any  # node → Session
+    workers: Any  # node → WorkerSession
+    worker_pools: Any  # pool id → WorkerPool
+    free_workers: Any  # kind, ahead, room, pool id, node → nothing (workers.py)
     ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke
     replica_checks: Any  # node → ReplicaCheck
     buckets: Any  # bucket → BucketOwner
@@ -102,7 +105,7 @@ class Tables:
     audit: Any  # sequence number → AuditEntry
     audit_by_team: Any  # caller's team \0 number → nothing
     audit_counts: Any  # caller's team \0 → number of its audit entries
-    rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py)
+    rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py); see also worker_ring.py
 
 
 TABLE_NAMES = ("meta", *sorted(field.name for field in fields(Tables) if field.name != "meta"))

@@ -5,12 +5,12 @@ Every team is counted, because a quota may be set while the team holds thousands
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
-from statemachine.model.records import Run
+from statemachine.model.records import ClaimCounts, Run
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64
 from statemachine.store.tables import TURN_KEY, Tables
@@ -29,28 +29,25 @@ class TeamUse(msgspec.Struct, array_like=True):
     """Claims made before their release time."""
     held_slow: int = 0
     """Claims on slow targets."""
-    claims: dict[str, tuple[list[int], list[int]]] = {}
-    """Node → (due claims, claims ahead of time), each indexed like TARGET_TYPES."""
+    claims: dict[str, ClaimCounts] = {}
+    """By node, or by pool for stateless workers."""
     turn: int = 0
     """Sequence number of the team's last turn at dispatch; the lowest wins a tie. A turn lasts `weight` claims."""
     turn_claims: int = 0
     """Claims made in the current turn."""
 
-    def claims_on(self, node: str, ahead: bool) -> Sequence[int]:
-        """Return the team's claims in one pool of a node, indexed like TARGET_TYPES."""
-        counts = self.claims.get(node)
-        return _NO_CLAIMS if counts is None else counts[ahead]
-
-    def hold_claim(self, run: Run, change: int) -> None:
-        """Count a session's claim that started (+1) or ended (-1)."""
-        assert run.node is not None
+    def hold_claim(self, run: Run, holder: str, change: int) -> None:
+        """Count a claim of a node or worker pool that started (+1) or ended (-1)."""
         self.hold(run, change)
-        flags = run.lane[1]
-        if flags & LANE_SLOW:
+        if run.lane[1] & LANE_SLOW:
             self.held_slow += change
-        if run.node not in self.claims:
-            self.claims[run.node] = list(_NO_CLAIMS), list(_NO_CLAIMS)
-        self.claims[run.node][run.ahead][flags & KIND_MASK] += change
+        count_claim(self.claims, holder, run, change)
+
+    def move_claims(self, counts: ClaimCounts, source: str, target: str) -> None:
+        """Count some claims of one node or worker pool for another."""
+        for holder, sign in ((source, -1), (target, 1)):
+            for held, moved in zip(self.claims.setdefault(holder, _no_claims()), counts, strict=True):
+                held[:] = [count + sign * change for count, change in zip(held, moved, strict=True)]
 
     def hold(self, run: Run, change: int) -> None:
         """Count a claim or a detached run that started (+1) or ended (-1) against the quota."""
@@ -58,6 +55,27 @@ class TeamUse(msgspec.Struct, array_like=True):
         if run.ahead:
             self.held_ahead += change
         assert self.held >= self.held_ahead >= 0, "a claim ends once"
+
+
+def _no_claims() -> ClaimCounts:
+    return list(_NO_CLAIMS), list(_NO_CLAIMS)
+
+
+def claims_in(claims: Mapping[str, ClaimCounts], key: str, ahead: bool) -> Sequence[int]:
+    """Return the due claims, or the claims ahead of time, that are counted under `key`, indexed like TARGET_TYPES."""
+    counts = claims.get(key)
+    return _NO_CLAIMS if counts is None else counts[ahead]
+
+
+def count_claim(claims: dict[str, ClaimCounts], key: str, run: Run, change: int) -> None:
+    if key not in claims:
+        claims[key] = _no_claims()
+    claims[key][run.ahead][run.lane[1] & KIND_MASK] += change
+
+
+def without_empty(claims: Mapping[str, ClaimCounts]) -> dict[str, ClaimCounts]:
+    """Return the counts as they are stored: sorted, and without the keys that have no claim."""
+    return {key: counts for key, counts in sorted(claims.items()) if any(map(any, counts))}
 
 
 _decode_use = decoder_of(TeamUse)
@@ -90,7 +108,7 @@ class Usage(dict[str, TeamUse]):
         transaction, table = self._transaction, self._tables.team_use
         for team, use in sorted(self.items()):
             if use.claims:
-                use.claims = {node: pools for node, pools in sorted(use.claims.items()) if any(map(any, pools))}
+                use.claims = without_empty(use.claims)
             if not (use.jobs or use.held):
                 transaction.delete(team.encode(), db=table)
             elif (value := encode(use)) != transaction.get(team.encode(), db=table):

@@ -1,0 +1,165 @@
+"""Authorize the commands of stateless workers, and open, renew and forget their sessions.
+
+A member proposes these commands for the workers that are connected to it. A worker is not trusted: it may act only for
+a node id that its token owns, and only on the runs that this node holds. See "Workers" in DESIGN.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import asdict, replace
+
+from statemachine.access.tokens import find_token, is_worker_token
+from statemachine.cluster.leases import adopt
+from statemachine.cluster.sessions import end_session, latest_incarnation, renewal_error, session_of
+from statemachine.model.limits import WORKER_INCARNATION_MAX, WORKER_POOLS_MAX, WORKERS_MAX
+from statemachine.model.records import DISCONNECTED, Token
+from statemachine.model.shared_limits import within_share
+from statemachine.model.targets import target_types_at
+from statemachine.model.workers import WorkerPool, WorkerSession
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import Undecodable, command_version, decode_command
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import SEPARATOR
+from statemachine.store.workers import WorkerState, pool_id_of
+
+_Report = c.Start | c.Finish | c.Withdraw | c.Abandon | c.Detach
+_MALFORMED = c.PlainReply(code="malformed", detail="not a command that this worker may send")
+
+
+def worker_request(
+    ctx: ApplyContext, request: c.WorkerRequest, handle: Callable[[ApplyContext, c.Command], c.Reply]
+) -> c.Reply:
+    """Apply a worker's command with `handle` if the worker may send it, and return its reply."""
+    if command_version(request.command) > ctx.version:
+        return c.PlainReply(code="upgrade_required")
+    token = find_token(ctx, request.token_id)
+    if token is None or not token.admits_workers(ctx.now_ms):
+        return c.PlainReply(code="unknown_token")
+    try:
+        command = decode_command(request.command)
+    except Undecodable:
+        return _MALFORMED
+    if isinstance(command, c.OpenSession) and command.node == request.node:
+        return _open(ctx, replace(command, http=request.http), token)
+    worker = ctx.workers.get(request.node)
+    if worker is None or worker.session.token_id != token.token_id:
+        return c.PlainReply(code="unknown_session")
+    if isinstance(command, _Report):
+        run = ctx.run(command.run_id)
+        if run is not None and run.node != request.node:
+            ctx.count("fenced_writes")
+            return c.PlainReply(code="fenced")
+    elif not (isinstance(command, c.ExpireSession) and command.node == request.node):
+        return _MALFORMED
+    return handle(ctx, command)
+
+
+def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
+    """Open a worker's session. Only its capacity, tags and versions are taken from the command."""
+    node, previous = command.node, ctx.workers.get(command.node)
+    if node in ctx.nodes or (previous is not None and not _may_replace(ctx, previous, token)):
+        return c.PlainReply(code="node_taken")
+    if not command.version_min <= ctx.version <= command.version_max:
+        return c.PlainReply(code="upgrade_required")
+    latest = latest_incarnation(previous)
+    if not latest < command.incarnation <= WORKER_INCARNATION_MAX:
+        return c.PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
+    pool = WorkerPool(
+        token_id=token.token_id,
+        team=token.team,
+        required_tags=token.tags,
+        tags=dict(sorted((command.tags | token.tags).items())),
+        kind_slots=dict(sorted(command.kind_slots.items())),
+    )
+    if error := _limit_error(ctx, pool, is_new_worker=previous is None or previous.session.token_id != token.token_id):
+        return c.PlainReply(code="workers_limit", detail=error)
+    if previous is not None and previous.session.live:
+        end_session(ctx, previous)
+    session = WorkerSession(
+        **asdict(replace(session_of(ctx, command), raft="", takes_buckets=False, keys=None, tags=pool.tags)),
+        token_id=token.token_id,
+        pool_id=pool_id_of(pool),
+        renewed_ms=ctx.now_ms,
+        kinds_known=len(target_types_at(ctx.version)),
+    )
+    ctx.add_worker(replace(session, off_at_ms=_off_at_ms(ctx, command.now_ms)), pool)
+    adopt(ctx, node, DISCONNECTED)
+    adopt(ctx, node, latest)
+    return c.SessionReply()
+
+
+def _may_replace(ctx: ApplyContext, worker: WorkerState, token: Token) -> bool:
+    """Return whether the token may use the worker's node id. Another token may once the worker has left for good."""
+    session = worker.current()
+    if session.token_id == token.token_id:
+        return True
+    return not session.live and not session.teams and (session.draining or not is_worker_token(ctx, session.token_id))
+
+
+def _limit_error(ctx: ApplyContext, pool: WorkerPool, *, is_new_worker: bool) -> str | None:
+    """Check the limits, which tokens share like teams share theirs, so that one token cannot lock out the others."""
+    pools = ctx.workers.pools
+    own = [other for other in pools.values() if other.token_id == pool.token_id]
+    held, used = (sum(other.totals.known for other in some) for some in (own, pools.values()))
+    if is_new_worker and not within_share(held=held, used=used, capacity=WORKERS_MAX, use_reserve=True):
+        return f"this token has {held} workers, including recently stopped ones; retry later or use another token"
+    is_new_pool = pool_id_of(pool) not in pools
+    if is_new_pool and not within_share(held=len(own), used=len(pools), capacity=WORKER_POOLS_MAX, use_reserve=True):
+        return f"this token's workers have {len(own)} different sets of tags and limits; give them the same tags"
+    return None
+
+
+def renew_workers(ctx: ApplyContext, command: c.RenewWorkers) -> c.RenewWorkersReply:
+    """Renew each session like RenewSession, and return one code per renewal."""
+    is_valid = {token_id: is_worker_token(ctx, token_id) for token_id in {item.token_id for item in command.renewals}}
+    codes = [
+        _renew(ctx, item, command.http) if is_valid[item.token_id] else "unknown_token" for item in command.renewals
+    ]
+    return c.RenewWorkersReply(codes=tuple(codes))
+
+
+def _renew(ctx: ApplyContext, item: c.WorkerRenewal, http: str) -> str:
+    worker = ctx.workers.get(item.node)
+    if worker is None or worker.session.token_id != item.token_id:
+        return "unknown_session"
+    if error := renewal_error(worker, item.incarnation, item.renewal):
+        return error
+    if worker.session.version_max < ctx.version:
+        return "upgrade_required"
+    worker.wall_ms = item.wall_ms
+    worker.session = replace(
+        worker.session,
+        renewal=item.renewal,
+        wall_ms=item.wall_ms,
+        draining=item.draining,
+        running=item.running,
+        down=item.down,
+        suspect=False,
+        off_at_ms=_off_at_ms(ctx, item.wall_ms),
+        http=http,
+        renewed_ms=ctx.now_ms,
+        kinds_known=len(target_types_at(ctx.version)),
+    )
+    if worker.teams:
+        adopt(ctx, item.node, DISCONNECTED)
+    return "ok"
+
+
+def _off_at_ms(ctx: ApplyContext, wall_ms: int) -> int | None:
+    return ctx.clock_ms if ctx.is_clock_skewed(wall_ms) else None
+
+
+def forget_workers(ctx: ApplyContext, command: c.ForgetWorkers) -> c.PlainReply:
+    """Delete the listed workers whose session has ended, that hold no claim and that have not renewed since."""
+    for node in command.nodes:
+        worker = ctx.workers.get(node)
+        if worker is None or not worker.current().is_forgettable(command.renewed_before_ms):
+            continue
+        ctx.remove_worker(worker)
+        # A session whose last claims were finished instead of revoked is still listed.
+        prefix, cursor = node.encode() + SEPARATOR, ctx.transaction.cursor(db=ctx.tables.ended_sessions)
+        while cursor.set_range(prefix) and cursor.key().startswith(prefix):
+            cursor.delete()
+    return c.PlainReply()

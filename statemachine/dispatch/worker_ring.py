@@ -1,0 +1,63 @@
+"""Find stateless workers with a free slot, round robin, with a bounded number of seeks in `free_workers`."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from zlib import crc32
+
+from statemachine.access.tokens import is_worker_token
+from statemachine.model.limits import WORKER_PROBES_MAX
+from statemachine.model.workers import WorkerPool
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import LANE_END, SEPARATOR
+from statemachine.store.workers import POOL_ID_LENGTH, Room, WorkerState
+
+
+def available_pools(ctx: ApplyContext) -> dict[str, WorkerPool]:
+    """Return the pools that may get claims: those with an available worker and a valid token."""
+    ctx.workers.reindex_all()
+    pools = ctx.workers.pools.items()
+    return {pool_id: pool for pool_id, pool in pools if pool.totals.available and is_worker_token(ctx, pool.token_id)}
+
+
+class WorkerRing:
+    """The workers of some pools that can run one target kind, given by its index in TARGET_TYPES."""
+
+    def __init__(self, ctx: ApplyContext, pool_ids: Iterable[str], code: int) -> None:
+        self._ctx = ctx
+        self._pool_ids = sorted(pool_id.encode() for pool_id in pool_ids)
+        self._code = code
+        # Rings may share one of 256 positions, so that no row needs deleting when a pool goes away.
+        self._name = LANE_END + bytes((crc32(b"".join(self._pool_ids), code) & 0xFF,))
+        self._cursor = ctx.transaction.cursor(db=ctx.tables.free_workers)
+
+    def candidates(self, *, ahead: bool) -> Iterator[WorkerState]:
+        """Yield the next few workers of each `Room`, best room first."""
+        position = self._ctx.transaction.get(self._name, b"", db=self._ctx.tables.rotation)
+        for room in Room:
+            prefix = bytes((self._code, ahead, room))
+            nodes = chain(self._nodes(prefix, position, LANE_END), self._nodes(prefix, b"", position))
+            for node in islice(nodes, WORKER_PROBES_MAX):
+                worker = self._ctx.workers.get(node)
+                assert worker is not None, "an indexed worker must exist"
+                yield worker
+
+    def advance(self, worker: WorkerState) -> None:
+        """Continue after this worker, which has just got a claim."""
+        position = (worker.session.pool_id + worker.session.node).encode() + SEPARATOR
+        self._ctx.transaction.put(self._name, position, db=self._ctx.tables.rotation)
+        self._ctx.workers.reindex(worker)
+
+    def _nodes(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[str]:
+        """Yield the nodes whose (pool id, node) is in the range. One seek skips the pools of other rings."""
+        while self._cursor.set_range(prefix + start) and (key := self._cursor.key()) < prefix + end:
+            place = key[len(prefix) :]
+            pool_id = place[:POOL_ID_LENGTH]
+            index = bisect_right(self._pool_ids, pool_id)
+            if self._pool_ids[index - 1] == pool_id:
+                yield place[POOL_ID_LENGTH:].decode()
+                start = place + SEPARATOR
+            else:
+                start = self._pool_ids[index] if index < len(self._pool_ids) else end

@@ -1,0 +1,77 @@
+"""The records of stateless workers: their sessions, and the pools that group them. See "Workers" in DESIGN.md."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from statemachine.model.cluster_version import since
+from statemachine.model.records import ClaimCounts, Record, Session
+
+
+class WorkerTotals(NamedTuple):
+    """Sums over a set of workers."""
+
+    known: int = 0
+    """Workers that have a session record, live or not."""
+    live: int = 0
+    available: int = 0
+    """Live workers that get claims: not draining, suspect or clock-skewed."""
+    slots: int = 0
+    """Slots of the available workers."""
+    claims: int = 0
+    disconnected_claims: int = 0
+    """The part of `claims` that belongs to workers without a live session."""
+    running: int = 0
+
+
+@since(2)
+class WorkerSession(Session, frozen=True, kw_only=True):
+    """The session of a stateless worker. `http` is the address of the member that proposed its last renewal."""
+
+    token_id: str
+    """The worker token that opened the session. No other token may act for this node id."""
+    pool_id: str
+    renewed_ms: int
+    """The cluster time of the last renewal."""
+    kinds_known: int
+    """The number of target types at the cluster version of the last renewal. Only these are indexed."""
+    teams: dict[str, ClaimCounts] = msgspec.field(default_factory=dict)
+    """The node's claims by team, including those of its earlier sessions."""
+
+    @property
+    def is_available(self) -> bool:
+        return self.live and not self.draining and not self.suspect and self.off_at_ms is None
+
+    @property
+    def claims(self) -> int:
+        return sum(sum(due) + sum(ahead) for due, ahead in self.teams.values())
+
+    def is_forgettable(self, renewed_before_ms: int) -> bool:
+        return not self.live and not self.teams and self.renewed_ms < renewed_before_ms
+
+    def totals(self) -> WorkerTotals:
+        """Return this worker's part of its pool's totals."""
+        claims = self.claims if self.teams else 0
+        if not self.live:
+            return WorkerTotals(known=1, claims=claims, disconnected_claims=claims)
+        available = int(self.is_available)
+        return WorkerTotals(1, 1, available, available * self.slots, claims, 0, self.running)
+
+
+@since(2)
+class WorkerPool(Record, frozen=True, kw_only=True):
+    """The workers that have the same token, tags and limits per target type, and so can run the same jobs."""
+
+    token_id: str
+    team: str | None
+    """The only team whose runs the pool gets, from the token."""
+    required_tags: dict[str, str]
+    """Tags that a run's `run_on` must contain, from the token."""
+    tags: dict[str, str]
+    kind_slots: dict[str, int]
+    totals: WorkerTotals = WorkerTotals()
+
+    def matches(self, run_on: dict[str, str]) -> bool:
+        return self.required_tags.items() <= run_on.items() <= self.tags.items()

@@ -1,0 +1,197 @@
+"""The stateless workers in one apply: their sessions, their pools and the index of their free slots.
+
+An apply reads only the workers that it touches, so its cost does not depend on how many there are. `free_workers` has
+one row for each target kind and kind of claim (due or ahead of time) for which a worker has room:
+
+    kind (1 byte), ahead (1 byte), room (1 byte), pool id, node
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import IntEnum
+from hashlib import blake2b
+from operator import attrgetter
+from typing import Any
+
+from msgspec.structs import replace
+
+from statemachine.model.headroom import headroom
+from statemachine.model.records import Run
+from statemachine.model.targets import TARGET_TYPES
+from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
+from statemachine.protocol.codec import decoder_of, encode
+from statemachine.store.node_state import NodeState
+from statemachine.store.tables import Tables
+from statemachine.store.usage import count_claim, without_empty
+
+POOL_ID_LENGTH = 25
+
+decode_worker: Callable[[bytes], WorkerSession] = decoder_of(WorkerSession)
+_decode_pool: Callable[[bytes], WorkerPool] = decoder_of(WorkerPool)
+_indexed_fields = attrgetter(
+    *("pool_id", "is_available", "down", "kinds_known", "slots", "ahead"),
+    *("held_due", "held_ahead", "kinds_due", "kinds_ahead"),
+)
+
+
+class Room(IntEnum):
+    """How much room a worker has for one more claim, best first."""
+
+    SPARE = 0
+    """The run would get a slot even if all the worker's claims were due at once."""
+    UNRESERVED = 1
+    """Any team is admitted."""
+    RESERVED = 2
+    """Only teams that hold few of its slots are admitted (model/headroom.py)."""
+
+
+class WorkerState(NodeState):
+    """A worker's session during an apply. `indexed` is the record that `free_workers` and the pool's totals reflect."""
+
+    __slots__ = ("indexed", "stored", "teams")
+    session: WorkerSession
+
+    def __init__(self, session: WorkerSession, stored: WorkerSession | None) -> None:
+        super().__init__(session)
+        self.stored = self.indexed = stored
+        self.teams = session.teams
+
+    def hold_for_team(self, run: Run, change: int) -> None:
+        """Count a claim of any of the node's sessions that started (+1) or ended (-1)."""
+        # Copy, because the earlier records share the lists.
+        teams = {team: (due[:], ahead[:]) for team, (due, ahead) in self.teams.items() if team == run.team}
+        count_claim(teams, run.team, run, change)
+        self.teams = self.teams | teams
+
+    def current(self) -> WorkerSession:
+        session = super().current()
+        assert isinstance(session, WorkerSession)
+        if self.teams is not session.teams:
+            self.teams = without_empty(self.teams)
+            session = replace(session, teams=self.teams)
+        self.session = session
+        return session
+
+
+class Workers:
+    """One apply's view of the tables `workers`, `worker_pools` and `free_workers`."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+        self._loaded: dict[str, WorkerState] = {}
+        self._pools: dict[str, WorkerPool] | None = None
+        self._changed_pools: dict[str, None] = {}
+
+    def get(self, node: str) -> WorkerState | None:
+        worker = self._loaded.get(node)
+        if worker is None and (session := read_worker(self._transaction, self._tables, node)) is not None:
+            worker = self._loaded[node] = WorkerState(session, session)
+        return worker
+
+    @property
+    def pools(self) -> dict[str, WorkerPool]:
+        """The pools by id. Their totals are as of the last `reindex`."""
+        if self._pools is None:
+            self._pools = read_pools(self._transaction, self._tables)
+        return self._pools
+
+    def add(self, session: WorkerSession, pool: WorkerPool) -> None:
+        """Add a worker, whose earlier session must have been removed."""
+        self.pools.setdefault(session.pool_id, pool)
+        worker = self._loaded[session.node] = WorkerState(session, None)
+        self.reindex(worker)
+
+    def remove(self, worker: WorkerState) -> None:
+        """Delete a worker, and its pool if it was the last one."""
+        self._update_indexes(worker.indexed, None)
+        del self._loaded[worker.session.node]
+        self._transaction.delete(worker.session.node.encode(), db=self._tables.workers)
+
+    def reindex(self, worker: WorkerState) -> None:
+        """Bring `free_workers` and the pool's totals up to date with a worker."""
+        session = worker.current()
+        if session is not worker.indexed:
+            self._update_indexes(worker.indexed, session)
+            worker.indexed = session
+
+    def reindex_all(self) -> None:
+        for worker in self._loaded.values():
+            self.reindex(worker)
+
+    def _update_indexes(self, old: WorkerSession | None, new: WorkerSession | None) -> None:
+        if old is None or new is None or _indexed_fields(old) != _indexed_fields(new):
+            old_keys, new_keys = free_keys(old), free_keys(new)
+            for key in sorted(old_keys - new_keys):
+                self._transaction.delete(key, db=self._tables.free_workers)
+            for key in sorted(new_keys - old_keys):
+                self._transaction.put(key, b"", db=self._tables.free_workers)
+        before, after = (WorkerTotals() if session is None else session.totals() for session in (old, new))
+        if before != after:
+            session = new or old
+            assert session is not None
+            pool = self.pools[session.pool_id]
+            totals = WorkerTotals(*(total + a - b for total, a, b in zip(pool.totals, after, before, strict=True)))
+            self.pools[session.pool_id] = replace(pool, totals=totals)
+            if not totals.known:
+                del self.pools[session.pool_id]
+            self._changed_pools[session.pool_id] = None
+
+    def flush(self) -> None:
+        """Write the changed workers and pools."""
+        transaction, tables = self._transaction, self._tables
+        self.reindex_all()
+        for node, worker in self._loaded.items():
+            if worker.session is not worker.stored:
+                transaction.put(node.encode(), encode(worker.session), db=tables.workers)
+        for pool_id in self._changed_pools:
+            if pool_id in self.pools:
+                transaction.put(pool_id.encode(), encode(self.pools[pool_id]), db=tables.worker_pools)
+            else:
+                transaction.delete(pool_id.encode(), db=tables.worker_pools)
+
+
+def pool_id_of(pool: WorkerPool) -> str:
+    """Return the id of a new pool. It cannot be a node id, so a pool can stand in for a node in maps."""
+    return "#" + blake2b(encode(pool), digest_size=POOL_ID_LENGTH // 2).hexdigest()
+
+
+def free_keys(session: WorkerSession | None) -> set[bytes]:
+    """Return a worker's keys in `free_workers`."""
+    if session is None or not session.is_available:
+        return set()
+    suffix = (session.pool_id + session.node).encode()
+    overall = _rooms(session.slots, session.ahead, session.held_due, session.held_ahead)
+    keys = set()
+    for code, kind in enumerate(TARGET_TYPES[: session.kinds_known]):
+        limit, rooms = session.kind_slots.get(kind), overall
+        if limit == 0 or kind in session.down:
+            continue
+        if limit is not None:
+            due, ahead = _rooms(limit, limit, session.kinds_due.get(kind, 0), session.kinds_ahead.get(kind, 0))
+            rooms = max(due, overall[0]), max(ahead, overall[1])
+        keys |= {bytes((code, is_ahead, room)) + suffix for is_ahead, room in enumerate(rooms) if room != _FULL}
+    return keys
+
+
+_FULL = len(Room)
+
+
+def _rooms(slots: int, ahead: int, held_due: int, held_ahead: int) -> tuple[int, int]:
+    """Return the `Room` for a due claim and for a claim ahead of time, or _FULL."""
+    unreserved = Room.SPARE if slots - held_due - held_ahead > headroom(slots) else Room.UNRESERVED
+
+    def room(capacity: int, used: int) -> int:
+        return unreserved if capacity - used > headroom(capacity) else Room.RESERVED if capacity > used else _FULL
+
+    return room(slots, held_due), room(ahead, held_ahead)
+
+
+def read_worker(transaction: Any, tables: Tables, node: str) -> WorkerSession | None:
+    value = transaction.get(node.encode(), db=tables.workers)
+    return None if value is None else decode_worker(value)
+
+
+def read_pools(transaction: Any, tables: Tables) -> dict[str, WorkerPool]:
+    return {key.decode(): _decode_pool(value) for key, value in transaction.cursor(db=tables.worker_pools)}
