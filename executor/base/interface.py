@@ -50,6 +50,8 @@ class Assignment:
     """Time between SIGTERM and SIGKILL when a command or container times out or is cancelled."""
     secret_values: tuple[str, ...] = field(default=(), repr=False)
     """The secrets in `target`. A DurableExecutor masks them itself, because they may change before `attach`."""
+    prepared: Any = field(default=None, repr=False)
+    """The result of `PreparingExecutor.prepare` for `target` and `args`, if it was called."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -115,6 +117,15 @@ class InstantExecutor(Executor, Protocol):
 
     def run_instantly(self, assignment: Assignment) -> Outcome:
         """Return the outcome that `run` would return. Does no I/O, writes no output and never raises."""
+        ...
+
+
+@runtime_checkable
+class PreparingExecutor(Executor, Protocol):
+    """An executor that can do part of its work once per job, before the job is due."""
+
+    def prepare(self, target: Mapping[str, Any], args: bytes) -> object:
+        """Return a value for `Assignment.prepared`, about the size of the inputs. Does no I/O and never raises."""
         ...
 
 

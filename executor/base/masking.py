@@ -62,9 +62,18 @@ def masked(text: str, values: Sequence[str]) -> str:
 
 async def masked_paced(text: str, values: Sequence[str]) -> str:
     """Like `masked`, but wait for the CPU budget if the secrets are large: hundreds of attempts may fail at once."""
-    if len(values) <= UNPACED_VALUES_MAX and sum(map(len, values)) <= UNPACED_CHARS_MAX:
+    if _are_cheap(values):
         return masked(text, values)
     return await call_paced(lambda: masked(text, values))
+
+
+def is_expensive(output: OutputSink | None) -> bool:
+    """Return True if even a short write to `output` must wait for the CPU budget, because it masks large secrets."""
+    return isinstance(output, MaskedOutput) and not _are_cheap(output.values)
+
+
+def _are_cheap(values: Sequence[str]) -> bool:
+    return len(values) <= UNPACED_VALUES_MAX and sum(map(len, values)) <= UNPACED_CHARS_MAX
 
 
 class MaskedOutput:
@@ -72,7 +81,7 @@ class MaskedOutput:
 
     def __init__(self, output: OutputSink | BytesIO, values: Sequence[str]) -> None:
         self._output = output
-        self._values = values
+        self.values = values
         self._held = b""
         """Output that is not written yet, because it may be the start of a secret."""
         self._held_masked = 0
@@ -83,7 +92,7 @@ class MaskedOutput:
 
     @cached_property
     def _forms(self) -> list[bytes]:
-        return sorted(form.encode() for form in _forms(self._values))
+        return sorted(form.encode() for form in _forms(self.values))
 
     def write(self, data: bytes) -> None:
         if not data:

@@ -110,7 +110,7 @@ class EgressRules:
         return None
 
     def guarded_socket(self, address_info: tuple[Any, ...]) -> socket.socket:
-        """Create a socket for aiohttp's connector. Raises AddressBlocked before anything is sent."""
+        """Create the socket for a result of `getaddrinfo`. Raises AddressBlocked before anything is sent."""
         family, kind, protocol, _, address = address_info
         reason = self.block_reason(address[0])
         if reason is not None:

@@ -7,176 +7,140 @@ with a new attempt number. The response body is streamed to the run log.
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
-
-import aiohttp
-from aiohttp.abc import AbstractResolver
+from collections.abc import Mapping
+from functools import cache, partial
+from typing import Any
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from executor.base.pacing import write_paced
 from executor.base.text import one_line
+from executor.http.client import HttpClient
+from executor.http.connection import Response
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
-from executor.http.request import HttpCall, build_call, is_accepted
-from executor.http.session import open_session
+from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, is_accepted
+from executor.http.resolver import Resolver
 
 CONNECTIONS_MAX = 512
 """Concurrent HTTP attempts per node, below the usual limit of 1,024 file descriptors. Time spent waiting for a
 connection slot does not count towards an attempt's timeout.
 """
-KEEPALIVE_S = 0.25
-"""Time to keep an idle connection. It is well below any server's idle timeout, because an attempt fails if the server
-closes a connection just as it is reused.
-"""
-RESPONSE_BYTES_MAX = 64 * 1024 * 1024
-"""The connection is closed after this many bytes. The limit is far above what the run log keeps, so that a target that
-streams its progress is not interrupted.
-"""
-RESOLVE_CACHE_S = 10
-
-
-class _Disconnected(aiohttp.ClientError):
-    """The connection broke after the request may have been sent."""
-
-
-async def _send_once(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
-    """Prevent aiohttp from silently resending a GET, PUT or DELETE whose connection broke."""
-    try:
-        return await handler(request)
-    except aiohttp.ClientConnectorError:
-        raise
-    except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError) as error:
-        raise _Disconnected from error
-
-
-@dataclass(kw_only=True, slots=True)
-class _Progress:
-    """The part of the response received so far. It is still available after a timeout."""
-
-    status: int | None = None
-    failure: str | None = None
-    """The reason why the status is not a success."""
-    retry_after_s: float | None = None
-    is_accepted: bool = False
-    """The target will complete the attempt asynchronously. Losing the rest of the body must not cause a retry."""
-
-    def complete_kind(self) -> OutcomeKind:
-        """Return the outcome kind of a complete response."""
-        if self.failure is not None:
-            return OutcomeKind.FAILED
-        return OutcomeKind.ACCEPTED if self.is_accepted else OutcomeKind.SUCCEEDED
-
-    def outcome(self, kind: OutcomeKind, detail: str | None) -> Outcome:
-        return Outcome(kind=kind, status=self.status, detail=detail, retry_after_s=self.retry_after_s)
 
 
 class HttpExecutor:
     """Runs HTTP targets. It can be created outside an event loop, but must be used in only one."""
 
     def __init__(
-        self,
-        *,
-        allow_link_local: bool = False,
-        resolver: AbstractResolver | None = None,
-        rules: EgressRules | None = None,
+        self, *, allow_link_local: bool = False, resolver: Resolver | None = None, rules: EgressRules | None = None
     ) -> None:
         self._rules = rules or EgressRules(allow_link_local=allow_link_local)
-        self._resolver = resolver
-        self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """Sessions, keyed by whether they reuse connections."""
+        self._client = HttpClient(self._rules, resolver, CONNECTIONS_MAX)
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
+
+    def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
+        try:
+            return build_call(target, args).prepare()
+        except (ValueError, KeyError):
+            return None
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
-            call = build_call(assignment)
+            attempt = _Attempt(assignment, output)
         except (ValueError, KeyError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
-        ahead_s = assignment.started_ms / 1000 - asyncio.get_running_loop().time()
         async with self._slots:
-            # The last attempt uses a new connection, because the server may already have closed a pooled one.
-            session = self._session(reuse=not assignment.is_last_attempt)
-            return await self._attempt(session, call, assignment.timeout_s, ahead_s, output)
+            try:
+                async with asyncio.timeout(assignment.timeout_s) as limit:
+                    await attempt.send(self._client)
+                    while attempt.is_redirected():
+                        attempt.follow_redirect(self._rules)
+                        await attempt.send(self._client)
+            # An unexpected library error must fail the attempt, not the node.
+            except Exception as error:
+                return attempt.timed_out() if limit.expired() else attempt.interrupted(error)
+        return attempt.completed()
 
     async def close(self) -> None:
-        for session in self._sessions.values():
-            await session.close()
+        await self._client.close()
 
-    async def _attempt(
-        self, session: aiohttp.ClientSession, call: HttpCall, timeout_s: float, ahead_s: float, output: OutputSink
-    ) -> Outcome:
-        progress = _Progress()
-        try:
-            async with asyncio.timeout(timeout_s) as limit:
-                await self._exchange(session, call, ahead_s, progress, output)
-        # An unexpected library error must fail the attempt, not the node.
-        except Exception as error:
-            if limit.expired():
-                part = "no response" if progress.status is None else "the response was not complete"
-                return progress.outcome(OutcomeKind.TIMED_OUT, f"{part} within {timeout_s:g} s")
-            if progress.is_accepted:
-                return progress.outcome(OutcomeKind.ACCEPTED, None)
-            return progress.outcome(OutcomeKind.FAILED, describe_error(error))
-        return progress.outcome(progress.complete_kind(), progress.failure)
 
-    async def _exchange(
-        self, session: aiohttp.ClientSession, call: HttpCall, ahead_s: float, progress: _Progress, output: OutputSink
-    ) -> None:
-        """Send the request and follow redirects. `ahead_s` is the wall clock's offset from the event loop's clock."""
-        for _ in range(1 + REDIRECTS_MAX):
-            async with self._request(session, call, ahead_s) as response:
-                progress.status = response.status
-                if not _should_follow(call, response):
-                    await self._read_response(call, response, progress, output)
-                    return
-                call = redirected(
-                    call, response.status, response.headers, allow_link_local=self._rules.allow_link_local
-                )
-        raise RedirectRejected(f"redirected more than {REDIRECTS_MAX} times")
+class _Attempt:
+    """The current request of an attempt, and the part of its response that has arrived."""
 
-    def _request(
-        self, session: aiohttp.ClientSession, call: HttpCall, ahead_s: float
-    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
-        return session.request(
-            call.method,
-            call.url,
-            data=call.body,
-            headers=call.headers_at(asyncio.get_running_loop().time() + ahead_s),
-            ssl=call.verify_tls,
-            allow_redirects=False,
-            middlewares=(_send_once,),
+    __slots__ = ("_ahead_s", "_assignment", "_call", "_output", "_prepared", "_redirects", "_response", "_status")
+
+    def __init__(self, assignment: Assignment, output: OutputSink) -> None:
+        """Raises ValueError or KeyError if the target is invalid."""
+        self._assignment = assignment
+        self._output = output
+        self._call: HttpCall | None = None
+        prepared = assignment.prepared
+        self._prepared = prepared if isinstance(prepared, PreparedCall) else self._full_call().prepare()
+        self._ahead_s = assignment.started_ms / 1000 - asyncio.get_running_loop().time()
+        """The wall clock's offset from the event loop's clock."""
+        self._redirects = 0
+        self._status: int | None = None
+        """The status of the last redirect."""
+        self._response: Response
+
+    def _full_call(self) -> HttpCall:
+        if self._call is None:
+            self._call = build_call(self._assignment.target, self._assignment.args)
+        return self._call
+
+    async def send(self, client: HttpClient) -> None:
+        prepared, assignment = self._prepared, self._assignment
+        skips_body = partial(_is_followed, prepared) if prepared.follow_redirects else None
+        self._response = Response(self._output, skips_body)
+        # The last attempt uses a new connection, because the server may already have closed a pooled one.
+        reuse = not assignment.is_last_attempt
+        request = prepared.encode(assignment, asyncio.get_running_loop().time() + self._ahead_s, keep_alive=reuse)
+        await client.send(prepared.endpoint, request, self._response, reuse=reuse)
+
+    def is_redirected(self) -> bool:
+        return self._prepared.follow_redirects and _is_followed(self._prepared, self._response)
+
+    def follow_redirect(self, rules: EgressRules) -> None:
+        """Replace the request with the one that the response redirects to. Raises RedirectRejected."""
+        response, self._response = self._response, Response(None)
+        self._status = response.status
+        self._call = redirected(
+            self._full_call(), response.status, response.headers, allow_link_local=rules.allow_link_local
         )
+        self._prepared = self._call.prepare()
+        self._redirects += 1
+        if self._redirects > REDIRECTS_MAX:
+            raise RedirectRejected(f"redirected more than {REDIRECTS_MAX} times")
 
-    async def _read_response(
-        self, call: HttpCall, response: aiohttp.ClientResponse, progress: _Progress, output: OutputSink
-    ) -> None:
-        progress.failure = None if response.status in call.success else describe_status(response)
-        progress.is_accepted = progress.failure is None and is_accepted(response.status, response.headers)
-        progress.retry_after_s = retry_after_s(response.status, response.headers)
-        await _copy_body(response, output)
+    def completed(self) -> Outcome:
+        status = self._response.status
+        if status not in self._prepared.success:
+            return self._outcome(OutcomeKind.FAILED, describe_status(self._response, lambda: self._full_call().url))
+        return self._outcome(OutcomeKind.ACCEPTED, None) if self._is_accepted() else _succeeded(status)
 
-    def _session(self, *, reuse: bool) -> aiohttp.ClientSession:
-        if reuse not in self._sessions:
-            pooling = {"keepalive_timeout": KEEPALIVE_S} if reuse else {"force_close": True}
-            self._sessions[reuse] = open_session(
-                self._rules, self._resolver, limit=CONNECTIONS_MAX, ttl_dns_cache=RESOLVE_CACHE_S, **pooling
-            )
-        return self._sessions[reuse]
+    def interrupted(self, error: Exception) -> Outcome:
+        if self._is_accepted():  # losing the rest of the body must not cause a retry
+            return self._outcome(OutcomeKind.ACCEPTED, None)
+        return self._outcome(OutcomeKind.FAILED, describe_error(error))
+
+    def timed_out(self) -> Outcome:
+        part = "the response was not complete" if self._response.status or self._status else "no response"
+        return self._outcome(OutcomeKind.TIMED_OUT, f"{part} within {self._assignment.timeout_s:g} s")
+
+    def _is_accepted(self) -> bool:
+        response = self._response
+        return response.status == ACCEPTED and ACCEPTED in self._prepared.success and is_accepted(response.headers)
+
+    def _outcome(self, kind: OutcomeKind, detail: str | None) -> Outcome:
+        status = self._response.status
+        wait_s = retry_after_s(status, self._response.headers)
+        return Outcome(kind=kind, status=status or self._status, detail=detail, retry_after_s=wait_s)
 
 
-def _should_follow(call: HttpCall, response: aiohttp.ClientResponse) -> bool:
-    if not call.follow_redirects or response.status in call.success:
-        return False
-    return response.status in STATUSES and "Location" in response.headers
+def _is_followed(call: PreparedCall, response: Response) -> bool:
+    return response.status in STATUSES and response.status not in call.success and "Location" in response.headers
 
 
-async def _copy_body(response: aiohttp.ClientResponse, output: OutputSink) -> None:
-    """Copy the response body to `output`, up to RESPONSE_BYTES_MAX."""
-    received = 0
-    async for chunk in response.content.iter_any():
-        received += len(chunk)
-        await write_paced(chunk, output.write)
-        if received > RESPONSE_BYTES_MAX:
-            response.close()
-            return
+@cache
+def _succeeded(status: int) -> Outcome:
+    return Outcome(kind=OutcomeKind.SUCCEEDED, status=status)

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+import msgspec
 from multidict import CIMultiDict
 from yarl import URL
 
@@ -17,7 +18,7 @@ from executor.base.interface import Assignment
 from executor.base.secret_refs import BODY_IS_SECRET
 from executor.http.signing import signature_headers, signing_key
 from executor.http.success_codes import parse_success_codes
-from executor.http.urls import parse_url, split_credentials
+from executor.http.urls import Endpoint, endpoint_of, parse_url, split_credentials
 
 METHODS = ("GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE")
 METHODS_WITHOUT_BODY = frozenset({"GET", "HEAD", "OPTIONS", "DELETE"})
@@ -30,10 +31,9 @@ FRAMING_HEADERS = frozenset(
 """Jobs may not set these, because a wrong value allows request smuggling."""
 DEFAULT_HEADERS = {"User-Agent": "Horae", "Accept": "*/*", "Accept-Encoding": "identity"}
 """Compression is disabled so that the run log is readable and a small response cannot expand into a huge one."""
-PRIVATE_HEADERS = frozenset(
-    {"authorization", "cookie", "proxy-authorization", "horae-callback-url", "horae-completion-token"}
-)
+PRIVATE_HEADERS = frozenset({"authorization", "cookie", "proxy-authorization"})
 """Headers that are dropped on a redirect to another host, along with the job's own headers."""
+CLOSE = "Connection: close\r\n"
 ACCEPTED = 202
 COMPLETION_HEADER = "Horae-Completion"
 COMPLETES_LATER = "async"
@@ -43,9 +43,53 @@ _TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
+class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The part of a request that all runs of a job share, encoded. It is small, because a node caches one per job."""
+
+    endpoint: Endpoint
+    head: bytes
+    """The request line and the job's headers."""
+    body: bytes
+    traceparent: str | None
+    """The job's own header, which an attempt's trace replaces."""
+    success: frozenset[int]
+    follow_redirects: bool
+    signing_key: bytes | None
+    is_other_host: bool
+
+    def __repr__(self) -> str:
+        return f"<PreparedCall to {self.endpoint.host}>"  # the other fields may hold secrets
+
+    def encode(self, assignment: Assignment, unix_s: float, *, keep_alive: bool) -> bytes:
+        """Return the request of an attempt, signed with the given Unix time in seconds if the job has a secret."""
+        lines = (
+            f"Horae-Run-Id: {assignment.run_id}\r\n"
+            f"Horae-Job-Id: {assignment.job_id}\r\n"
+            f"Horae-Attempt: {assignment.attempt}\r\n"
+            f"Horae-Due-At: {assignment.due_at}\r\n"
+            f"Horae-Fence-Token: {assignment.fence_token}\r\n"
+            f"Idempotency-Key: {assignment.run_id}\r\n"
+        )
+        if traceparent := assignment.traceparent or self.traceparent:
+            lines += f"traceparent: {traceparent}\r\n"
+        if assignment.callback_url is not None and not self.is_other_host:
+            lines += f"Horae-Callback-Url: {assignment.callback_url}\r\n"
+        if assignment.completion_token is not None and not self.is_other_host:
+            lines += f"Horae-Completion-Token: {assignment.completion_token}\r\n"
+        if self.signing_key is not None:
+            lines += _header_lines(
+                signature_headers(
+                    self.signing_key, message_id=assignment.run_id, timestamp_s=int(unix_s), body=self.body
+                )
+            )
+        if not keep_alive:
+            lines += CLOSE
+        return b"".join((self.head, lines.encode(), b"\r\n", self.body))
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class HttpCall:
-    """A request that is ready to send, and the rules for evaluating its response."""
+    """A job's request without the headers of an attempt, and the rules for evaluating its response."""
 
     method: str
     url: URL = field(repr=False)
@@ -60,43 +104,66 @@ class HttpCall:
     verify_tls: bool
     follow_redirects: bool
     signing_key: bytes | None = field(repr=False)
-    run_id: str
+    is_other_host: bool = False
+    """True after a redirect to another host, which must not get the callback URL or the completion token."""
 
-    def headers_at(self, unix_s: float) -> CIMultiDict[str]:
-        """Return the headers, signed with the given Unix time in seconds if the job has a signing secret."""
-        if self.signing_key is None:
-            return self.headers
-        signature = signature_headers(
-            self.signing_key, message_id=self.run_id, timestamp_s=int(unix_s), body=self.body or b""
-        )
+    def prepare(self) -> PreparedCall:
         headers = self.headers.copy()
-        headers.update(signature)
-        return headers
+        traceparent = headers.pop("traceparent", None)
+        return PreparedCall(
+            endpoint=endpoint_of(self.url, self.verify_tls),
+            head=encode_head(self.method, self.url, headers, self.body),
+            body=self.body or b"",
+            traceparent=traceparent,
+            success=self.success,
+            follow_redirects=self.follow_redirects,
+            signing_key=self.signing_key,
+            is_other_host=self.is_other_host,
+        )
 
 
-def build_call(assignment: Assignment) -> HttpCall:
-    """Build the attempt's request. Raises ValueError or KeyError if the target is invalid."""
-    target = assignment.target
+def build_call(target: Mapping[str, Any], args: bytes) -> HttpCall:
+    """Build the request for a target and a run's args. Raises ValueError or KeyError if the target is invalid."""
     method = str(target.get("method", "POST")).upper()
-    body, content_type = _body(method, target.get("body"), assignment.args)
+    if method not in METHODS:
+        raise ValueError(f"its method must be one of {', '.join(METHODS)}")
+    body, content_type = _body(method, target.get("body"), args)
     own: Mapping[str, str] = target.get("headers") or {}
     url, authorization = _url(target["url"], own)
     secret = target.get("signing_secret")
-    headers = _headers(assignment, own, content_type)
+    headers = _headers(own, content_type)
     headers.update(authorization)
     return HttpCall(
         method=method,
         url=url,
         headers=headers,
-        private=(frozenset(map(str.lower, own)) | PRIVATE_HEADERS) - {"content-type"},
+        private=(frozenset(map(str.lower, own)) | PRIVATE_HEADERS) - {"content-type"} if own else PRIVATE_HEADERS,
         body=body,
         is_body_secret=bool(target.get(BODY_IS_SECRET, False)),
         success=parse_success_codes(target.get("success_codes", "2xx")),
         verify_tls=bool(target.get("verify_tls", True)),
         follow_redirects=bool(target.get("follow_redirects", False)),
         signing_key=None if secret is None else _signing_key(secret),
-        run_id=assignment.run_id,
     )
+
+
+def build_webhook(url: str, body: bytes, own: Mapping[str, str]) -> tuple[URL, bytes]:
+    """Return the URL and the encoded request of a notification. Raises InvalidUrl, or ValueError for a bad header."""
+    address, authorization = split_credentials(parse_url(url))
+    headers = _headers(own, None)
+    headers.update(authorization)
+    return address, encode_head("POST", address, headers, body) + f"{CLOSE}\r\n".encode() + body
+
+
+def encode_head(method: str, url: URL, headers: CIMultiDict[str], body: bytes | None) -> bytes:
+    """Encode the request line, Host, Content-Length and `headers`, which must have passed `header_error`."""
+    host = "" if "Host" in headers else f"Host: {url.host_port_subcomponent}\r\n"
+    length = "" if body is None else f"Content-Length: {len(body)}\r\n"
+    return f"{method} {url.raw_path_qs} HTTP/1.1\r\n{host}{_header_lines(headers)}{length}".encode()
+
+
+def _header_lines(headers: Mapping[str, str]) -> str:
+    return "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
 
 
 def _signing_key(secret: str) -> bytes:
@@ -118,9 +185,9 @@ def _url(text: str, own: Mapping[str, str]) -> tuple[URL, dict[str, str]]:
     return url, authorization
 
 
-def is_accepted(status: int, headers: Mapping[str, str]) -> bool:
-    """Return True if the target will complete the attempt asynchronously. A plain 202 is an ordinary success."""
-    return status == ACCEPTED and headers.get(COMPLETION_HEADER, "").strip().lower() == COMPLETES_LATER
+def is_accepted(headers: Mapping[str, str]) -> bool:
+    """Return True if the headers of a 202 announce asynchronous completion. A plain 202 is an ordinary success."""
+    return headers.get(COMPLETION_HEADER, "").lower() == COMPLETES_LATER
 
 
 def header_error(name: str, value: str) -> str | None:
@@ -144,7 +211,7 @@ def _body(method: str, body: str | None, args: bytes) -> tuple[bytes | None, str
     return args, "application/json"
 
 
-def _headers(assignment: Assignment, own: Mapping[str, Any], content_type: str | None) -> CIMultiDict[str]:
+def _headers(own: Mapping[str, Any], content_type: str | None) -> CIMultiDict[str]:
     headers = CIMultiDict(DEFAULT_HEADERS)
     if content_type is not None:
         headers["Content-Type"] = content_type
@@ -153,16 +220,4 @@ def _headers(assignment: Assignment, own: Mapping[str, Any], content_type: str |
         if problem is not None:
             raise ValueError(f"header {name!r} {problem}")
         headers[name] = value
-    headers["Horae-Run-Id"] = assignment.run_id
-    headers["Horae-Job-Id"] = assignment.job_id
-    headers["Horae-Attempt"] = str(assignment.attempt)
-    headers["Horae-Due-At"] = assignment.due_at
-    headers["Horae-Fence-Token"] = str(assignment.fence_token)
-    headers["Idempotency-Key"] = assignment.run_id
-    if assignment.traceparent is not None:
-        headers["traceparent"] = assignment.traceparent
-    if assignment.callback_url is not None:
-        headers["Horae-Callback-Url"] = assignment.callback_url
-    if assignment.completion_token is not None:
-        headers["Horae-Completion-Token"] = assignment.completion_token
     return headers

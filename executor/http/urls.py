@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
+from typing import NamedTuple
 from urllib.parse import urljoin
 
 from aiohttp import BasicAuth
@@ -16,6 +18,25 @@ _AUTHORITY = re.compile(
 """Brackets only around an IPv6 address, and no backslash: URL libraries disagree about anything else."""
 _HOST = re.compile(r"(?=.{1,254}\Z)([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 """The syntax of a host name in ASCII."""
+_SPACE_OR_CONTROL = re.compile(r"[\x00-\x20\x7f]")
+ENDPOINTS_SHARED_MAX = 1024
+
+
+class Endpoint(NamedTuple):
+    """The server of a request. Only requests to the same endpoint can share a connection."""
+
+    host: str
+    port: int
+    is_tls: bool
+    verify_tls: bool
+
+
+_shared_endpoint = lru_cache(maxsize=ENDPOINTS_SHARED_MAX)(Endpoint)
+
+
+def endpoint_of(url: URL, verify_tls: bool = True) -> Endpoint:
+    """Return the endpoint of a URL from `parse_url`."""
+    return _shared_endpoint(url.raw_host, url.port, url.scheme == "https", verify_tls)
 
 
 class InvalidUrl(ValueError):
@@ -24,7 +45,7 @@ class InvalidUrl(ValueError):
 
 def parse_url(text: str) -> URL:
     """Parse and fully validate an absolute http or https URL, so that using it cannot raise. Raises InvalidUrl."""
-    if re.search(r"[\x00-\x20\x7f]", text):
+    if _SPACE_OR_CONTROL.search(text):
         raise InvalidUrl("has a space or control character; percent-encode it")
     if not text.lower().startswith(("http://", "https://")):
         raise InvalidUrl("must start with http:// or https://")

@@ -2,11 +2,11 @@
 
 from math import inf
 
-import aiohttp
 import pytest
 
 from executor.base.text import DETAIL_CHARS_MAX, one_line
 from executor.http.errors import describe_error, retry_after_s
+from executor.http.urls import InvalidUrl
 
 DATE = "Mon, 30 Nov 2026 01:00:00 GMT"
 
@@ -47,7 +47,7 @@ def test_a_detail_is_one_bounded_printable_line() -> None:
 @pytest.mark.parametrize(
     ("error", "detail"),
     [
-        (aiohttp.ConnectionTimeoutError("http://x/?token=s3cret"), "cannot connect: the connection timed out"),
+        (InvalidUrl("http://x/?token=s3cret"), "the target's url is not valid"),
         (RuntimeError("http://x/?token=s3cret"), "the request failed: RuntimeError"),
     ],
 )

@@ -7,13 +7,12 @@ from unittest.mock import Mock, patch
 
 import pytest
 from aiohttp import web
-from aiohttp.client_proto import ResponseHandler
 
 from executor import WebhookSender
 from executor.base import pacing
 from executor.base.interface import OutcomeKind
+from executor.http.connection import HEAD_BYTES_MAX, Connection
 from executor.http.executor import HttpExecutor
-from executor.http.session import HEAD_BYTES_MAX
 from tests.support.executor.floods import FLOODS, flood
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.servers import assignment, outcome_of, run, self_signed, serving_raw
@@ -21,19 +20,19 @@ from tests.support.executor.servers import assignment, outcome_of, run, self_sig
 
 @pytest.fixture
 def parsed(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The size of each piece that reaches aiohttp's parser."""
+    """The size of each piece that reaches the parser."""
     sizes: list[int] = []
-    parse = ResponseHandler.data_received
+    parse = Connection._parse
 
-    def counting(protocol: ResponseHandler, data: bytes) -> None:
+    def counting(protocol: Connection, data: bytes) -> None:
         sizes.append(len(data))
         parse(protocol, data)
 
-    monkeypatch.setattr(ResponseHandler, "data_received", counting)
+    monkeypatch.setattr(Connection, "_parse", counting)
     return sizes
 
 
-@pytest.mark.parametrize("name", sorted(FLOODS.keys() - {"tiny chunks", "chunk extension"}))
+@pytest.mark.parametrize("name", sorted(FLOODS.keys() - {"tiny chunks"}))
 async def test_a_flooding_target_is_disconnected(http: HttpExecutor, parsed: list[int], name: str) -> None:
     async with serving_raw(flood(name)) as url:
         outcome = await run(http, assignment(url))

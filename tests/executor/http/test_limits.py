@@ -48,7 +48,7 @@ async def test_response_body_is_streamed(http: HttpExecutor) -> None:
 
 
 async def test_endless_response_is_truncated(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(executor.http.executor, "RESPONSE_BYTES_MAX", 4 * PIECE_BYTES)
+    monkeypatch.setattr("executor.http.connection.RESPONSE_BYTES_MAX", 4 * PIECE_BYTES)
     broken = asyncio.Event()
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -217,7 +217,7 @@ async def test_invalid_target_fails_without_raising(http: HttpExecutor, target: 
 
 
 async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.http.executor.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
     peers = []
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -235,7 +235,7 @@ async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: p
 async def test_a_last_attempt_never_gets_a_stale_connection(
     http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, is_last: bool, kind: OutcomeKind
 ) -> None:
-    monkeypatch.setattr("executor.http.executor.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
 
     async def close_when_reused(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")

@@ -229,7 +229,7 @@ async def test_redirect_to_an_unreachable_host_fails(http: HttpExecutor, here: S
 
 
 def call(url: str) -> HttpCall:
-    return build_call(assignment(url, follow_redirects=True))
+    return build_call({"url": url, "follow_redirects": True}, b"null")
 
 
 def test_redirect_from_https_to_http_is_rejected() -> None:

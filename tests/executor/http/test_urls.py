@@ -12,7 +12,6 @@ from executor.http.redirects import RedirectRejected, redirected
 from executor.http.request import build_call
 from executor.http.urls import parse_url, plain_url
 from statemachine.model.targets import HttpTarget
-from tests.support.executor.servers import assignment
 
 NOISE = st.lists(
     st.sampled_from([*"[]@:/\\?#%.a1ü\u2100\uff20\uff3b\u00ad\u00a8", "%3A", "%ff", "xn--", "::1", "${secret:a}"]),
@@ -42,7 +41,7 @@ def test_valid_url_is_usable_everywhere(url: str, secret: str, location: str) ->
     target = {"type": "http", "url": url}
     if check_target(target):
         return
-    call = build_call(assignment(expand(target, lambda name: secret)["url"]))
+    call = build_call(expand(target, lambda name: secret), b"null")
     grouped_by = HttpTarget(url=url).destination().replace("host ", f"{call.url.scheme}://")
     for other in map(parse_url, (url, plain_url(call.url), grouped_by)):
         assert (other.raw_host, other.port) == (call.url.raw_host, call.url.port)

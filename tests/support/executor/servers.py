@@ -2,12 +2,12 @@
 
 import asyncio
 import contextlib
+import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 from aiohttp import web
-from aiohttp.abc import AbstractResolver, ResolveResult
 
 from executor.base.interface import Assignment, Outcome, OutputSink
 from executor.http.executor import HttpExecutor
@@ -97,21 +97,17 @@ async def outcome_of(
         return await run(http, assignment(url, **fields), output)
 
 
-class FakeResolver(AbstractResolver):
+class FakeResolver:
     """Resolves every name to `address`, or fails with it if it is an error."""
 
     def __init__(self, address: str | OSError) -> None:
         self.address = address
 
-    async def resolve(self, host: str, port: int = 0, family: Any = 0) -> list[ResolveResult]:
+    async def __call__(self, host: str, port: int) -> list[Any]:
         if isinstance(self.address, OSError):
             raise self.address
-        ip6 = ":" in self.address
-        family = 10 if ip6 else 2
-        return [ResolveResult(hostname=host, host=self.address, port=port, family=family, proto=0, flags=4)]
-
-    async def close(self) -> None:
-        """Nothing to close."""
+        family = socket.AF_INET6 if ":" in self.address else socket.AF_INET
+        return [(family, socket.SOCK_STREAM, 0, "", (self.address, port))]
 
 
 def self_signed() -> ssl.SSLContext:

@@ -1,0 +1,165 @@
+"""The HTTP client for untrusted servers, used for targets and webhooks: opens connections and reuses them.
+
+It never resends a request, keeps no cookies, ignores proxy settings and never decompresses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from functools import cache
+
+from aiohappyeyeballs import start_connection
+
+from executor.base.pacing import CURRENT_TEAM
+from executor.http.connection import Connection, RequestFailed, Response
+from executor.http.egress import AddressBlocked, EgressRules
+from executor.http.resolver import AddressCache, Resolver, system_resolver
+from executor.http.urls import Endpoint
+
+CONNECT_TIMEOUT_S = 10.0
+"""Time to connect and complete the TLS handshake, unless the request's own timeout expires first."""
+NEXT_ADDRESS_AFTER_S = 0.25
+"""Time after which the next address of a host is tried in parallel (Happy Eyeballs, RFC 8305)."""
+KEEPALIVE_S = 0.25
+"""Time to keep an idle connection. It is well below any server's idle timeout, because an attempt fails if the server
+closes a connection just as it is reused.
+"""
+
+
+class HttpClient:
+    """A client with at most `connections_max` connections, provided that the caller sends no more requests at a time.
+
+    It can be created outside an event loop, but must be used in only one.
+    """
+
+    def __init__(self, rules: EgressRules, resolver: Resolver | None, connections_max: int) -> None:
+        self._rules = rules
+        self._addresses = AddressCache(resolver or system_resolver)
+        self._connections_max = connections_max
+        self._tls = {verify: _tls_context(verify) for verify in (True, False)}
+        self._idle: dict[tuple[str, Endpoint], list[Connection]] = {}
+        """Idle connections by team and endpoint, oldest first. Another team's may be left broken or authenticated."""
+        self._count = 0
+        """Connections that are idle, in use or being opened."""
+        self._expiry: asyncio.TimerHandle | None = None
+
+    async def send(self, endpoint: Endpoint, request: bytes, response: Response, *, reuse: bool) -> None:
+        """Send a request once and fill in `response`. Raises RequestFailed. Cancelling closes the connection.
+
+        Without `reuse`, the request gets a connection of its own.
+        """
+        loop, key = asyncio.get_running_loop(), (CURRENT_TEAM.get(), endpoint)
+        connection = self._take_idle(key, loop.time()) if reuse else None
+        if connection is None:
+            connection = await self._open(endpoint)
+        try:
+            await connection.send(request, response)
+        except BaseException:
+            self._discard(connection)
+            raise
+        if not (reuse and connection.is_open):
+            self._discard(connection)
+            return
+        connection.idle_since_s = loop.time()
+        self._idle.setdefault(key, []).append(connection)
+        if self._expiry is None:
+            self._expiry = loop.call_later(KEEPALIVE_S, self._expire)
+
+    async def close(self) -> None:
+        """Close the idle connections. The caller cancels running requests first."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+            self._expiry = None
+        while self._idle:
+            self._discard_oldest(next(iter(self._idle)))
+        self._addresses.close()
+        await asyncio.sleep(0)  # transports release their sockets in the next iteration
+
+    def _take_idle(self, key: tuple[str, Endpoint], now_s: float) -> Connection | None:
+        idle = self._idle.get(key)
+        while idle:
+            connection = idle.pop()
+            if not idle:
+                del self._idle[key]
+            if connection.is_open and now_s - connection.idle_since_s < KEEPALIVE_S:
+                return connection
+            self._discard(connection)
+        return None
+
+    def _expire(self) -> None:
+        loop = asyncio.get_running_loop()
+        for key, idle in list(self._idle.items()):
+            while idle and loop.time() - idle[0].idle_since_s >= KEEPALIVE_S:
+                self._discard_oldest(key)
+        self._expiry = loop.call_later(KEEPALIVE_S, self._expire) if self._idle else None
+
+    def _discard_oldest(self, key: tuple[str, Endpoint]) -> None:
+        self._discard(self._idle[key].pop(0))
+        if not self._idle[key]:
+            del self._idle[key]
+
+    def _discard(self, connection: Connection) -> None:
+        self._count -= 1
+        connection.close()
+
+    async def _open(self, endpoint: Endpoint) -> Connection:
+        if self._count >= self._connections_max and self._idle:
+            self._discard_oldest(next(iter(self._idle)))
+        self._count += 1
+        try:
+            return await self._connect(endpoint)
+        except BaseException:
+            self._count -= 1
+            raise
+
+    async def _connect(self, endpoint: Endpoint) -> Connection:
+        try:
+            addresses = await self._addresses.resolve(endpoint.host, endpoint.port)
+        except OSError as error:
+            raise RequestFailed(f"cannot resolve {endpoint.host}: {_os_reason(error)}") from None
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                connected = await start_connection(
+                    addresses, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S, socket_factory=self._rules.guarded_socket
+                )
+                return await self._start_transport(connected, endpoint)
+        except OSError as error:
+            raise RequestFailed(_describe_connect_error(f"{endpoint.host}:{endpoint.port}", error)) from None
+
+    async def _start_transport(self, connected: socket.socket, endpoint: Endpoint) -> Connection:
+        tls, name = (self._tls[endpoint.verify_tls], endpoint.host.rstrip(".")) if endpoint.is_tls else (None, None)
+        loop = asyncio.get_running_loop()
+        return (await loop.create_connection(Connection, sock=connected, ssl=tls, server_hostname=name))[1]
+
+
+@cache
+def _tls_context(verify: bool) -> ssl.SSLContext:
+    """Return the shared TLS settings. The first call blocks while it loads the system's certificates."""
+    context = ssl.create_default_context() if verify else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if not verify:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["http/1.1"])
+    return context
+
+
+def _describe_connect_error(where: str, error: OSError) -> str:
+    match error:
+        case ssl.SSLCertVerificationError():
+            return f"the TLS certificate of {where} is not trusted: {error.verify_message}"
+        case ssl.SSLError():
+            return f"the TLS handshake with {where} failed: {error.reason or error}"
+        case TimeoutError():
+            return "cannot connect: the connection timed out"
+        case _:
+            return f"cannot connect to {where}: {_os_reason(error)}"
+
+
+def _os_reason(error: OSError) -> str:
+    if isinstance(error, AddressBlocked):
+        return str(error)
+    if error.errno is not None and error.errno > 0:  # DNS errors have negative numbers and their own text
+        return os.strerror(error.errno)
+    return error.strerror or str(error) or "the connection was closed"

@@ -1,0 +1,272 @@
+"""One HTTP/1.1 connection to an untrusted server. llhttp parses the response, within size limits and a CPU budget."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from typing import cast
+
+from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
+from multidict import CIMultiDict
+
+from executor.base.interface import OutputSink
+from executor.base.masking import is_expensive
+from executor.base.pacing import CURRENT_TEAM, PacedStream
+
+HEAD_BYTES_MAX = 128 * 1024
+"""Size limit for a response's headers plus any 1xx responses: enough for a 102 every 20 s for a day. It also limits
+the trailers, and the framing between two chunks.
+"""
+RESPONSE_BYTES_MAX = 64 * 1024 * 1024
+"""The connection is closed after this many body bytes. The limit is far above what the run log keeps, so that a target
+that streams its progress is not interrupted.
+"""
+UNPACED_BYTES_MAX = 2048
+"""Bytes of each response that are parsed outside the CPU budget, which would otherwise limit the rate of attempts."""
+UNPACED_READ_BYTES_MIN = 512
+"""Each read counts as at least this many bytes, so that single bytes cannot cause thousands of unpaced reads."""
+SWITCHING_PROTOCOLS = 101
+
+
+class RequestFailed(Exception):
+    """A request got no complete response. The message is one line for the job's owner and contains no secret."""
+
+
+class Response:
+    """A response, filled in as it arrives. The body goes to `output`.
+
+    If `skips_body` returns True for the status and headers, the body is not read and the connection is closed.
+    """
+
+    __slots__ = ("output", "raw_headers", "raw_reason", "skips_body", "status")
+
+    def __init__(self, output: OutputSink | None, skips_body: Callable[[Response], bool] | None = None) -> None:
+        self.output = output
+        self.skips_body = skips_body
+        self.status = 0
+        """0 until the headers of the final response have arrived."""
+        self.raw_reason = b""
+        self.raw_headers: Sequence[tuple[bytes, bytes]] = ()
+
+    @property
+    def reason(self) -> str:
+        return _text(self.raw_reason)
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        """The headers, with case-insensitive names. They are decoded on each use, because most are never read."""
+        return CIMultiDict((_text(name), _text(value).strip()) for name, value in self.raw_headers)
+
+    def ends_with_connection(self) -> bool:
+        """Return True if the body has no framing, so that closing the connection completes it (RFC 9112, 6.3)."""
+        encodings = [value for name, value in self.raw_headers if name.lower() == b"transfer-encoding"]
+        if encodings:
+            return encodings[-1].rpartition(b",")[2].strip().lower() != b"chunked"
+        return "Content-Length" not in self.headers
+
+
+class _StopParsing(Exception):
+    """Raised by a parser callback to ignore the remaining bytes. The connection is then closed."""
+
+
+class Connection(asyncio.Protocol):
+    """A connection that carries one request at a time. Anything unexpected closes it, so it is never out of step."""
+
+    def __init__(self) -> None:
+        self.is_open = False
+        self.idle_since_s = 0.0
+        self._transport: asyncio.Transport
+        self._parser = self._new_parser()
+        self._stream = PacedStream(self._parse, self._on_drained)
+        self._is_paused = False
+        self._is_lost = False
+        self._done: asyncio.Future[None] | None = None
+        """The result of the current request, or None while the connection is idle."""
+        self._response: Response
+        self._is_head_request = False
+        self._is_complete = False
+        self._keeps_alive = False
+        self._reason = b""
+        self._headers: list[tuple[bytes, bytes]] = []
+        self._chunks: list[bytes] = []
+        self._unpaced_bytes = 0
+        self._framing_bytes = 0
+        self._body_bytes = 0
+        self._early: bytes | None = b""
+        """Bytes that arrived before the first request, as from a canned response. None after that request."""
+
+    def send(self, request: bytes, response: Response) -> asyncio.Future[None]:
+        """Send a request. The future completes with `response`, or raises RequestFailed. Close if it is cancelled."""
+        self._done = done = asyncio.get_running_loop().create_future()
+        self._response = response
+        self._is_head_request = request.startswith(b"HEAD ")
+        self._is_complete = self._keeps_alive = False
+        self._framing_bytes = self._body_bytes = 0
+        self._unpaced_bytes = 0 if is_expensive(response.output) else UNPACED_BYTES_MAX
+        self._stream.team = CURRENT_TEAM.get()
+        early, self._early = self._early, None
+        if not self.is_open:
+            self._on_closed()
+            return done
+        self._transport.write(request)
+        if early:
+            self._transport.resume_reading()
+            self.data_received(early)
+        return done
+
+    def close(self) -> None:
+        """Close immediately. A TLS shutdown would let the server hold the socket."""
+        self._done = None
+        self._stream.pending.clear()
+        if self.is_open:
+            self.is_open = False
+            self._transport.abort()
+
+    # Transport callbacks
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport, self.is_open = cast(asyncio.Transport, transport), True
+        if hasattr(transport, "set_read_buffer_limits"):
+            # A paused TLS transport reads ahead, and discards that data if the server closes. Make it pause the socket.
+            transport.set_read_buffer_limits(high=1, low=0)
+
+    def data_received(self, data: bytes) -> None:
+        if self._early is not None:
+            self._early += data
+            self._transport.pause_reading()
+            return
+        if self._done is None:
+            self.close()
+            return
+        self._unpaced_bytes -= max(len(data), UNPACED_READ_BYTES_MIN)
+        if self._unpaced_bytes >= 0:
+            self._parse(data)
+            return
+        self._stream.write(data)
+        if self._stream.pending and not self._is_paused:
+            self._is_paused = True
+            self._transport.pause_reading()
+
+    def eof_received(self) -> None:
+        self.is_open = False  # `connection_lost` follows in a later iteration of the event loop
+        self._transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_open, self._is_lost = False, True
+        if not self._stream.pending:  # otherwise the response may already be complete
+            self._on_closed()
+
+    def _on_drained(self) -> None:
+        if self._is_lost:
+            self._on_closed()
+        elif self._is_paused and self.is_open:
+            self._is_paused = False
+            self._transport.resume_reading()
+
+    def _on_closed(self) -> None:
+        if self._done is None:
+            return
+        if not self._response.status:
+            self._finish(RequestFailed("the connection was closed without a response"))
+        elif self._response.ends_with_connection():
+            self._finish()
+        else:
+            self._finish(RequestFailed("the response ended before it was complete"))
+
+    # Parsing
+
+    def _new_parser(self) -> HttpResponseParser:
+        parser = HttpResponseParser(self)
+        # Browsers accept these deviations. Each team has its own connections, so they cannot affect another team.
+        parser.set_dangerous_leniencies(
+            lenient_headers=True, lenient_optional_cr_before_lf=True, lenient_spaces_after_chunk_size=True
+        )
+        return parser
+
+    def _parse(self, data: bytes) -> None:
+        try:
+            self._feed(data)
+        except Exception as error:  # includes errors of the output, which must fail only this request
+            self._finish(error)
+
+    def _feed(self, data: bytes) -> None:
+        response, is_valid, had_status = self._response, True, self._response.status
+        try:
+            self._parser.feed_data(data)
+        except (HttpParserError, HttpParserUpgrade):
+            is_valid = self._keeps_alive = False
+        self._framing_bytes += len(data)
+        if self._chunks or (response.status and not had_status):
+            self._framing_bytes = 0
+        if self._chunks:
+            self._write_body()
+        if self._is_complete or self._body_bytes > RESPONSE_BYTES_MAX:
+            self._finish()
+        elif response.status and (not is_valid or self._framing_bytes > HEAD_BYTES_MAX):
+            raise RequestFailed("the response ended before it was complete")
+        elif not is_valid:
+            raise RequestFailed("the response is not valid HTTP")
+        elif self._framing_bytes > HEAD_BYTES_MAX:
+            raise RequestFailed(f"the response headers and 1xx responses exceed {HEAD_BYTES_MAX // 1024} KiB")
+
+    def _write_body(self) -> None:
+        body = b"".join(self._chunks)
+        self._chunks.clear()
+        self._body_bytes += len(body)
+        if self._response.output is not None:
+            self._response.output.write(body)
+
+    def _finish(self, error: Exception | None = None) -> None:
+        done, self._done = self._done, None
+        # Unparsed or unsent bytes would be taken for part of the next exchange.
+        is_in_step = self._keeps_alive and self.is_open and not self._stream.pending
+        if error is not None or not is_in_step or self._transport.get_write_buffer_size():
+            self.close()
+        elif self._is_head_request:
+            self._parser = self._new_parser()  # the old one still expects the body
+        if done is None or done.done():
+            return
+        if error is None:
+            done.set_result(None)
+        else:
+            done.set_exception(error)
+
+    # Parser callbacks
+
+    def on_message_begin(self) -> None:
+        if self._is_complete:
+            raise _StopParsing
+        self._reason, self._headers = b"", []
+
+    def on_status(self, reason: bytes) -> None:
+        self._reason += reason
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self._headers.append((name, value))
+
+    def on_headers_complete(self) -> None:
+        status, response = self._parser.get_status_code(), self._response
+        if status < 100:
+            raise _StopParsing
+        if status < 200 and status != SWITCHING_PROTOCOLS:
+            return
+        response.status, response.raw_reason, response.raw_headers = status, self._reason, self._headers
+        self._headers = []  # trailers must not count as headers
+        if status == SWITCHING_PROTOCOLS or (response.skips_body is not None and response.skips_body(response)):
+            self._is_complete = True
+            raise _StopParsing
+        if self._is_head_request:
+            self.on_message_complete()
+
+    def on_body(self, chunk: bytes) -> None:
+        if self._is_complete or not self._response.status:
+            raise _StopParsing
+        self._chunks.append(chunk)
+
+    def on_message_complete(self) -> None:
+        if self._response.status:
+            self._is_complete, self._keeps_alive = True, self._parser.should_keep_alive()
+
+
+def _text(data: bytes) -> str:
+    return data.decode("utf-8", "surrogateescape")
