@@ -22,6 +22,7 @@ from statemachine.model.records import (
     Session,
     Team,
 )
+from statemachine.model.workers import WorkerSession, WorkerTotals
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.repair import RepairScan
 
@@ -86,8 +87,16 @@ class CoordinatorView(Protocol):
     """State read by the coordinator."""
 
     def sessions(self) -> Sequence[Session]:
-        """Return the latest session of every node, live or not."""
+        """Return the latest session of every node that has a replica, live or not."""
         ...
+
+    def session(self, node: str) -> Session | None: ...
+
+    def workers(self, after: str = "") -> Iterator[WorkerSession]:
+        """Yield the latest session of each stateless worker whose id follows `after`, in order of id."""
+        ...
+
+    def worker_totals(self) -> WorkerTotals: ...
 
     def buckets(self) -> Sequence[BucketOwner]:
         """Return the bucket owners, indexed by bucket."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from statemachine.model.records import Alarm, BackupStatus, ClusterPause, KeyReport
 from statemachine.model.stats import DiskUsage
+from statemachine.model.workers import WorkerTotals
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -71,6 +72,7 @@ class ClusterView:
     cluster_version: int
     tzdata: str
     nodes: Sequence[NodeView]
+    workers: WorkerTotals = field(default_factory=WorkerTotals)
     pause: ClusterPause | None = None
     database: DiskUsage = field(default=DiskUsage(0, 0, 0))
     backups: BackupStatus = field(default_factory=BackupStatus)

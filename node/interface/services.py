@@ -43,6 +43,7 @@ from node.interface.secrets import SecretRequest, SecretView
 from node.interface.teams import TeamRequest, TeamView
 from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.records import AuditEntry, Calendar, Run, RunState, Token
+from statemachine.model.workers import WorkerSession
 
 
 class JobService(Protocol):
@@ -298,6 +299,9 @@ class ClusterService(Protocol):
 
     async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
         """Return the cluster and its nodes."""
+
+    async def workers(self, **page: Unpack[PageOptions]) -> Page[WorkerSession]:
+        """List the stateless workers by node id, including those that have stopped recently."""
 
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
         """Check a bounded number of jobs for those that no live node can run. Raise Malformed or Unavailable."""

@@ -7,19 +7,31 @@ node is watching, so a new or stalled leader first grants every session a full T
 
 The started attempts of an expired session stay with its node until this node has not seen a renewal for their lease.
 A stall does not restart that time, because the holder kills them by its own clock either way.
+
+Stateless workers are checked by the same rules, a slice of them in each step (workers.py).
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import islice
 
 from node.base.config import ClusterSettings
 from node.base.views import CoordinatorView
 from node.leader.rebalance import plan_moves
+from node.leader.workers import WorkerSweep
 from statemachine.model.clock import is_clock_skewed
+from statemachine.model.limits import WORKER_RENEWALS_MAX
 from statemachine.model.records import DISCONNECTED, Session
-from statemachine.protocol.commands import REAP_SLICE_MAX, AssignBuckets, ExpireLeases, ExpireSession, SuspectSession
+from statemachine.protocol.commands import (
+    REAP_SLICE_MAX,
+    AssignBuckets,
+    ExpireLeases,
+    ExpireSession,
+    ForgetWorkers,
+    SuspectSession,
+)
 
 ActionKey = tuple[str, str, int]
 """Identity of a proposal: (action, node, incarnation). At most one proposal per key is in flight."""
@@ -32,7 +44,14 @@ most of an idle leader's CPU time.
 LEASE_CHECK_EVERY_S = 2.0
 """Longest interval between reads of a disconnected node's claims."""
 
-LeaderCommand = ExpireSession | ExpireLeases | SuspectSession | AssignBuckets
+REVOKED_CLAIMS_MAX = 2_000
+"""Claims after which one step stops ending sessions of workers, so that a mass failure is handled in short applies."""
+ACTION_CLAIMS = 4
+"""The cost of an action itself, in claims."""
+FORGET_AFTER_S = 600.0
+"""Time after which a worker that is gone is forgotten. No command about its sessions can still be in flight."""
+
+LeaderCommand = ForgetWorkers | ExpireSession | ExpireLeases | SuspectSession | AssignBuckets
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -52,8 +71,8 @@ class Action:
 
 @dataclass(slots=True)
 class _LastRenewal:
-    incarnation: int
-    renewal: int
+    renewal: tuple[int, int, int]
+    """(opening time, incarnation, renewal number). The incarnations of a forgotten worker start again at 1."""
     seen_s: float
 
 
@@ -74,6 +93,7 @@ class Coordinator:
         self._balanced_among: Sequence[str] | None = None
         """The nodes among which the buckets were last found balanced, or None if buckets have moved since."""
         self._balanced_until_s = 0.0
+        self._sweep = WorkerSweep(self._forget)
 
     def step_down(self) -> None:
         """Discard all observations, which would be stale when this node becomes the leader again."""
@@ -100,11 +120,47 @@ class Coordinator:
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
         actions += self._expire_ended(now_ms, view)
+        actions += self._check_workers(now_s, now_ms, view)
         for session in sessions:
             if not session.live and now_s >= self._lease_check_s.get(session.node, now_s):
                 actions += self._expire_leases(now_s, now_ms, session, view)
         actions += self._assign(now_s, now_ms, live, view)
         return [action for action in actions if self._may_propose(action.key, now_s)]
+
+    def _check_workers(self, now_s: float, now_ms: int, view: CoordinatorView) -> list[Action]:
+        """Check the next workers. The step ends early once its actions, and those in flight, are enough work."""
+        actions: list[Action] = []
+        gone: dict[str, int] = {}
+        budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
+        for worker in self._sweep.next_slice(view):
+            _observe_renewals(self._first_seen, now_s, [worker])
+            found = []
+            if worker.live:
+                _observe_renewals(self._last_renewals, now_s, [worker])
+                silent_s = self.silent_s(now_s, worker.node)
+                if silent_s >= self._settings.session_ttl_s:
+                    found = [_expire(now_ms, worker.node, worker.incarnation, worker.renewal)]
+                # Later than a member: a worker may be moving to another member, and it has no buckets to give up.
+                elif silent_s >= self._settings.session_ttl_s / 2 and not worker.suspect:
+                    found = [_suspect(now_ms, worker)]
+            elif worker.teams:
+                if now_s >= self._lease_check_s.get(worker.node, now_s):
+                    found = self._expire_leases(now_s, now_ms, worker, view)
+            elif now_s - self._first_seen[worker.node].seen_s >= FORGET_AFTER_S:
+                gone[worker.node] = worker.renewed_ms
+            if found:
+                actions += found
+                budget -= ACTION_CLAIMS + worker.claims
+            if budget <= 0 or len(gone) == WORKER_RENEWALS_MAX:
+                break
+        if gone:
+            command = ForgetWorkers(now_ms=now_ms, nodes=tuple(gone), renewed_before_ms=max(gone.values()) + 1)
+            actions.append(Action(key=("forget", "", 0), command=command))
+        return actions
+
+    def _forget(self, node: str) -> None:
+        for by_node in (self._last_renewals, self._first_seen, self._lease_check_s):
+            by_node.pop(node, None)
 
     def _compare_clocks(self, now_s: float, live: Sequence[Session], clock_ms: int | None) -> None:
         skewed = [session.node for session in live if is_clock_skewed(session.wall_ms, clock_ms)]
@@ -135,11 +191,15 @@ class Coordinator:
 
     def _expire_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
         """Repeat the expiry of ended sessions that still hold claims, because each command requeues only some."""
-        renewals = {(session.node, session.incarnation): session.renewal for session in view.sessions()}
-        return [
-            _expire(now_ms, node, incarnation, renewals.get((node, incarnation), 0))
-            for node, incarnation in view.ended_sessions()
-        ]
+        actions, budget = [], REVOKED_CLAIMS_MAX
+        for node, incarnation in view.ended_sessions():
+            session = view.session(node)
+            renewal = session.renewal if session is not None and session.incarnation == incarnation else 0
+            actions.append(_expire(now_ms, node, incarnation, renewal))
+            budget -= ACTION_CLAIMS + sum(1 for _ in islice(view.claims_of(node, incarnation), REAP_SLICE_MAX))
+            if budget <= 0:
+                break
+        return actions
 
     def _expire_leases(self, now_s: float, now_ms: int, session: Session, view: CoordinatorView) -> list[Action]:
         """Revoke the claims of a node without a session whose attempt leases have run out."""
@@ -185,8 +245,9 @@ class Coordinator:
 def _observe_renewals(last: dict[str, _LastRenewal], now_s: float, sessions: Sequence[Session]) -> None:
     for session in sessions:
         seen = last.get(session.node)
-        if seen is None or (seen.incarnation, seen.renewal) != (session.incarnation, session.renewal):
-            last[session.node] = _LastRenewal(session.incarnation, session.renewal, now_s)
+        renewal = (session.opened_ms, session.incarnation, session.renewal)
+        if seen is None or seen.renewal != renewal:
+            last[session.node] = _LastRenewal(renewal, now_s)
 
 
 def _suspect(now_ms: int, session: Session) -> Action:

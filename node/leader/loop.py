@@ -13,6 +13,7 @@ from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
 from node.leader.coordinator import Action, ActionDone, Coordinator, LeaderCommand
 from node.leader.repair import Repairer, RepairFinished
+from node.leader.workers import UPGRADE_WAIT_S, outdated_workers
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
@@ -25,6 +26,7 @@ from statemachine.protocol.commands import (
     AssignBuckets,
     Command,
     ExpireLeases,
+    ForgetWorkers,
     RaiseVersion,
     Repair,
     RepairReply,
@@ -51,6 +53,7 @@ class LeaderLoop:
         self._finished_repairs: list[RepairFinished] = []
         self._term: int | None = None
         self._version_check_s = float("-inf")
+        self._raise_by_s: float | None = None
         self._done: list[ActionDone] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._wakeup = Wakeup()
@@ -92,17 +95,25 @@ class LeaderLoop:
             repair = self._repairer.step(now_s, now_ms, view, finished)
             if now_s >= self._version_check_s:
                 self._version_check_s = now_s + VERSION_CHECK_EVERY_S
-                self._check_version(now_ms, view, status.members)
+                self._check_version(now_s, now_ms, view, status.members)
         for action in actions:
             self._spawn(self._propose(action))
         if repair is not None:
             self._spawn(self._repair(repair))
 
-    def _check_version(self, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
-        """Raise the cluster version if all members and live workers support a newer one."""
+    def _check_version(self, now_s: float, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
+        """Raise the cluster version if all replicas support a newer one. Stateless workers can only delay that."""
         # This node's own session may still be the one from before a rollback.
         version = min([cluster_version.VERSION_MAX, *newest_versions(view.sessions(), members).values()])
-        if version > view.cluster_version():
+        if version <= view.cluster_version():
+            self._raise_by_s = None
+            return
+        outdated = outdated_workers(view, version)
+        if outdated and self._raise_by_s is None:
+            self._raise_by_s = now_s + UPGRADE_WAIT_S
+            message = "%d workers, such as %s, do not support cluster version %d; upgrade them within %d minutes"
+            logger.warning(message, len(outdated), outdated[0], version, UPGRADE_WAIT_S // 60)
+        if not outdated or now_s >= (self._raise_by_s or 0):
             self._spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
 
     async def _raise_version(self, command: RaiseVersion) -> None:
@@ -153,6 +164,8 @@ class LeaderLoop:
 def _describe(command: LeaderCommand) -> str:
     if isinstance(command, AssignBuckets):
         return f"reassign {len(command.moves)} buckets"
+    if isinstance(command, ForgetWorkers):
+        return f"forget {len(command.nodes)} workers"
     if isinstance(command, SuspectSession):
         return f"mark node {command.node} as suspect"
     if isinstance(command, ExpireLeases):
@@ -166,6 +179,8 @@ def _log_result(command: LeaderCommand, code: str) -> None:
     elif isinstance(command, AssignBuckets):
         nodes = ", ".join(sorted({str(move.node) for move in command.moves}))
         logger.info("reassigned %d buckets to %s", len(command.moves), nodes)
+    elif isinstance(command, ForgetWorkers):
+        logger.info("forgot %d workers that have stopped", len(command.nodes))
     elif isinstance(command, SuspectSession):
         logger.info("marked node %s as suspect: its session renewal is overdue", command.node)
     elif isinstance(command, ExpireLeases):

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from itertools import islice
 from typing import NamedTuple
 
 import msgspec
 
 from statemachine.dispatch.capacity import Capacity, spare_fraction
-from statemachine.model.records import Run, RunState, Session
+from statemachine.model.records import Run, RunState
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, kind_of_lane
@@ -35,7 +35,7 @@ def with_pending_reason(view: ReadView, run: Run) -> Run:
     if run.state is RunState.QUEUED and view.scheduling().pause is not None:
         reason = "the cluster is paused"
     elif run.state is RunState.QUEUED:
-        live = _live(view)
+        live = LiveNodes(view)
         reason = _unmet_by(live, run) or _quota(view, run) or _headroom(view, live, run) or _slow(run)
     elif run.state is RunState.CLAIMED and max(run.release_ms, run.claimed_ms or 0) + START_REPORTED_MS < (
         clock_ms or 0
@@ -46,7 +46,7 @@ def with_pending_reason(view: ReadView, run: Run) -> Run:
 
 def unplaceable(view: ReadView) -> int:
     """Count the queued runs that no live node could run even with free slots."""
-    live = _live(view)
+    live = LiveNodes(view)
     count = view.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
     for need, run in islice(view.needs_waiting(), NEEDS_READ_MAX):
         if _unmet_by(live, run) is not None:
@@ -54,26 +54,32 @@ def unplaceable(view: ReadView) -> int:
     return count
 
 
-def _live(view: ReadView) -> list[Session]:
-    return [session for session in view.sessions() if session.live]
+class LiveNodes:
+    """The nodes and worker pools that have a live session."""
+
+    def __init__(self, view: ReadView) -> None:
+        self.sessions = [session for session in view.sessions() if session.live]
+        self._pools = [pool for pool in view.worker_pools() if pool.totals.live]
+
+    def unmet_requirement(self, team: str, run_on: dict[str, str], kind: str) -> str | None:
+        """Return why no live node can run a team's target of type `kind` that needs these tags, or None if one can."""
+        pools = [pool for pool in self._pools if pool.team in (None, team) and pool.matches(run_on)]
+        if any(pool.kind_slots.get(kind) != 0 for pool in pools):
+            return None
+        with_tags = [session for session in self.sessions if run_on.items() <= session.tags.items()]
+        if not (with_tags or pools):
+            return f"no live node has the tags {_format_tags(run_on)}" if run_on else "no node is live"
+        where = f" with the tags {_format_tags(run_on)}" if run_on else ""
+        if all(session.kind_slots.get(kind) == 0 for session in with_tags):
+            hint = f" (enable them with the node setting {_ENABLED_BY[kind]})" if kind in _ENABLED_BY else ""
+            return f"no live node{where} runs targets of type {kind}{hint}"
+        if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
+            return f"no live node{where} can run targets of type {kind} at the moment"
+        return None
 
 
-def _unmet_by(live: Sequence[Session], run: Run) -> str | None:
-    return unmet_requirement(live, run.run_on, kind_of_lane(run.lane))
-
-
-def unmet_requirement(live: Sequence[Session], run_on: Mapping[str, str], kind: str) -> str | None:
-    """Return why no live node can run a target of type `kind` that needs these tags, or None if one can."""
-    with_tags = [session for session in live if run_on.items() <= session.tags.items()]
-    if not with_tags:
-        return f"no live node has the tags {_format_tags(run_on)}" if run_on else "no node is live"
-    where = f" with the tags {_format_tags(run_on)}" if run_on else ""
-    if all(session.kind_slots.get(kind) == 0 for session in with_tags):
-        hint = f" (enable them with the node setting {_ENABLED_BY[kind]})" if kind in _ENABLED_BY else ""
-        return f"no live node{where} runs targets of type {kind}{hint}"
-    if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
-        return f"no live node{where} can run targets of type {kind} at the moment"
-    return None
+def _unmet_by(live: LiveNodes, run: Run) -> str | None:
+    return live.unmet_requirement(run.team, run.run_on, kind_of_lane(run.lane))
 
 
 def _quota(view: ReadView, run: Run) -> str | None:
@@ -89,8 +95,8 @@ class _Team(NamedTuple):
     use: TeamUse
 
 
-def _headroom(view: ReadView, live: Sequence[Session], run: Run) -> str | None:
-    nodes = [NodeState(session) for session in live if run.run_on.items() <= session.tags.items()]
+def _headroom(view: ReadView, live: LiveNodes, run: Run) -> str | None:
+    nodes = [NodeState(session) for session in live.sessions if run.run_on.items() <= session.tags.items()]
     capacity = Capacity((node for node in nodes if node.takes_claims), run.lane[1] & KIND_MASK)
     record = view.team(run.team)
     team = _Team(run.team, 1 if record is None else record.weight, view.team_use(run.team))

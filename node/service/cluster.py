@@ -12,6 +12,8 @@ from contextlib import (
 )
 from dataclasses import replace
 from itertools import islice
+from operator import attrgetter
+from typing import Unpack
 
 from node.interface import (
     ClusterView,
@@ -22,6 +24,8 @@ from node.interface import (
     NodeView,
     NotFound,
     OutcomeUnknown,
+    Page,
+    PageOptions,
     Unavailable,
     UnrunnableJobs,
 )
@@ -39,6 +43,7 @@ from statemachine.model.records import (
     DISCONNECTED,
     Session,
 )
+from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import REAP_SLICE_MAX, ClearAlarm, ExpireLeases
 from statemachine.queries.read_view import ReadView
 
@@ -79,7 +84,7 @@ class Cluster(BaseService):
             cluster_version = view.cluster_version()
             by_key = view.secrets_by_key()
             pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
-            backups = view.backup_status()
+            backups, workers = view.backup_status(), view.worker_totals()
         return ClusterView(
             keys=KeyUse(
                 checked_ms=self._clock.wall_ms(),
@@ -96,6 +101,7 @@ class Cluster(BaseService):
             requires_tokens=requires_tokens,
             disk_free_bytes=status.disk_free_bytes,
             pause=pause,
+            workers=workers,
             alarms=alarms,
             database=self._reads.reader.space(),
             backups=backups,
@@ -106,6 +112,11 @@ class Cluster(BaseService):
                 replace(member, applied_index=read.applied_index) if member.node == self._node else member
                 for member in nodes
             ],
+        )
+
+    async def workers(self, **page: Unpack[PageOptions]) -> Page[WorkerSession]:
+        return await self._reads.page(
+            "workers", lambda view, after: view.workers(after or ""), attrgetter("node"), page
         )
 
     def _stale_s(self, probed_s: float, view: ReadView) -> float | None:
@@ -225,7 +236,7 @@ class Cluster(BaseService):
 
     async def _session_of(self, node: str) -> Session | None:
         with await self._reads.open() as (view, _):
-            return next((session for session in view.sessions() if session.node == node), None)
+            return view.session(node)
 
     async def _change_member(self, node: str, raft: str | None) -> Sequence[str]:
         """Add a voter, or remove it if `raft` is None. The Raft log checks that the change is safe."""

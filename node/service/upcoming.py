@@ -82,9 +82,7 @@ async def _runs(view: ReadView, since_ms: int, until_ms: int, team: str | None) 
 def _pending_run_ids(view: ReadView, until_ms: int) -> Iterator[str]:
     """Yield the IDs of runs that may not have started. Each has a timer, is claimed, or is queued."""
     yield from (run_id for _, _, run_id, _ in view.timers_until(until_ms, RUNS_MAX))
-    live = [session for session in view.sessions() if session.live]
-    held = (run_id for session in live for run_id, _ in view.claims_of(session.node, session.incarnation))
-    yield from islice(held, RUNS_MAX)
+    yield from islice(view.claimed_run_ids(), RUNS_MAX)
     yield from islice(view.waiting_run_ids(), RUNS_MAX)
 
 

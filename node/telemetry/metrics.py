@@ -19,6 +19,7 @@ from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import Alarm, BackupStatus, Counters, KeyReport
+from statemachine.model.workers import WorkerTotals
 
 REBUILDING = ("horae_rebuilding", "1 while this node rebuilds its database. It then exports no other metric.")
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
@@ -42,6 +43,7 @@ class StateGauges:
     """Claimed and running runs, for each team that has settings (capped)."""
     attempts_disconnected: int = 0
     """Started attempts whose node has no session."""
+    workers: WorkerTotals = field(default_factory=WorkerTotals)
     due_not_queued: int = 0
     """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
@@ -198,6 +200,10 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_cluster_version", "The cluster version, which decides what features are on.", gauges.cluster_version),
         ("horae_cluster_version_max", "Newest cluster version that this node supports.", VERSION_MAX),
         ("horae_attempts_disconnected", "Started attempts whose node is down.", gauges.attempts_disconnected),
+        ("horae_workers_live", "Workers that have a session.", gauges.workers.live),
+        ("horae_workers_available", "Live workers that get new runs.", gauges.workers.available),
+        ("horae_worker_slots", "Slots of the available workers.", gauges.workers.slots),
+        ("horae_worker_claims", "Runs that workers hold, started or not.", gauges.workers.claims),
         ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
         ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),

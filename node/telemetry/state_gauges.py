@@ -27,6 +27,8 @@ def read_state_gauges(
     with reader.read_view() as view:
         now, checks = now_ms(), view.replica_checks()
         live_nodes = [session.node for session in view.sessions() if session.live]
+        workers = view.worker_totals()
+        disconnected = sum(view.disconnected_claims(session.node) for session in view.sessions())
         return StateGauges(
             counters=view.counters(),
             cluster_version=view.cluster_version(),
@@ -42,7 +44,8 @@ def read_state_gauges(
             backup_interval_s=backup_interval_s,
             lmdb_map_bytes=space.max_bytes,
             unplaceable=unplaceable(view),
-            attempts_disconnected=sum(view.disconnected_claims(session.node) for session in view.sessions()),
+            attempts_disconnected=disconnected + workers.disconnected_claims,
+            workers=workers,
             slow_targets=len(view.slow_targets()),
             team_claims=_team_claims(view),
             keys=keys.report(),

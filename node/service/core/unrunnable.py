@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from node.interface import UnrunnableJob, UnrunnableJobs
-from node.policy.pending_reasons import unmet_requirement, unplaceable
+from node.policy.pending_reasons import LiveNodes, unplaceable
 from node.service.core.cursors import decode_cursor, encode_cursor
 from node.service.core.reads import Reads
 from node.service.core.scans import in_turns
@@ -20,11 +20,11 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:
     after = decode_cursor(LISTING, cursor)
     checked, found = 0, []
     async with reads.scan_at(await reads.read_index()) as (view, _):
-        live = [session for session in view.sessions() if session.live]
+        live = LiveNodes(view)
         async for job in in_turns(islice(view.jobs_after(after_id=after), JOBS_CHECKED_MAX)):
             checked, after = checked + 1, job.job_id
             kind = str(job.target.__struct_config__.tag)
-            reason = unmet_requirement(live, job.run_on, kind) or view.missing_grant(job)
+            reason = live.unmet_requirement(job.team, job.run_on, kind) or view.missing_grant(job)
             if reason is not None and job.paused_ms is None and view.next_run_ms(job.job_id) is not None:
                 found.append(UnrunnableJob(job_id=job.job_id, team=job.team, name=job.name, reason=reason))
         has_more = next(view.jobs_after(after_id=after), None) is not None

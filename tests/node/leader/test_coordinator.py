@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 import msgspec
@@ -11,6 +12,7 @@ from node.base.config import ClusterSettings
 from node.leader.coordinator import ACTION_RETRY_S, BALANCE_CHECK_EVERY_S, Action, ActionDone, Coordinator
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import BucketOwner, Session
+from statemachine.model.workers import WorkerSession, WorkerTotals
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
 CLUSTER = ClusterSettings()
@@ -48,6 +50,15 @@ class Cluster:
 
     def sessions(self) -> list[Session]:
         return list(self.nodes.values())
+
+    def session(self, node: str) -> Session | None:
+        return self.nodes.get(node)
+
+    def workers(self, after: str = "") -> Iterator[WorkerSession]:
+        return iter(())
+
+    def worker_totals(self) -> WorkerTotals:
+        return WorkerTotals()
 
     def buckets(self) -> list[BucketOwner]:
         self.bucket_reads += 1
