@@ -1,6 +1,6 @@
 """Measure the CPU time of apply per run: `python -m tests.support.statemachine.apply_cost [jobs]`.
 
-It fires, finishes and rolls up batches of 500 noop runs with three sessions. The commit is not measured, because the
+It fires, finishes and rolls up batches of 500 HTTP runs with three sessions. The commit is not measured, because the
 Raft process shares it between many applies.
 """
 
@@ -15,8 +15,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from statemachine.machine import Machine
+from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import BUCKETS, AttemptOutcome, Job
-from statemachine.model.targets import NoopTarget
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_event, encode_command
 from statemachine.protocol.commands import (
     AssignBuckets,
@@ -70,8 +71,9 @@ def job_id_of(number: int) -> str:
 
 
 def set_up(bench: Bench, jobs: int) -> None:
-    capacity = {"slots": 100_000, "ahead": 100_000, "http": "", "raft": "", "version": "1", "tzdata": "1"}
-    bench.apply([[OpenSession(now_ms=START_MS, node=node, incarnation=1, **capacity) for node in NODES]])
+    capacity = {"slots": 256, "ahead": 50_000, "http": "", "raft": "", "version": "1", "tzdata": "1"}
+    versions = {"version_min": VERSION_MAX, "version_max": VERSION_MAX}
+    bench.apply([[OpenSession(now_ms=START_MS, node=node, incarnation=1, **capacity, **versions) for node in NODES]])
     moves = tuple(BucketMove(bucket=b, expected_epoch=0, node=NODES[b % 3]) for b in range(BUCKETS))
     bench.apply([[AssignBuckets(now_ms=START_MS, moves=moves)]])
     for first in range(0, jobs, 1000):
@@ -83,7 +85,7 @@ def put_job(number: int) -> PutJob:
         job_id=job_id_of(number),
         name=f"job {number}",
         team="default",
-        target=NoopTarget(),
+        target=HttpTarget(url="http://target.example/run"),
         created_ms=START_MS,
         updated_ms=START_MS,
         first_due_ms=START_MS + 1000 * (number % 10_000 // BATCH),
@@ -112,14 +114,15 @@ def fires(numbers: Sequence[int], due_ms: int, next_ms: int) -> Iterator[Fire]:
 def finishes(events: Sequence[Any], now_ms: int) -> list[Finish]:
     return [
         Finish(
-            now_ms=now_ms,
+            now_ms=now_ms + number // 10,
             run_id=event.run_id,
             token=event.token,
             outcome=AttemptOutcome.SUCCEEDED,
+            status=200,
             started_ms=now_ms,
             finished_ms=now_ms,
         )
-        for event in events
+        for number, event in enumerate(events)
         if isinstance(event, RunClaimed)
     ]
 
