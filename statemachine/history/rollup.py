@@ -6,10 +6,9 @@ statistics row is written once per batch and neighbouring rows are written toget
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from functools import reduce
-from itertools import groupby
-from operator import itemgetter
 from typing import Any
 
 from msgspec.structs import replace
@@ -30,12 +29,14 @@ from statemachine.store.tables import Tables
 
 def roll_up(ctx: ApplyContext, limit: int) -> None:
     """Process the oldest entries of `ended`, at most `limit`."""
-    entries = sorted(_take(ctx, limit), key=_job_of)
-    for job_id, group in ctx.each(groupby(entries, key=_job_of), itemgetter(0)):
+    entries: defaultdict[str, list[RollupEntry]] = defaultdict(list)
+    for entry in map(decode_rollup_entry, ctx.transaction.pop_first(limit, db=ctx.tables.ended)):
+        entries[job_id_of(entry.run_id)].append(entry)
+    for job_id in ctx.each(sorted(entries)):
         if ctx.is_quarantined(job_id):
-            _update_stats_only(ctx, job_id, group)
+            _update_stats_only(ctx, job_id, entries[job_id])
         else:
-            _roll_up_job(ctx, job_id, group)
+            _roll_up_job(ctx, job_id, entries[job_id])
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
@@ -102,16 +103,3 @@ def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats,
         late_ms=entry.late_ms if event == "late" else None,
         signing_secret=notify.signing_secret,
     )
-
-
-def _take(ctx: ApplyContext, limit: int) -> Iterable[RollupEntry]:
-    cursor = ctx.transaction.cursor(db=ctx.tables.ended)
-    for _ in range(limit):
-        if not cursor.first():
-            return
-        yield decode_rollup_entry(cursor.value())
-        cursor.delete()
-
-
-def _job_of(entry: RollupEntry) -> str:
-    return job_id_of(entry.run_id)

@@ -32,6 +32,8 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
 
+_is_catch_up = attrgetter("catch_up")
+
 
 def fire(ctx: ApplyContext, command: Fire) -> FireReply:
     """Apply each item and return one code per item."""
@@ -56,7 +58,7 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
         return "stale_version"
     if _is_ahead_of(ctx.clock_ms, item):
         return "clock_off"
-    if any(run.catch_up for run in item.runs) and _is_backlogged(ctx, item.job_id):
+    if any(map(_is_catch_up, item.runs)) and _is_backlogged(ctx, item.job_id):
         return "backlog"
     if item.skips and any(collides(ctx, item.job_id, ticks) for ticks in item.skips):
         return "not_due"
@@ -74,9 +76,10 @@ def _is_ahead_of(clock_ms: int | None, item: FireItem) -> bool:
     """
     assert clock_ms is not None, "an owner of buckets has had a session"
     horizon_ms = clock_ms + FIRE_AHEAD_MAX_MS
-    if any(run.due_ms > horizon_ms for run in item.runs):
-        return True
-    return any(
+    for run in item.runs:
+        if run.due_ms > horizon_ms:
+            return True
+    return bool(item.skips) and any(
         ticks.until_ms > (clock_ms if reason_code(ticks.reason) == SkipReason.MISFIRE else horizon_ms)
         for ticks in item.skips
     )

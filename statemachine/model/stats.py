@@ -12,7 +12,7 @@ from statemachine.model.records import JobStats, RollupEntry, RunState
 def with_rollup_entry(stats: JobStats, entry: RollupEntry) -> JobStats:
     """Return the statistics with one more rollup entry counted."""
     if entry.kind == "ended":
-        return replace(stats, **_ended(stats, entry))
+        return _succeeded(stats, entry) if entry.state is RunState.SUCCEEDED else replace(stats, **_ended(stats, entry))
     if entry.kind == "reopened":
         return replace(stats, **_counted(stats, entry, -1))
     if entry.kind == "retried":
@@ -20,31 +20,36 @@ def with_rollup_entry(stats: JobStats, entry: RollupEntry) -> JobStats:
     return stats
 
 
+def _succeeded(stats: JobStats, entry: RollupEntry) -> JobStats:
+    return replace(
+        stats,
+        succeeded=stats.succeeded + 1,
+        last_outcome=entry.state,
+        last_run_id=entry.run_id,
+        last_ms=entry.at_ms,
+        last_success_run_id=entry.run_id,
+        last_success_ms=entry.at_ms,
+        consecutive_failures=0,
+        failed_attempts=0,
+        failures_answered=0,
+    )
+
+
 def _ended(stats: JobStats, entry: RollupEntry) -> dict[str, Any]:
     counted = _counted(stats, entry, 1)
     if entry.state is RunState.SKIPPED:
         return counted
     last = {"last_outcome": entry.state, "last_run_id": entry.run_id, "last_ms": entry.at_ms}
-    return counted | last | _success_or_failure(stats, entry)
+    return counted | last | (_failure(stats, entry) if entry.state is RunState.DEAD else {})
 
 
-def _success_or_failure(stats: JobStats, entry: RollupEntry) -> dict[str, Any]:
-    if entry.state is RunState.SUCCEEDED:
-        return {
-            "consecutive_failures": 0,
-            "failed_attempts": 0,
-            "failures_answered": 0,
-            "last_success_run_id": entry.run_id,
-            "last_success_ms": entry.at_ms,
-        }
-    if entry.state is RunState.DEAD:
-        return {
-            "consecutive_failures": stats.consecutive_failures + 1,
-            "failed_attempts": stats.failed_attempts + 1,
-            "last_failure_run_id": entry.run_id,
-            "last_failure_ms": entry.at_ms,
-        }
-    return {}
+def _failure(stats: JobStats, entry: RollupEntry) -> dict[str, Any]:
+    return {
+        "consecutive_failures": stats.consecutive_failures + 1,
+        "failed_attempts": stats.failed_attempts + 1,
+        "last_failure_run_id": entry.run_id,
+        "last_failure_ms": entry.at_ms,
+    }
 
 
 def _counted(stats: JobStats, entry: RollupEntry, change: int) -> dict[str, Any]:

@@ -62,13 +62,11 @@ class Undecodable(ValueError):
     """The bytes have an unknown format version or are malformed."""
 
 
-def _encode(value: Any) -> bytes:
-    return _pack(as_of_version(value, APPLYING_VERSION.get()) if versioned_fields(value.__class__) else value)
-
-
 def encode(value: Any) -> bytes:
     """Encode a record, command, reply or event."""
-    return _VERSION + _encode(value)
+    if versioned_fields(value.__class__):
+        value = as_of_version(value, APPLYING_VERSION.get())
+    return _VERSION + _pack(value)
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:
@@ -89,7 +87,7 @@ def decoder_of(kind: Any) -> Callable[[bytes], Any]:
 
 
 def encode_command(command: Command) -> bytes:
-    data, version = _VERSION + _encode(command), newest_feature(command).version
+    data, version = encode(command), newest_feature(command).version
     return data if version == VERSION_FIRST else _NEWER_PREFIX.pack(_NEWER, version) + data
 
 
@@ -103,13 +101,8 @@ def decode_command(data: bytes) -> AnyCommand:
     return _decode_command(data[_NEWER_PREFIX.size :] if data[:1] == _NEWER else data)
 
 
-def encode_reply(reply: Reply) -> bytes:
-    return _VERSION + _encode(reply)
-
-
-def encode_event(event: AnyEvent) -> bytes:
-    return _VERSION + _encode(event)
-
+encode_reply: Callable[[Reply], bytes] = encode
+encode_event: Callable[[AnyEvent], bytes] = encode
 
 _decode_command: Callable[[bytes], AnyCommand] = decoder_of(AnyCommand)
 decode_reply: Callable[[bytes], AnyReply] = decoder_of(AnyReply)

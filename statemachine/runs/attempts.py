@@ -34,6 +34,7 @@ from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
 OK = PlainReply()
+_IN_PROGRESS = frozenset({RunState.CLAIMED, RunState.RUNNING})
 
 
 def start(ctx: ApplyContext, command: Start) -> Reply:
@@ -90,7 +91,10 @@ def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
     claimed_ms = ctx.now_ms if run.claimed_ms is None else run.claimed_ms
     if reported_ms < claimed_ms - CLOCK_SKEW_MAX_MS:
         return claimed_ms
-    return ctx.now_ms if reported_ms > ctx.now_ms + CLOCK_SKEW_MAX_MS else reported_ms
+    is_future = (
+        ctx.is_clock_skewed(reported_ms) and reported_ms > ctx.now_ms + CLOCK_SKEW_MAX_MS
+    )  # the first is cheaper
+    return ctx.now_ms if is_future else reported_ms
 
 
 def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms: int) -> None:
@@ -190,10 +194,10 @@ def held_run(ctx: ApplyContext, command: Start | Finish | Withdraw | Abandon | D
 
 def _is_claim_revoked(run: Run) -> bool:
     """Return whether the run's latest claim was revoked. Its token stays unchanged until the next claim."""
+    if run.state in _IN_PROGRESS:
+        return False
     if run.state is RunState.QUEUED:
         return True
-    if run.state is RunState.CLAIMED or run.state is RunState.RUNNING:
-        return False
     return run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered
 
 

@@ -46,7 +46,11 @@ _TIMERS: dict[RunState, Literal["release", "retry", "lease"]] = {
     RunState.RUNNING: "lease",
 }
 """The timer kind for each state that has a timer."""
+_NO_DEADLINES = (None, None, None, None)
 
+# In Python 3.11, looking up an enum member costs as much as two calls, and every run needs dozens of these.
+_QUEUED, _CLAIMED, _RUNNING = RunState.QUEUED, RunState.CLAIMED, RunState.RUNNING
+_SKIPPED, _DEAD, _BACKFILL = RunState.SKIPPED, RunState.DEAD, RunKind.BACKFILL
 
 CATCHING_UP = b"c"
 """The value in `active_by_job` and `parked` that marks a catch-up run."""
@@ -55,7 +59,7 @@ CATCHING_UP = b"c"
 def create(ctx: ApplyContext, run: Run) -> Run:
     """Store and index a new run, which must be in one of INITIAL_STATES."""
     assert run.state in INITIAL_STATES
-    if run.state is RunState.QUEUED and not run.lane:
+    if run.state is _QUEUED and not run.lane:
         run = msgspec.structs.replace(run, **waiting_fields(ctx, run))
     _enter(ctx, run)
     _set_deadline(ctx, run, None, deadline_ms(run))
@@ -74,13 +78,13 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     """Apply a legal transition, set `fields` and return the updated run."""
     state = TRANSITIONS.get((run.state, move))
     assert state is not None, f"illegal transition {move} from state {run.state}"
-    if run.lease is not None and state is not RunState.RUNNING:
+    if run.lease is not None and state is not _RUNNING:
         fields["lease"] = None
     if run.attempt_lease is not None and move is not Transition.START:
         fields["attempt_lease"] = None
-    if state is RunState.QUEUED:
+    if state is _QUEUED:
         fields |= waiting_fields(ctx, run)
-    if run.parked and state is not RunState.QUEUED:
+    if run.parked and state is not _QUEUED:
         fields["parked"] = False
     new = msgspec.structs.replace(run, state=state, **fields)
     if new.budget_id is not None and state in FINAL_STATES and not new.attempts:
@@ -89,7 +93,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     if not (is_held(new) and is_held(run)):
         _leave(ctx, run)
         _enter(ctx, new)
-    _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
+    if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
+        _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
     record_change(ctx, run, new)
     ctx.put_run(new)
     ctx.mark_changed(new)
@@ -185,11 +190,11 @@ def deadline_ms(run: Run) -> int | None:
 
 def is_unstarted(run: Run) -> bool:
     """Return whether the run is unclaimed and is not known to have started."""
-    return (run.state is RunState.SCHEDULED or run.state is RunState.QUEUED) and not run.has_started
+    return (run.state is RunState.SCHEDULED or run.state is _QUEUED) and not run.has_started
 
 
 def _set_deadline(ctx: ApplyContext, run: Run, before_ms: int | None, at_ms: int | None) -> None:
-    if before_ms == at_ms:  # usually both are None
+    if before_ms == at_ms:
         return
     bucket, deadlines = bucket_of(run.job_id), ctx.tables.deadlines
     if before_ms is not None:
@@ -222,9 +227,9 @@ def claim_key(run: Run) -> bytes:
 
 def _enter(ctx: ApplyContext, run: Run) -> None:
     state = run.state
-    if run.kind is RunKind.BACKFILL:
+    if run.kind is _BACKFILL:
         _list_outstanding(ctx, run)
-    if state is RunState.QUEUED:
+    if state is _QUEUED:
         if run.parked:
             key = parked_key(run.job_id, run.release_ms, run.run_id)
             ctx.transaction.put(key, catch_up_value(run), db=ctx.tables.parked)
@@ -251,7 +256,7 @@ def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
 
 def _leave(ctx: ApplyContext, run: Run) -> None:
     state = run.state
-    if state is RunState.QUEUED:
+    if state is _QUEUED:
         _stop_waiting(ctx, run)
     elif is_held(run):
         found = ctx.transaction.delete(claim_key(run), db=ctx.tables.claims)
@@ -263,7 +268,7 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
         found = ctx.transaction.delete(timer_key(run), db=ctx.tables.timers)
         assert found, "a scheduled, retrying or detached run must have its timer"
         count_detached(ctx, run, -1)
-    elif state is RunState.DEAD:
+    elif state is _DEAD:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
 
@@ -297,20 +302,19 @@ def hold(ctx: ApplyContext, run: Run, change: int) -> None:
 
 def _end(ctx: ApplyContext, run: Run) -> None:
     deactivate(ctx, run)
-    if run.state is RunState.DEAD:
+    if run.state is _DEAD:
         ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
         ctx.count_dead(run.team)
-    if run.state is RunState.SKIPPED:
+    if run.state is _SKIPPED:
         assert run.reason is not None
         ctx.count_skip(reason_code(run.reason), run.count)
     else:
-        ctx.count(f"runs_{run.state.value}")
+        ctx.count("runs_" + run.state)
 
 
 def is_held(run: Run) -> bool:
     """Return whether a session holds the run. No session holds a detached run."""
-    # Identity tests, because hashing an enum member calls into Python and this is on the hot path.
-    return run.state is RunState.CLAIMED or (run.state is RunState.RUNNING and run.lease is None)
+    return run.state is _CLAIMED or (run.state is _RUNNING and run.lease is None)
 
 
 def has_timer(run: Run) -> bool:

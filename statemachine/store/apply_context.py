@@ -7,12 +7,12 @@ apply, so an aborted transaction leaves no state in memory.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import (
     BucketOwner,
     ClaimCounts,
@@ -88,6 +88,8 @@ class ApplyContext:
         self._now_ms = NO_TIME
         self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
         self._clocks_changed = False
+        self._clock_range_ms: tuple[int, int] | None = None
+        """The lowest and highest of the clock readings and the stored clock, when they were last read."""
         self.scheduling = read_scheduling(transaction, tables)
         self.events: list[Event] = []
         self.waiting = WaitingQueue(transaction, tables)
@@ -103,8 +105,8 @@ class ApplyContext:
         """Runs loaded to search job histories, by team (recent_runs.py)."""
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
-        self._runs: dict[bytes, Run] = {}
-        self._changed_runs: dict[bytes, None] = {}
+        self._runs: dict[str, Run] = {}
+        self._changed_runs: dict[str, None] = {}
         self._buckets: dict[int, BucketOwner] = {}
         self._nodes: dict[str, NodeState] | None = None
         self._stored_sessions: dict[str, Session] = {}
@@ -156,6 +158,7 @@ class ApplyContext:
     def invalidate_clock(self) -> None:
         """Recompute the cluster clock on next use, after a session changed."""
         self._clocks_changed = True
+        self._clock_range_ms = None
 
     @property
     def clock_ms(self) -> int | None:
@@ -173,6 +176,12 @@ class ApplyContext:
 
     def is_clock_skewed(self, wall_ms: int) -> bool:
         """Return whether a wall clock is too far from the cluster clock to be trusted."""
+        if self._clock_range_ms is not None:
+            # The cluster clock is one of the readings, and commands only move a reading up to the proposer's time. So
+            # a batch of reports, each with its own time, needs no new median.
+            low_ms, high_ms = self._clock_range_ms
+            if max(high_ms, self._proposer_ms) - CLOCK_SKEW_MAX_MS <= wall_ms <= low_ms + CLOCK_SKEW_MAX_MS:
+                return False
         return is_clock_skewed(wall_ms, self.clock_ms)
 
     def off_at_ms(self, wall_ms: int) -> int | None:
@@ -183,6 +192,12 @@ class ApplyContext:
         self._clocks_changed = False
         clock_ms = cluster_clock_ms([node_state.current() for node_state in self.nodes.values()], self._stored_clock_ms)
         self._clock_ms, self._now_ms = clock_ms, self._proposer_ms
+        if self._stored_clock_ms is not None:
+            readings_ms = [
+                self._stored_clock_ms,
+                *(state.wall_ms for state in self.nodes.values() if state.session.live),
+            ]
+            self._clock_range_ms = min(readings_ms), max(readings_ms)
         if clock_ms is not None and (self._proposer_ms < clock_ms or is_clock_skewed(self._proposer_ms, clock_ms)):
             self._now_ms = clock_ms
 
@@ -209,10 +224,9 @@ class ApplyContext:
         self._jobs[job_id] = None
 
     def run(self, run_id: str) -> Run | None:
-        key = run_id.encode()
-        run = self._runs.get(key)
+        run = self._runs.get(run_id)
         if run is None:
-            value = self.transaction.get(key, db=self.tables.runs)
+            value = self.transaction.get(run_id.encode(), db=self.tables.runs)
             return None if value is None else decode_run(value)
         return run
 
@@ -226,16 +240,15 @@ class ApplyContext:
     def put_run(self, run: Run) -> None:
         if self._stopping:
             self._stopping.pop(run.run_id, None)
-        self._runs[run.run_id.encode()] = run
+        self._runs[run.run_id] = run
 
     def has_written_run(self, run_id: str) -> bool:
         """Return whether this apply has a change to the run that is not stored yet."""
-        return run_id.encode() in self._runs
+        return run_id in self._runs
 
     def drop_run(self, run_id: str) -> None:
-        key = run_id.encode()
-        self._runs.pop(key, None)
-        self.transaction.delete(key, db=self.tables.runs)
+        self._runs.pop(run_id, None)
+        self.transaction.delete(run_id.encode(), db=self.tables.runs)
 
     def bucket(self, bucket: int) -> BucketOwner:
         owner = self._buckets.get(bucket)
@@ -356,7 +369,7 @@ class ApplyContext:
 
     def mark_changed(self, run: Run) -> None:
         """Include a created or changed run in this apply's RunsChanged event."""
-        self._changed_runs[run.run_id.encode()] = None
+        self._changed_runs[run.run_id] = None
 
     def emit(self, topic: str, event: AnyEvent) -> None:
         self.events.append(Event(topic, encode_event(event)))
@@ -366,9 +379,7 @@ class ApplyContext:
     def flush(self) -> None:
         """Write all buffered changes to the transaction."""
         put, tables = self.transaction.put, self.tables
-        for key in self.each(sorted(self._runs), bytes.decode):
-            put(key, encode(self._runs[key]), db=tables.runs)
-        self._notify_watchers()
+        self._flush_runs()
         for node, node_state in (self._nodes or {}).items():
             session = node_state.current()
             if session is not self._stored_sessions.get(node):
@@ -381,18 +392,20 @@ class ApplyContext:
         self._flush_counters()
         self._flush_clock()
 
-    def _notify_watchers(self) -> None:
-        runs = [self._runs[key] for key in self._changed_runs if key in self._runs]
-        if runs:
-            self.emit(WATCHERS, RunsChanged(changes=tuple(map(change_of, self.each(runs, attrgetter("run_id"))))))
+    def _flush_runs(self) -> None:
+        runs = self._runs
+        rows = [(run_id.encode(), encode(runs[run_id])) for run_id in self.each(sorted(runs))]
+        self.transaction.put_all(rows, db=self.tables.runs)
+        if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
+            self.emit(WATCHERS, RunsChanged(changes=tuple([change_of(runs[run_id]) for run_id in self.each(changed)])))
 
     def _flush_rollup_entries(self) -> None:
         if not self._rollup_entries:
             return
         cursor = self.transaction.cursor(db=self.tables.ended)
         number = U64.unpack(cursor.key())[0] + 1 if cursor.last() else 0
-        for sequence, entry in enumerate(self._rollup_entries, number):
-            self.transaction.put(U64.pack(sequence), encode(entry), append=True, db=self.tables.ended)
+        rows = [(U64.pack(sequence), encode(entry)) for sequence, entry in enumerate(self._rollup_entries, number)]
+        self.transaction.put_all(rows, db=self.tables.ended)
 
     def _flush_clock(self) -> None:
         clock_ms = self.clock_ms

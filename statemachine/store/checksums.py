@@ -12,9 +12,10 @@ lookup that finds no exact match verifies both neighbours.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from hashlib import blake2b
+from itertools import islice
 from struct import Struct
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -29,6 +30,7 @@ KEY_SHOWN_BYTES_MAX = 64
 LEDGER_KEY = b"ledger"
 
 _pack = Struct("<I").pack
+_unpack_from = Struct("<I").unpack_from
 _VALID = 0x2144DF1C
 """The CRC-32 of any data followed by its own little-endian CRC-32, so a row is verified without being split. The hot
 paths repeat `Table.verify` inline, because the call costs as much as the checksum.
@@ -66,7 +68,8 @@ class Table:
         """Return the checksum of a stored row. Raise CorruptState if it is wrong."""
         if crc32(stored, crc32(key, self.seed ^ len(key))) != _VALID:
             raise self.corrupt("wrong checksum", key)
-        return int.from_bytes(stored[-CHECKSUM_BYTES:], "little")
+        checksum: int = _unpack_from(stored, -CHECKSUM_BYTES)[0]
+        return checksum
 
     def corrupt(self, problem: str, key: bytes | None = None) -> CorruptState:
         """Return the error to raise, and record it, so that the node stops even if a caller suppresses it."""
@@ -149,14 +152,42 @@ class Transaction:
         """Write a row. Return False if it exists and not `overwrite`, or if `append` and it would not be the last."""
         if not overwrite and self.get(key, db=db) is not None:
             return False
-        change = crc32(value, crc32(key, db.seed ^ len(key)))
+        seed = crc32(key, db.seed ^ len(key))
+        change = crc32(value, seed)
         if append:
             if not self.raw.put(key, value + _pack(change), append=True, db=db.handle):
                 return False
         elif (old := self.raw.replace(key, value + _pack(change), db.handle)) is not None:
-            change -= db.verify(key, old)
+            if crc32(old, seed) != _VALID:
+                raise db.corrupt("wrong checksum", key)
+            change -= _unpack_from(old, -CHECKSUM_BYTES)[0]
         self._record(db, key, change)
         return True
+
+    def put_all(self, rows: Iterable[tuple[bytes, bytes]], *, db: Table) -> None:
+        """Write rows like `put`. For rows in key order this is faster, because the cursor stays on its page."""
+        replace, ledger = self.raw.cursor(db.handle).replace, self.ledger
+        scrubbed_key = ledger.scrub_key if db.name == ledger.scrub_table else b""
+        for key, value in rows:
+            seed = crc32(key, db.seed ^ len(key))
+            change = crc32(value, seed)
+            if (old := replace(key, value + _pack(change))) is not None:
+                if crc32(old, seed) != _VALID:
+                    raise db.corrupt("wrong checksum", key)
+                change -= _unpack_from(old, -CHECKSUM_BYTES)[0]
+            self._changes[db.name] += change
+            if key <= scrubbed_key:
+                self._scrub_change += change
+
+    def pop_first(self, count: int, *, db: Table) -> list[bytes]:
+        """Delete the first `count` rows, or all if there are fewer, and return their values."""
+        cursor = self.raw.cursor(db.handle)
+        rows = list(islice(cursor, count))
+        cursor.first()
+        for key, stored in rows:
+            self._record(db, key, -db.verify(key, stored))
+            cursor.delete()
+        return [stored[:-CHECKSUM_BYTES] for _, stored in rows]
 
     def delete(self, key: bytes, *, db: Table) -> bool:
         """Delete a row. Return whether it existed."""
@@ -217,7 +248,7 @@ class Transaction:
 
     def _record(self, db: Table, key: bytes, change: int) -> None:
         self._changes[db.name] += change
-        ledger = self._ledger or self.ledger
+        ledger = self.ledger if self._ledger is None else self._ledger
         if db.name == ledger.scrub_table and key <= ledger.scrub_key:
             self._scrub_change += change
 

@@ -79,7 +79,7 @@ def functions_that_handle_the_job(root: Path, **fields: object) -> list[str]:
             exercise(cluster, job_id)
         finally:
             sys.setprofile(None)
-    names.remove("statemachine.protocol.codec._encode")  # Proposers use it too. Its callers in apply are listed.
+    names.remove("statemachine.protocol.codec.encode")  # Proposers use it too. Its callers in apply are listed.
     return sorted(name for name in names if callable(resolve_name(name)))
 
 

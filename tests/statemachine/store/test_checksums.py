@@ -85,6 +85,7 @@ def test_lmdb_rejects_a_table_without_the_checksum_layer(driver: Driver) -> None
         lambda transaction, table: transaction.delete(b"key-3", db=table),
         lambda transaction, table: transaction.put(b"key-3", b"", overwrite=False, db=table),
         lambda transaction, table: transaction.cursor(db=table).set_range(b"key-3"),
+        lambda transaction, table: transaction.pop_first(3, db=table),
         lambda transaction, table: list(transaction.cursor(db=table)),
         lambda transaction, table: transaction.scan(table, b"", 1000),
         moves("first", "next"),
@@ -97,6 +98,19 @@ def test_every_access_detects_a_damaged_row(
     edit_file(tmp_path, *damage)
     with pytest.raises(CorruptState), filled.machine.begin(write=True) as transaction:
         read(transaction, transaction.tables.rotation)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda transaction, table: transaction.put(b"key-3", b"", db=table),
+        lambda transaction, table: transaction.put_all([(b"key-3", b"")], db=table),
+    ],
+)
+def test_overwriting_detects_a_damaged_row(filled: Driver, tmp_path: Path, write: Read) -> None:
+    edit_file(tmp_path, b"value of 3", b"value of 4")
+    with pytest.raises(CorruptState), filled.machine.begin(write=True) as transaction:
+        write(transaction, transaction.tables.rotation)
 
 
 @pytest.mark.parametrize(
