@@ -25,7 +25,7 @@ from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
-from raftlog.base.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from raftlog.base.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Proposer, Role, StatusListener
 from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
 from statemachine.queries.read_view import ReadView
@@ -146,7 +146,7 @@ class MemoryCluster:
         self.disk.close()
 
 
-class MemoryNode:
+class MemoryNode(Proposer):
     """A node across all its restarts. It also implements the Log interface for that node."""
 
     def __init__(self, name: str, cluster: MemoryCluster) -> None:

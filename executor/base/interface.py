@@ -19,7 +19,7 @@ class OutcomeKind(StrEnum):
     """The attempt was killed because its lease expired or its supervisor exited. This is not the target's failure."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(kw_only=True, slots=True)  # not frozen, which would triple the cost of creating one
 class Assignment:
     """The input of one attempt. Fields that may hold a secret are excluded from `repr`."""
 

@@ -73,7 +73,11 @@ def expand(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
 
 def needs_expansion(target: Mapping[str, Any]) -> bool:
     """Return True if the target contains a reference or an escaped reference."""
-    return _expand_fields(target, lambda name: "") != target
+    texts = [target.get(name) for name in ("url", "body", "signing_secret")]
+    for name in ("headers", "env"):
+        texts += (target.get(name) or {}).values()
+    may_refer = any(isinstance(text, str) and "${" in text for text in texts)  # much cheaper than expanding
+    return may_refer and _expand_fields(target, lambda name: "") != target
 
 
 def reference_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:

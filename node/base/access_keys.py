@@ -14,6 +14,7 @@ import base64
 import hmac
 import re
 from collections.abc import Iterable
+from functools import lru_cache
 from hashlib import sha256
 from typing import NamedTuple
 
@@ -78,6 +79,7 @@ def is_cluster_token(cluster_secret: bytes, text: str, now_s: float) -> bool:
     return expiry.isdigit() and now_s < int(expiry) <= now_s + CLUSTER_TOKEN_S_MAX
 
 
+@lru_cache(maxsize=4)
 def completion_key(cluster_secret: bytes) -> bytes:
     """Return the key that signs completion tokens. It grants nothing else."""
     return hmac.digest(cluster_secret, _COMPLETION, "sha256")

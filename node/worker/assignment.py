@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Protocol
 
 import msgspec
 
-from executor.base.interface import Assignment
+from executor.base.interface import Assignment, Executor, PreparingExecutor
+from executor.base.secret_refs import needs_expansion
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.keyring import KeyStore
@@ -24,8 +25,8 @@ from statemachine.store.keys import parse_run_id, run_id_of
 TIMEOUT_S_MIN = 0.001
 """Timeout of an attempt whose run deadline has already passed."""
 DEFINITIONS_KEPT_MAX = 50_000
-DEFINITION_BYTES_MAX = 32 * 1024 * 1024
-"""Encoded size of all cached definitions."""
+DEFINITION_BYTES_MAX = 48 * 1024 * 1024
+"""Size of all cached definitions: the encoded job, counted twice if the executor has prepared it."""
 INSTANTS_KEPT_MAX = 1_024
 """Size of the timestamp cache. The runs of a burst share one due time."""
 
@@ -35,14 +36,18 @@ class Definition:
     """One version of a job, with its target converted to builtin types."""
 
     job: Job
-    target: Mapping[str, Any]
+    target: Mapping[str, Any] = field(repr=False)
+    needs_secrets: bool = True
+    """False if the target is known to have no secret references."""
+    prepared: object = None
+    """The executor's work for the job's own args (`PreparingExecutor`). Never contains a team's secret."""
 
     @property
     def kind(self) -> str:
         return str(self.target["type"])
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(kw_only=True, slots=True)  # not frozen, which would triple the cost of creating one
 class ClaimedAttempt:
     """A claim together with everything needed to start its attempt."""
 
@@ -57,17 +62,21 @@ class ClaimedAttempt:
     """The team's weight when the claim became due."""
     drift_fraction: float = 0.0
     """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
+    key: ClaimKey = field(init=False)
+    team: str = field(init=False)
+    kind: str = field(init=False)
 
-    @property
-    def key(self) -> ClaimKey:
-        return ClaimKey(self.claim.run_id, self.claim.token)
+    def __post_init__(self) -> None:
+        self.key = ClaimKey(self.claim.run_id, self.claim.token)
+        self.team = self.definition.job.team
+        self.kind = self.definition.kind
 
     @property
     def log_fields(self) -> dict[str, object]:
         """Structured logging fields for this attempt."""
         return {"run_id": self.claim.run_id, "job_id": self.claim.job_id, "attempt": self.claim.attempt}
 
-    def assignment(self, started_ms: int) -> Assignment:
+    def assignment(self, started_ms: int, traceparent: str | None = None) -> Assignment:
         """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""
         job, end_by_ms = self.definition.job, self.claim.end_by_ms
         left_s = job.timeout_s if end_by_ms is None else max((end_by_ms - started_ms) / 1000, TIMEOUT_S_MIN)
@@ -83,9 +92,11 @@ class ClaimedAttempt:
             started_ms=started_ms,
             callback_url=f"{self.api_url}/v1/runs/{self.claim.run_id}",
             completion_token=self.completion_token,
+            traceparent=traceparent,
             is_last_attempt=self.claim.attempt >= self.claim.attempts_max,
             lease_s=job.lease_s * (1 - self.drift_fraction),
             kill_grace_s=job.kill_grace_s,
+            prepared=self.definition.prepared if self.args is job.args else None,
         )
 
 
@@ -111,30 +122,44 @@ class MemberCallbacks:
 
 
 class AttemptBuilder:
-    """Builder of attempts from claims. Caches job definitions and evicts the oldest first."""
+    """Builder of attempts from claims. Caches job definitions and evicts the least recently used first."""
 
-    def __init__(self, callbacks: Callbacks, *, drift_fraction: float = 0.0) -> None:
+    def __init__(
+        self, callbacks: Callbacks, *, executors: Mapping[str, Executor] | None = None, drift_fraction: float = 0.0
+    ) -> None:
+        self._preparing = {kind: one for kind, one in (executors or {}).items() if isinstance(one, PreparingExecutor)}
         self._drift_fraction = drift_fraction
         self._callbacks = callbacks
         self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
         self._cached_bytes = 0
 
-    def build(self, view: DefinitionView, claim: RunClaimed) -> ClaimedAttempt | None:
-        """Return the attempt for a claim, or None if its job version is no longer stored."""
+    def prefetch(self, view: DefinitionView, claim: RunClaimed) -> None:
+        """Cache the claim's job version, so that `build` is cheap. A version never changes, so this decides nothing."""
+        self._definition(view, claim.job_id, claim.job_version)
+
+    def build(
+        self, view: DefinitionView, claim: RunClaimed, weights: dict[str, int] | None = None
+    ) -> ClaimedAttempt | None:
+        """Return the attempt for a claim, or None if its job version is no longer stored.
+
+        `weights` caches the team weights of `view` between calls.
+        """
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
         if definition.job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
             claim = msgspec.structs.replace(claim, commit_start=True)
         args = _args_override(view, claim) or definition.job.args
-        team = None if definition.kind == "noop" else view.team(definition.job.team)
+        weights, name = {} if weights is None else weights, definition.job.team
+        if name not in weights:
+            weights[name] = 1 if (team := view.team(name)) is None else team.weight
         return ClaimedAttempt(
             claim=claim,
             definition=definition,
             args=args,
             api_url=self._callbacks.api_url,
             completion_token=self._completion_token(definition, claim),
-            weight=1 if team is None else team.weight,
+            weight=weights[name],
             drift_fraction=self._drift_fraction,
         )
 
@@ -152,12 +177,16 @@ class AttemptBuilder:
     def _definition(self, view: DefinitionView, job_id: str, version: int) -> Definition | None:
         cached = self._definitions.get((job_id, version))
         if cached is not None:
+            self._definitions.move_to_end((job_id, version))
             return cached[0]
         job = view.job_version(job_id, version)
         if job is None:
             return None
-        definition = Definition(job=job, target=msgspec.to_builtins(job.target))
-        size = len(encode(job))
+        target = msgspec.to_builtins(job.target)
+        needs_secrets, executor = needs_expansion(target), self._preparing.get(target["type"])
+        prepared = None if needs_secrets or executor is None else executor.prepare(target, job.args)
+        definition = Definition(job=job, target=target, needs_secrets=needs_secrets, prepared=prepared)
+        size = len(encode(job)) * (1 if prepared is None else 2)
         self._definitions[job_id, version] = definition, size
         self._cached_bytes += size
         while len(self._definitions) > DEFINITIONS_KEPT_MAX or self._cached_bytes > DEFINITION_BYTES_MAX:

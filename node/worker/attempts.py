@@ -16,10 +16,11 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Protocol
 
 from executor import describe_missing
-from executor.base.interface import DurableExecutor, Executor, InstantExecutor, Outcome, OutcomeKind
+from executor.base.interface import Assignment, DurableExecutor, Executor, InstantExecutor, Outcome, OutcomeKind
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
 from node.base.clock import Clock
@@ -82,13 +83,15 @@ class AttemptSink(Protocol):
         ...
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(slots=True)
 class Running:
     """A running attempt."""
 
     attempt: ClaimedAttempt
     task: asyncio.Task[Outcome]
     started_ms: int
+    log: LiveLog
+    span: AttemptSpan | None
 
 
 class Attempts:
@@ -124,6 +127,8 @@ class Attempts:
         self._tracer = tracer
         self._secrets = secrets
         self._missing_grant = missing_grant
+        self._denials: dict[tuple[str, str], str | None] = {}
+        """Results of `missing_grant` by team and target type, during one step."""
         self._instant: deque[ClaimedAttempt] = deque()
         self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
@@ -146,13 +151,17 @@ class Attempts:
         """Number of due claims waiting for a slot."""
         return len(self._backlog) + len(self._instant) + len(self._awaiting_isolation)
 
+    def teams_waiting(self, count: int) -> set[str]:
+        """Return the teams with at least `count` attempts that wait for a slot."""
+        return self._backlog.teams_with(count)
+
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
 
     def take(self, attempts: Iterable[ClaimedAttempt]) -> None:
         """Queue attempts that are due."""
         for attempt in attempts:
-            if attempt.definition.kind in self._instant_executors and not attempt.claim.commit_start:
+            if attempt.kind in self._instant_executors and not attempt.claim.commit_start:
                 self._instant.append(attempt)
             else:
                 self._backlog.push(attempt)
@@ -178,6 +187,7 @@ class Attempts:
 
     def step(self) -> None:
         """Start as many attempts as the slots and the lease allow, and report the starts of long-running ones."""
+        self._denials.clear()
         while self._instant and self._may_start():
             for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
                 self._guarded(self._run_instantly, self._instant.popleft())
@@ -222,9 +232,7 @@ class Attempts:
         while self._granted and self._may_start():
             attempt = self.drop_pending(self._granted.popleft())
             if attempt is not None:
-                self._guarded(
-                    self._run_instantly if attempt.definition.kind in self._instant_executors else self._start, attempt
-                )
+                self._guarded(self._run_instantly if attempt.kind in self._instant_executors else self._start, attempt)
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
@@ -279,7 +287,7 @@ class Attempts:
 
     def is_durable(self, attempt: ClaimedAttempt) -> bool:
         """Return whether the attempt can outlive this process."""
-        return attempt.definition.kind in self._durable
+        return attempt.kind in self._durable
 
     async def wait_idle(
         self, timeout_s: float, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True
@@ -293,8 +301,8 @@ class Attempts:
     def attach(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         """Follow an attempt that an earlier start of this node left. It takes a slot even if none is free."""
         log, span = self._sink.open_log(attempt), self._start_span(attempt, started_ms)
-        outcome = self._durable[attempt.definition.kind].attach(attempt.assignment(started_ms), log)
-        previous_team = CURRENT_TEAM.set(attempt.definition.job.team)  # The new task copies it.
+        outcome = self._durable[attempt.kind].attach(attempt.assignment(started_ms), log)
+        previous_team = CURRENT_TEAM.set(attempt.team)  # The new task copies it.
         self._follow(attempt, outcome, log, started_ms, span)
         CURRENT_TEAM.reset(previous_team)
 
@@ -306,7 +314,7 @@ class Attempts:
             self._sink.crashed(attempt.claim, error)
 
     def _run_instantly(self, attempt: ClaimedAttempt) -> None:
-        executor = self._instant_executors[attempt.definition.kind]
+        executor = self._instant_executors[attempt.kind]
         started_ms = self._clock.wall_ms()
         self._sink.started(attempt, started_ms)
         span = self._start_span(attempt, started_ms)
@@ -319,10 +327,20 @@ class Attempts:
     def _start(self, attempt: ClaimedAttempt) -> None:
         started_ms = self._clock.wall_ms()
         self._sink.started(attempt, started_ms)
+        denial = self._denial(attempt)
         log = self._sink.open_log(attempt)
         span = self._start_span(attempt, started_ms)
         traceparent = None if span is None else span.traceparent
-        self._follow(attempt, self._outcome(attempt, started_ms, log, traceparent), log, started_ms, span)
+        self._follow(attempt, self._outcome(attempt, denial, started_ms, log, traceparent), log, started_ms, span)
+
+    def _denial(self, attempt: ClaimedAttempt) -> str | None:
+        """Return why this node or the attempt's team may not run its target type, or None."""
+        if attempt.kind not in self._executors:
+            return describe_missing(attempt.kind)
+        key = attempt.team, attempt.kind
+        if key not in self._denials:
+            self._denials[key] = self._missing_grant(attempt.definition.job)
+        return self._denials[key]
 
     def _follow(
         self,
@@ -334,24 +352,18 @@ class Attempts:
     ) -> None:
         task = asyncio.get_running_loop().create_task(outcome)
         # Use a callback, because a task cancelled before its first step never runs its own cleanup.
-        task.add_done_callback(lambda _: self._guarded(self._on_done, attempt, task, log, started_ms, span))
-        self._running[attempt.key] = Running(attempt=attempt, task=task, started_ms=started_ms)
+        task.add_done_callback(partial(self._guarded, self._on_done, attempt))
+        self._running[attempt.key] = Running(attempt, task, started_ms, log, span)
         self._slots.count(attempt, 1)
         self._unreported.append((self._clock.monotonic() + self._start_report_after_s, attempt.key))
 
     def _start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
         return None if self._tracer is None else self._tracer.start_span(attempt, started_ms)
 
-    def _on_done(
-        self,
-        attempt: ClaimedAttempt,
-        task: asyncio.Task[Outcome],
-        log: LiveLog,
-        started_ms: int,
-        span: AttemptSpan | None,
-    ) -> None:
-        if self._running.pop(attempt.key, None) is not None:
-            self._slots.count(attempt, -1)
+    def _on_done(self, attempt: ClaimedAttempt, task: asyncio.Task[Outcome]) -> None:
+        running = self._running.pop(attempt.key)
+        log, started_ms, span = running.log, running.started_ms, running.span
+        self._slots.count(attempt, -1)
         was_stopped = attempt.key in self._stopping
         self._stopping.discard(attempt.key)
         cause = self._killed.pop(attempt.key, None)
@@ -377,19 +389,22 @@ class Attempts:
             self._sink.lost(attempt.claim, cause)
 
     async def _outcome(
-        self, attempt: ClaimedAttempt, started_ms: int, output: LiveLog, traceparent: str | None
+        self, attempt: ClaimedAttempt, denial: str | None, started_ms: int, output: LiveLog, traceparent: str | None
     ) -> Outcome:
-        executor = self._executors.get(attempt.definition.kind)
-        if executor is None:
-            return Outcome(kind=OutcomeKind.FAILED, detail=describe_missing(attempt.definition.kind))
-        if denial := self._missing_grant(attempt.definition.job):
+        if denial is not None:
             return Outcome(kind=OutcomeKind.FAILED, detail=denial)
+        CURRENT_TEAM.set(attempt.team)
+        assignment = attempt.assignment(started_ms, traceparent)
+        if attempt.definition.needs_secrets:
+            return await self._run_with_secrets(attempt, assignment, output)
+        return await self._executors[attempt.kind].run(assignment, output)
+
+    async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: LiveLog) -> Outcome:
         try:
-            resolved = self._secrets.resolve(attempt.definition.job.team, attempt.definition.target)
+            resolved = self._secrets.resolve(attempt.team, attempt.definition.target)
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
-        assignment = replace(attempt.assignment(started_ms), target=resolved.target, traceparent=traceparent)
-        CURRENT_TEAM.set(attempt.definition.job.team)
+        executor, assignment.target = self._executors[attempt.kind], resolved.target
         if self.is_durable(attempt):  # It masks its own output, because the secrets may change before an attach.
             outcome = await executor.run(replace(assignment, secret_values=resolved.values), output)
             return await resolved.mask_outcome(outcome)

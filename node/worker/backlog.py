@@ -36,31 +36,43 @@ class Backlog:
         """Yield all waiting attempts, in no particular order."""
         return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
 
+    def teams_with(self, count: int) -> set[str]:
+        """Return the teams with at least `count` waiting attempts of one target type."""
+        if self._length < count:
+            return set()
+        return {team for teams in self._heaps.values() for team, heap in teams.items() if len(heap) >= count}
+
     def push(self, attempt: ClaimedAttempt) -> None:
-        claim, team = attempt.claim, attempt.definition.job.team
-        heap = self._heaps.setdefault(attempt.definition.kind, OrderedDict()).setdefault(team, [])
+        claim, team = attempt.claim, attempt.team
+        if attempt.kind not in self._heaps:
+            self._heaps[attempt.kind] = OrderedDict()
+        heap = self._heaps[attempt.kind].setdefault(team, [])
         heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, attempt))
         self._turns.setdefault(team, next(self._sequence))
         self._length += 1
 
     def pop(self) -> ClaimedAttempt | None:
         """Remove and return the next attempt that the slots admit, or None. The caller occupies the slot."""
-        best = min(self._candidates(), default=None)
+        team = next(iter(self._turns)) if len(self._turns) == 1 else min(self._candidates(), default=("",))[-1]
+        best = None
+        for teams in self._heaps.values():
+            heap = teams.get(team)
+            if heap and self._slots.admit(heap[0][-1]) and (best is None or heap[0] < best[0]):
+                best = heap
         if best is None:
             return None
-        team = best[-1]
-        heaps = [teams[team] for teams in self._heaps.values() if team in teams]
-        attempt = heapq.heappop(min(heap for heap in heaps if self._slots.admit(heap[0][-1])))[-1]
+        attempt = heapq.heappop(best)[-1]
         self._length -= 1
         self._turns[team] = next(self._sequence)
-        self._heaps[attempt.definition.kind].move_to_end(team)
-        self._drop_if_empty(attempt.definition.kind, team)
+        self._heaps[attempt.kind].move_to_end(team)
+        if not best:
+            self._drop_if_empty(attempt.kind, team)
         return attempt
 
     def remove(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts."""
         taken = [attempt for attempt in self if matches(attempt)]
-        for kind, team in {(attempt.definition.kind, attempt.definition.job.team) for attempt in taken}:
+        for kind, team in {(attempt.kind, attempt.team) for attempt in taken}:
             heap = self._heaps[kind][team]
             heap[:] = [entry for entry in heap if not matches(entry[-1])]
             heapq.heapify(heap)

@@ -1,6 +1,9 @@
 """Propose this node's results, withdrawals and starts until each gets a response.
 
 Retrying is safe because the state machine ignores duplicates. Any response, including a rejection, is final.
+
+Routine results can be held back. They then share a log entry, and during a burst their cost on every replica is paid
+after the last start instead of delaying it.
 """
 
 from __future__ import annotations
@@ -8,12 +11,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
-from functools import partial
+from collections import OrderedDict, deque
+from collections.abc import Callable, Container, Sequence
 
 from raftlog.base.errors import LogClosed, LogError
-from raftlog.base.interface import Lane, Log
-from raftlog.ipc.fair_queue import FairQueue
+from raftlog.base.interface import Lane, Proposer
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, Start, Withdraw
@@ -21,31 +23,40 @@ from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, St
 RETRY_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
 """Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
-REPORTS_DURING_BURST_MAX = 256
-"""Maximum reports in flight while due claims wait to start, because starts are more urgent than reports. Not zero,
-because unreported attempts run again if this node dies.
-"""
+TURN_REPORTS_MAX = 256
+"""Reports that a team proposes in one turn."""
 URGENT_STARTS_MAX = 64
 """Maximum start requests in the Raft log's urgent lane, for all teams. Few enough not to delay lease renewals."""
+RELEASE_EVERY_S = 0.05
+"""Minimum time between two releases of held results, unless RELEASE_AT_COUNT of them wait."""
+RELEASE_AT_COUNT = 128
+BURST_HOLD_S = 5.0
+"""Longest time that a result is held during a burst. Attempts with a held result run again if this node dies."""
 
 logger = logging.getLogger(__name__)
 
 Report = Finish | Start | Withdraw | Abandon | Detach
 OnResponse = Callable[[Report, AnyReply], None]
+_Item = tuple[Report, bytes, OnResponse]
 
 
 class Reporter:
     """Queue of reports. Bounded by the node's claims, because each claim has one report in flight at a time."""
 
-    def __init__(self, log: Log, *, timeout_s: float) -> None:
+    def __init__(self, log: Proposer, *, timeout_s: float) -> None:
         self._log = log
         self._timeout_s = timeout_s
-        self._waiting: FairQueue[Callable[[], object]] = FairQueue(quantum=1)
-        """Calls that propose a report. Teams take turns."""
+        self._length = 0
+        self._held: dict[str, deque[tuple[float, _Item]]] = {}
+        """Held results by team, each with the time at which it was held."""
+        self._released_s = float("-inf")
+        self._waiting: OrderedDict[str, deque[_Item]] = OrderedDict()
+        """Reports by team, in order of turn."""
+        self._in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
+        self._is_scheduled = False
         self._urgent_teams: list[str] = []
         """The team of each start request in the urgent lane."""
-        self._in_flight_max = REPORTS_IN_FLIGHT_MAX
         self._failing = False
         """True after a failure, until the next response. Limits logging to one line per outage: thousands of reports
         may be retrying, and logging each could fill a nearly full disk.
@@ -53,12 +64,12 @@ class Reporter:
 
     def __len__(self) -> int:
         """Count the reports that have no response yet."""
-        return len(self._tasks) + len(self._waiting)
+        return self._length
 
     def report(self, report: Report, on_response: OnResponse, team: str = "") -> None:
         """Queue a report. The callback is called with the response."""
-        self._waiting.push(team, partial(self._propose, report, encode_command(report), on_response, Lane.WORK, team))
-        self._propose_waiting()
+        item = self._new_item(report, on_response)
+        self._queue_of(team).append(item)
 
     def request_start(self, intent: Start, team: str, on_response: OnResponse) -> None:
         """Propose a Start ahead of queued reports, or queue it if the team has used its share of the urgent lane."""
@@ -66,58 +77,112 @@ class Reporter:
         if not within_share(held=teams.count(team), used=len(teams), capacity=URGENT_STARTS_MAX):
             self.report(intent, on_response, team)
             return
+        task = self._propose([self._new_item(intent, on_response)], Lane.URGENT, team)
         teams.append(team)
-        task = self._propose(intent, encode_command(intent), on_response, Lane.URGENT, team)
         task.add_done_callback(lambda _: teams.remove(team))
 
-    def yield_to_starts(self, starts_wait: bool) -> None:
-        """Lower the in-flight limit while due claims wait to start, and restore it afterwards."""
-        self._in_flight_max = REPORTS_DURING_BURST_MAX if starts_wait else REPORTS_IN_FLIGHT_MAX
-        self._propose_waiting()
+    def hold(self, report: Report, on_response: OnResponse, team: str, now_s: float) -> None:
+        """Like `report`, but keep the report until `release` or `wait_idle` queues it."""
+        item = self._new_item(report, on_response)
+        if team not in self._held:
+            self._held[team] = deque()
+        self._held[team].append((now_s, item))
+
+    def _new_item(self, report: Report, on_response: OnResponse) -> _Item:
+        item = report, encode_command(report), on_response  # Encode now, so that an error fails only this attempt.
+        self._length += 1
+        return item
+
+    def release(self, now_s: float, in_burst: Container[str] = ()) -> None:
+        """Queue the held results if enough time has passed. Those of a team `in_burst` wait for BURST_HOLD_S."""
+        if not self._held:
+            return
+        ready = sum(len(held) for team, held in self._held.items() if team not in in_burst)
+        if now_s < self._released_s + RELEASE_EVERY_S and ready < RELEASE_AT_COUNT:
+            return
+        self._released_s = now_s
+        for team in list(self._held):
+            self._release(team, now_s - BURST_HOLD_S if team in in_burst else now_s)
+
+    def next_release_s(self) -> float | None:
+        """Return the time at which `release` is next needed, or None if nothing is held."""
+        return self._released_s + RELEASE_EVERY_S if self._held else None
+
+    def _release(self, team: str, until_s: float) -> None:
+        held = self._held[team]
+        if held[0][0] <= until_s:
+            queue = self._queue_of(team)
+            while held and held[0][0] <= until_s:
+                queue.append(held.popleft()[1])
+        if not held:
+            del self._held[team]
+
+    def _queue_of(self, team: str) -> deque[_Item]:
+        """Return the team's queue, which the caller must add to. It is proposed in the next event loop iteration."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._propose_waiting)
+        if team not in self._waiting:
+            self._waiting[team] = deque()
+        return self._waiting[team]
 
     def _propose_waiting(self) -> None:
-        while self._waiting and len(self._tasks) < self._in_flight_max:
-            self._waiting.pop()()
+        self._is_scheduled = False
+        while self._waiting and self._in_flight < REPORTS_IN_FLIGHT_MAX:
+            team, queue = self._waiting.popitem(last=False)
+            count = min(len(queue), TURN_REPORTS_MAX, REPORTS_IN_FLIGHT_MAX - self._in_flight)
+            self._propose([queue.popleft() for _ in range(count)], Lane.WORK, team)
+            if queue:
+                self._waiting[team] = queue
 
-    def _propose(
-        self, report: Report, command: bytes, on_response: OnResponse, lane: Lane, team: str
-    ) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._report(report, command, on_response, lane, team))
+    def _propose(self, items: Sequence[_Item], lane: Lane, team: str) -> asyncio.Task[None]:
+        def on_done(task: asyncio.Task[None]) -> None:
+            self._tasks.discard(task)
+            self._in_flight -= len(items)
+            self._length -= len(items)
+            self._propose_waiting()
+
+        self._in_flight += len(items)
+        task = asyncio.create_task(self._report(items, lane, team))
         self._tasks.add(task)
-        task.add_done_callback(self._on_done)
+        task.add_done_callback(on_done)
         return task
-
-    def _on_done(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        self._propose_waiting()
 
     async def wait_idle(self, timeout_s: float) -> bool:
         """Wait until every report has a response. Return False on timeout."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while self._tasks:
+                while self._length:
+                    for team in list(self._held):
+                        self._release(team, float("inf"))
+                    self._propose_waiting()
                     await asyncio.wait(self._tasks)
-        return not len(self)
+        return not self._length
 
     def stop(self) -> None:
         """Abandon the outstanding reports. Their runs are requeued when the session ends."""
-        self._waiting = FairQueue(quantum=1)
+        self._held.clear()
+        self._waiting.clear()
+        self._length = self._in_flight
         for task in self._tasks:
             task.cancel()
 
-    async def _report(self, report: Report, command: bytes, on_response: OnResponse, lane: Lane, team: str) -> None:
+    async def _report(self, items: Sequence[_Item], lane: Lane, team: str) -> None:
         while True:
-            try:
-                reply = await self._log.propose(command, lane=lane, flow=team, timeout_s=self._timeout_s)
-            except LogClosed:
+            commands = [command for _, command, _ in items]
+            results = await self._log.propose_many(commands, lane=lane, flow=team, timeout_s=self._timeout_s)
+            failed = []
+            for (report, command, on_response), result in zip(items, results, strict=True):
+                if isinstance(result, bytes):
+                    self._failing = False
+                    on_response(report, decode_reply(result))
+                elif not isinstance(result, LogClosed):
+                    self._warn_once(report, result)
+                    failed.append((report, command, on_response))
+            if not failed:
                 return
-            except LogError as error:
-                self._warn_once(report, error)
-                await asyncio.sleep(RETRY_AFTER_S)
-            else:
-                self._failing = False
-                on_response(report, decode_reply(reply))
-                return
+            items = failed
+            await asyncio.sleep(RETRY_AFTER_S)
 
     def _warn_once(self, report: Report, error: LogError) -> None:
         if not self._failing:

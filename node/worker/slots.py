@@ -30,7 +30,7 @@ class Slots:
 
     def count(self, attempt: ClaimedAttempt, change: int) -> None:
         """Occupy (+1) or release (-1) a slot."""
-        team, kind = attempt.definition.job.team, attempt.definition.kind
+        team, kind = attempt.team, attempt.kind
         self._used += change
         self.used_by_kind[kind] += change
         for key in ((team, None), (team, kind)):
@@ -44,7 +44,7 @@ class Slots:
 
     def admit(self, attempt: ClaimedAttempt) -> bool:
         """Return whether the attempt's team may take another slot for its target type."""
-        team, kind = attempt.definition.job.team, attempt.definition.kind
+        team, kind = attempt.team, attempt.kind
         if not admits(self._total, self._used, self._held[team, None], attempt.weight):
             return False
         limit = self._limits.get(kind)

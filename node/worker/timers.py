@@ -15,6 +15,8 @@ from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple
 
+import msgspec
+
 from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
@@ -30,16 +32,14 @@ class ClaimKey(NamedTuple):
     token: int
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Claimed:
+class Claimed(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Event: the state machine assigned a claim to this node at log index `index`."""
 
     index: int
     claim: RunClaimed
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Finished:
+class Finished(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Event: the cluster responded to a claim's result or withdrawal."""
 
     key: ClaimKey
@@ -110,8 +110,7 @@ class Due:
     """Claims that an earlier session has started. They must not start again."""
 
 
-@dataclass(slots=True)
-class _Held:
+class _Held(msgspec.Struct, gc=False):
     index: int
     claim: RunClaimed
     started: bool = False
@@ -150,6 +149,10 @@ class ReleaseTimers:
         if self._due:
             return self._due_ms
         return self._heap[0][0] if self._heap else None
+
+    def teams_due(self, count: int) -> set[str]:
+        """Return the teams with at least `count` due claims that `step` has not returned yet."""
+        return {team for team, heap in self._due.items() if len(heap) >= count}
 
     def step(self, now_ms: int, events: Sequence[TimerEvent] = ()) -> Due:
         """Process `events` and return up to DUE_MAX due claims. Each claim is returned only once."""

@@ -7,12 +7,14 @@ without running them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
-from executor.base.interface import Executor, Outcome
+from executor.base.interface import Executor, Outcome, OutcomeKind
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
@@ -23,7 +25,7 @@ from node.runlogs.store import RunLogs
 from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, SetDraining, Shutdown
 from node.session.lease_client import SessionClient
 from node.telemetry.metrics import Metrics
-from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
+from node.worker.assignment import DEFINITIONS_KEPT_MAX, AttemptBuilder, Callbacks, ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.leases import AttemptLeases
 from node.worker.outcomes import internal_error_report, report_of
@@ -63,6 +65,12 @@ SIGKILL_WAIT_S = 3.0
 """Time allowed at shutdown for commands and containers to exit after SIGKILL."""
 FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
+PREFETCH_SLICE_MAX = 128
+"""Claims whose jobs are prefetched per step: a few milliseconds of work."""
+BURST_CLAIMS_MIN = 256
+"""A team with this many due claims that have not started is in a burst, and its routine results are held back."""
+PROMPT_MS = 250
+"""An attempt is prompt if it started this soon after its release, and short if it took no longer."""
 
 logger = logging.getLogger(__name__)
 
@@ -97,7 +105,9 @@ class Worker:
         self._session_client = session_client
         self._keeper = SessionKeeper(config.cluster)
         self._timers = ReleaseTimers()
-        self._builder = AttemptBuilder(callbacks, drift_fraction=config.cluster.drift_fraction)
+        self._builder = AttemptBuilder(callbacks, executors=executors, drift_fraction=config.cluster.drift_fraction)
+        self._to_prefetch: deque[RunClaimed] = deque()
+        self._in_burst: set[str] = set()
         self.leases = AttemptLeases(config, executors)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
@@ -132,8 +142,9 @@ class Worker:
         """Return whether the lease allows an attempt to start now."""
         return self._keeper.may_start(self._clock.boottime())
 
-    def on_claimed(self, index: int, claims: Iterable[RunClaimed]) -> None:
+    def on_claimed(self, index: int, claims: Sequence[RunClaimed]) -> None:
         self._timer_events.extend(Claimed(index=index, claim=claim) for claim in claims)
+        self._to_prefetch.extend(claims[: DEFINITIONS_KEPT_MAX - len(self._to_prefetch)])
         self._wakeup.wake()
 
     def on_superseded(self, job_id: str, version: int) -> None:
@@ -211,13 +222,27 @@ class Worker:
         self._take(due.start)
         self._withdraw([attempt.claim for attempt in self.attempts.remove_late()], SkipReason.DEADLINE)
         self.attempts.step()
-        self._reporter.yield_to_starts(self._starts_wait())
+        self._in_burst = self._teams_in_burst()
+        self._reporter.release(self._clock.monotonic(), self._in_burst)
+        self._prefetch()
         return self._sleep_s(now_s)
 
-    def _starts_wait(self) -> bool:
-        """Return whether more claims are due than this step started."""
-        release_ms = self._timers.next_release_ms()
-        return release_ms is not None and release_ms <= self._clock.wall_ms() and self._may_start_and_report()
+    def _teams_in_burst(self) -> set[str]:
+        if not self._may_start_and_report():
+            return set()
+        return self._timers.teams_due(BURST_CLAIMS_MIN) | self.attempts.teams_waiting(BURST_CLAIMS_MIN)
+
+    def _prefetch(self) -> None:
+        """Read and prepare the jobs of some claims that are not due yet. Starts during a burst are more urgent."""
+        if not self._to_prefetch or self._in_burst:
+            return
+        now_ms = self._clock.wall_ms()
+        with self._source.view() as view:
+            for _ in range(min(len(self._to_prefetch), PREFETCH_SLICE_MAX)):
+                claim = self._to_prefetch.popleft()
+                if claim.release_ms > now_ms:
+                    with contextlib.suppress(Exception):  # The error recurs when the claim is due, and is reported.
+                        self._builder.prefetch(view, claim)
 
     def _missing_grant(self, job: Job) -> str | None:
         with self._source.view() as view:
@@ -299,13 +324,14 @@ class Worker:
             return
         attempts: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
+        weights: dict[str, int] = {}
         with self._source.view() as view:
             if view.scheduling().pause is not None:  # the event is only a hint
                 self._withdraw(claims, None)
                 return
             for claim in claims:
                 try:
-                    attempt = self._builder.build(view, claim)
+                    attempt = self._builder.build(view, claim, weights)
                 except Exception as error:
                     self.crashed(claim, error)
                     continue
@@ -339,9 +365,10 @@ class Worker:
         release_ms = self._timers.next_release_ms()
         if release_ms is not None and self._may_start_and_report():
             waits.append((release_ms - self._clock.wall_ms()) / 1000)
-        report_s = self.attempts.next_report_s()
-        if report_s is not None:
-            waits.append(report_s - self._clock.monotonic())
+        times_s = self.attempts.next_report_s(), self._reporter.next_release_s()
+        waits += [at_s - self._clock.monotonic() for at_s in times_s if at_s is not None]
+        if self._to_prefetch and not self._in_burst:
+            waits.append(0.0)
         return max(min(waits), 0.0)
 
     # AttemptSink
@@ -389,7 +416,7 @@ class Worker:
         self._wakeup.wake()
 
     def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
-        return self._logs.open(attempt.claim.run_id, attempt.claim.attempt, attempt.definition.job.team)
+        return self._logs.open(attempt.claim.run_id, attempt.claim.attempt, attempt.team)
 
     def close_log(self, log: LiveLog) -> int | None:
         return self._logs.close(log)
@@ -409,8 +436,19 @@ class Worker:
             log_bytes=log_bytes,
             random=self._random,
         )
-        self._reporter.report(report, self._on_response, attempt.claim.team)
+        if outcome.kind is OutcomeKind.SUCCEEDED and self._may_hold_result(attempt.claim, started_ms, finished_ms):
+            self._reporter.hold(report, self._on_response, attempt.claim.team, self._clock.monotonic())
+        else:
+            self._reporter.report(report, self._on_response, attempt.claim.team)
         self._wakeup.wake()
+
+    def _may_hold_result(self, claim: RunClaimed, started_ms: int, finished_ms: int) -> bool:
+        """Return whether a success can be reported later without a risk to a deadline or to at-most-once delivery."""
+        if claim.commit_start or claim.start_by_ms is not None or claim.end_by_ms is not None:
+            return False
+        # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
+        is_prompt = started_ms - claim.release_ms <= PROMPT_MS
+        return finished_ms - started_ms <= PROMPT_MS and (is_prompt or claim.team in self._in_burst)
 
     def _on_response(self, report: Report, reply: AnyReply) -> None:
         if reply.code != "ok":

@@ -6,12 +6,15 @@ supplied by the caller interprets the bytes.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
 from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
+
+from raftlog.base.errors import LogError
 
 Transaction = Any
 """An open LMDB write transaction. Only the journal and the applier use its methods."""
@@ -203,19 +206,8 @@ EventListener = Callable[[int, Sequence[bytes]], None]
 StatusListener = Callable[[LogStatus], None]
 
 
-class Log(Protocol):
-    """The replicated log, as used by the node process.
-
-    `LogClient` implements it. tests/support/raftlog/conformance.py tests the contract.
-    """
-
-    @property
-    def incarnation(self) -> int:
-        """A counter that increases with every start of this node's log. It is part of every proposal ID."""
-        ...
-
-    @property
-    def status(self) -> LogStatus: ...
+class Proposer(Protocol):
+    """The part of a `Log` that commits commands."""
 
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
@@ -228,6 +220,34 @@ class Log(Protocol):
         it may still be committed.
         """
         ...
+
+    async def propose_many(
+        self, commands: Sequence[bytes], *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> Sequence[bytes | LogError]:
+        """Like concurrent calls of `propose`, not atomic. Return each command's reply or error, in order."""
+
+        async def result_of(command: bytes) -> bytes | LogError:
+            try:
+                return await self.propose(command, lane=lane, flow=flow, timeout_s=timeout_s)
+            except LogError as error:
+                return error
+
+        return await asyncio.gather(*map(result_of, commands))
+
+
+class Log(Proposer, Protocol):
+    """The replicated log, as used by the node process.
+
+    `LogClient` implements it. tests/support/raftlog/conformance.py tests the contract.
+    """
+
+    @property
+    def incarnation(self) -> int:
+        """A counter that increases with every start of this node's log. It is part of every proposal ID."""
+        ...
+
+    @property
+    def status(self) -> LogStatus: ...
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
         """Return an index that covers every write acknowledged before this call, for a linearizable read.

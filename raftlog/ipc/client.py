@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 import logging
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
 
 from raftlog.base import errors
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import DiskFull, LogClosed, LogOverloaded, NoQuorum, OutcomeUnknown
+from raftlog.base.errors import DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
 from raftlog.base.interface import EventListener, Lane, LogStatus, Role, StatusListener
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, WireError, frame, pack
 from raftlog.consensus.leader_transfer import check_transferee
@@ -100,20 +100,46 @@ class LogClient(asyncio.Protocol):
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
     ) -> bytes:
         """See `Log.propose`. A command that times out while still queued raises LogOverloaded and has no effect."""
-        self._check_open()
-        if lane is Lane.CLIENT and self.status.rejects_clients:
-            raise DiskFull(f"low disk space on {', '.join(self.status.low_disks)}")
-        waiting = self._batcher.add(command, self._loop.create_future(), lane, flow)
+        [result] = await self.propose_many([command], lane=lane, flow=flow, timeout_s=timeout_s)
+        if isinstance(result, LogError):
+            raise result
+        return result
+
+    async def propose_many(
+        self, commands: Sequence[bytes], *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> Sequence[bytes | LogError]:
+        """See `Log.propose_many`. The commands share one task and one timer."""
+        pending = [self._enqueue(command, lane, flow) for command in commands]
         self._schedule_pump()
-        timer = self._loop.call_later(timeout_s, self._on_timeout, waiting, timeout_s)
+        timer = self._loop.call_later(timeout_s, self._on_timeout, pending, timeout_s)
+        results: list[bytes | LogError] = []
         try:
-            reply: bytes = await waiting.slot
-            return reply
+            for waiting in pending:
+                try:
+                    results.append(await waiting.slot)
+                except LogError as error:
+                    results.append(error)
         except asyncio.CancelledError:
-            self._abandon(waiting)
+            for waiting in pending[len(results) :]:
+                waiting.slot.cancel()
+                if waiting.slot.cancelled() or waiting.slot.exception() is None:
+                    self._abandon(waiting)
             raise
         finally:
             timer.cancel()
+        return results
+
+    def _enqueue(self, command: bytes, lane: Lane, flow: str) -> PendingCommand:
+        """Queue a command. If it is rejected, its slot holds the error."""
+        slot = self._loop.create_future()
+        try:
+            self._check_open()
+            if lane is Lane.CLIENT and self.status.rejects_clients:
+                raise DiskFull(f"low disk space on {', '.join(self.status.low_disks)}")
+            return self._batcher.add(command, slot, lane, flow)
+        except LogError as error:
+            slot.set_exception(error)
+            return PendingCommand(command, slot, lane, flow)
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
         """See `Log.read_index`. Concurrent readers share a request, and one reader's timeout does not cancel it."""
@@ -212,14 +238,15 @@ class LogClient(asyncio.Protocol):
         while (batch := self._batcher.next_batch(self._loop.time())) is not None:
             self._send(protocol.PROPOSE, batch.seq, batch.acknowledged, batch.commands)
 
-    def _on_timeout(self, waiting: PendingCommand, timeout_s: float) -> None:
-        if waiting.slot.done():
-            return
-        if waiting.batch is None:
-            waiting.slot.set_exception(LogOverloaded(f"the command timed out after {timeout_s:g} s in the queue"))
-        else:
-            waiting.slot.set_exception(OutcomeUnknown(f"the command had no result within {timeout_s:g} s"))
-        self._abandon(waiting)
+    def _on_timeout(self, pending: Sequence[PendingCommand], timeout_s: float) -> None:
+        for waiting in pending:
+            if waiting.slot.done():
+                continue
+            if waiting.batch is None:
+                waiting.slot.set_exception(LogOverloaded(f"the command timed out after {timeout_s:g} s in the queue"))
+            else:
+                waiting.slot.set_exception(OutcomeUnknown(f"the command had no result within {timeout_s:g} s"))
+            self._abandon(waiting)
 
     def _abandon(self, waiting: PendingCommand) -> None:
         cancelled_seq = self._batcher.abandon(waiting)

@@ -10,14 +10,15 @@ import pytest
 from node.worker import reporter as module
 from node.worker.reporter import Report, Reporter
 from raftlog.base.errors import LogClosed, LogError, OutcomeUnknown
-from raftlog.base.interface import Lane
+from raftlog.base.interface import Lane, Proposer
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import AnyReply, PlainReply, Start, Withdraw
+from tests.support.node.worker import settle
 
 OK = encode_reply(PlainReply())
 
 
-class Log:
+class Log(Proposer):
     """A fake log that raises the given errors in turn and blocks proposals while `gate` is clear."""
 
     def __init__(self, *errors: LogError) -> None:
@@ -58,7 +59,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def reporter_of(log: Log) -> Reporter:
-    return Reporter(log, timeout_s=1.0)  # type: ignore[arg-type]
+    return Reporter(log, timeout_s=1.0)
 
 
 async def test_report_is_retried_until_it_gets_a_response() -> None:
@@ -106,22 +107,34 @@ async def test_stop_abandons_outstanding_reports() -> None:
     assert await one.wait_idle(5.0)
 
 
-async def test_in_flight_limit_is_lower_while_starts_wait() -> None:
+def hold(reporter: Reporter, team: str, now_s: float, count: int = 1) -> None:
+    for _ in range(count):
+        reporter.hold(report(team), lambda *_: None, team, now_s)
+
+
+async def test_held_results_are_released_at_intervals_or_when_many_wait() -> None:
     log = Log()
-    responses: list[Report] = []
-    log.gate.clear()
-    one = reporter_of(log)
-    one.yield_to_starts(True)
-    for number in range(module.REPORTS_DURING_BURST_MAX + 100):
-        one.report(report(str(number)), lambda what, reply: responses.append(what))
-    await asyncio.sleep(0)
-    assert log.in_flight == module.REPORTS_DURING_BURST_MAX
-    one.yield_to_starts(False)
-    await asyncio.sleep(0)
-    assert log.in_flight == module.REPORTS_DURING_BURST_MAX + 100
-    log.gate.set()
-    assert await one.wait_idle(5.0)
-    assert len(responses) == module.REPORTS_DURING_BURST_MAX + 100
+    reporter = reporter_of(log)
+    for now_s, count, proposed in ((10.0, 1, 1), (10.01, 1, 1), (10.06, 1, 3), (10.07, 127, 3), (10.08, 1, 131)):
+        hold(reporter, "a", now_s, count)
+        reporter.release(now_s)
+        await settle()
+        assert len(log.proposed) == proposed
+    assert reporter.next_release_s() is None
+
+
+async def test_a_burst_holds_only_its_own_teams_results_and_not_for_long() -> None:
+    log = Log()
+    reporter = reporter_of(log)
+    hold(reporter, "burst", 10.0, 200)
+    hold(reporter, "other", 10.0)
+    hold(reporter, "burst", 11.0)
+    for now_s, proposed in ((11.0, 1), (10.0 + module.BURST_HOLD_S, 201)):
+        reporter.release(now_s, {"burst"})
+        await settle()
+        assert (log.proposed[0], len(log.proposed)) == ("other", proposed)
+    assert await reporter.wait_idle(5.0)
+    assert len(log.proposed) == 202
 
 
 async def test_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
@@ -166,4 +179,4 @@ async def test_teams_take_turns_in_the_backlog(monkeypatch: pytest.MonkeyPatch) 
     for run_id in ("a1", "a2", "a3", "a4", "b1"):
         one.report(report(run_id), lambda *_: None, team=run_id[0])
     assert await one.wait_idle(5.0)
-    assert log.proposed == ["a1", "a2", "b1", "a3", "a4"]
+    assert log.proposed == ["a1", "b1", "a2", "a3", "a4"]

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftlog.base.errors import DiskFull, LogError, NoQuorum
-from raftlog.base.interface import Damage, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from raftlog.base.interface import Damage, EventListener, Lane, LogStatus, Proposal, Proposer, Role, StatusListener
 from statemachine.machine import Machine
 from tests.support.statemachine.driver import set_version
 
 
-class DirectLog:
+class DirectLog(Proposer):
     """An in-process raftlog.base.interface.Log.
 
     Faults: `error_after_apply` is raised after applying a command, `cut` is raised instead of applying it, `disk_low`

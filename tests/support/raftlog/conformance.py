@@ -63,6 +63,12 @@ class LogConformance:
         assert harness.applied()[1] - before[1] == 500
         assert entries <= 50
 
+    async def test_propose_many_returns_each_reply_or_error_in_order(self, harness: Harness) -> None:
+        commands = [b"a", bytes(RaftConfig().command_bytes_max + 1), b"b"]
+        first, oversized, last = await harness.log.propose_many(commands)
+        assert isinstance(oversized, CommandTooLarge)
+        assert isinstance(first, bytes) and isinstance(last, bytes) and int(last) == int(first) + 1
+
     async def test_oversized_command_is_rejected_without_effect(self, harness: Harness) -> None:
         limit = RaftConfig().command_bytes_max
         before = int(await harness.log.propose(b"before"))
