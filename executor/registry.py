@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
+
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.base.secret_refs import FieldError, has_reference, needs_expansion, reference_errors, with_placeholders
@@ -78,6 +80,8 @@ def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -
     registration = REGISTRY.get(target.get("type", ""))
     if registration is None:
         return [("target.type", f"must be one of {', '.join(REGISTRY)}")]
+    if b"$" not in msgspec.json.encode(target):  # Most targets have no secret reference, and this is much faster.
+        return list(registration.check(target, allow_link_local))
     errors = list(reference_errors(target))
     paths = {path for path, _ in errors}
     return errors + [

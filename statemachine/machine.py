@@ -31,7 +31,7 @@ from statemachine.history.outbox import report_notification
 from statemachine.history.retention import prune_runs
 from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
 from statemachine.jobs.calendars import delete_calendar, put_calendar
-from statemachine.jobs.crud import delete_job, put_job
+from statemachine.jobs.crud import create_jobs, delete_job, put_job
 from statemachine.jobs.fire import fire
 from statemachine.jobs.pause import pause_job, resume_job
 from statemachine.model import cluster_version
@@ -86,6 +86,7 @@ def _subject_of(command: c.Command) -> str | None:
 
 _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.PutJob: put_job,
+    c.CreateJobs: create_jobs,
     c.DeleteJob: delete_job,
     c.PauseJob: pause_job,
     c.ResumeJob: resume_job,

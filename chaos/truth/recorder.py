@@ -177,6 +177,9 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
         return [QuotaSet(index=index, team=command.team.team, max_concurrent=command.team.max_concurrent)]
     if isinstance(command, c.PutJob) and reply.code == "ok":
         return [_defined(index, command.job)]
+    if isinstance(command, c.CreateJobs) and isinstance(reply, c.CreateJobsReply):
+        creates = zip(command.creates, reply.replies, strict=False)
+        return [_defined(index, create.job) for create, one in creates if one.code == "ok"]
     if isinstance(command, c.ExpireLeases) and reply.code == "ok":
         return [LeaseExpired(index=index, at_s=at_s, run_id=run_id, node=command.node) for run_id in command.run_ids]
     if isinstance(command, c.Finish | c.Abandon):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from typing import Any
 
 from executor.base.secret_refs import FieldError
@@ -17,6 +19,9 @@ HEADER_VALUE_CHARS_MAX = 4096
 BODY_BYTES_MAX = 64 * 1024
 HEARTBEAT_S_MIN, HEARTBEAT_S_MAX = 5.0, 24 * 3600.0
 """Range of the heartbeat timeout. With a shorter one, attempts could time out during a leader election."""
+_PLAIN_URL = re.compile(r"(https?://[\w.-]+(?::[0-9]+)?)(?:/[!-~]*)?", re.ASCII)
+"""A URL without credentials whose validity depends only on its origin, which many jobs share."""
+_origin_error = lru_cache(maxsize=1024)(url_error)
 
 
 def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[FieldError]:
@@ -45,6 +50,10 @@ def _check_url(text: Any, headers: Mapping[str, str], allow_link_local: bool) ->
         return
     if len(text) > URL_CHARS_MAX:
         yield "target.url", f"is longer than {URL_CHARS_MAX} characters"
+        return
+    if (plain := _PLAIN_URL.fullmatch(text)) is not None:
+        error = _origin_error(plain[1], allow_link_local)
+        yield from () if error is None else [("target.url", error)]
         return
     error = url_error(text, allow_link_local)
     if error is not None:

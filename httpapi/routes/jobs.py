@@ -82,6 +82,8 @@ BATCHES = web.AppKey("batches", SharedLimit)
 BATCH_KEY_LENGTH_MAX = IDEMPOTENCY_KEY_LENGTH_MAX - len(":10000")
 CHANGED = {200: Response("The job after the change.", JobChangedResponse, headers=("ETag",))}
 
+encode_lines = msgspec.json.Encoder().encode_lines
+
 Labels = tuple[tuple[str, str | None], ...]
 
 
@@ -261,8 +263,8 @@ async def create_many(api: Scheduler, request: web.Request, key: IdempotencyKey)
         results = Batch(api, request.app[SLICES], key=key).results(read_lines(request))  # checks each line's team
         with contextlib.suppress(ConnectionError):
             async with contextlib.aclosing(results):
-                async for result in results:
-                    await write_chunk(request, response, msgspec.json.encode(result) + b"\n")
+                async for group in results:
+                    await write_chunk(request, response, encode_lines(group))
         return response
 
 

@@ -1,7 +1,7 @@
 """Bulk job creation over NDJSON.
 
-Each line gets its own result, as if it were a separate request. Lines are processed concurrently, so they share the
-Raft log's group commits.
+Each line gets its own result, as if it were a separate request. Lines are validated in order and written in groups,
+several of which are in flight at a time.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import asyncio
 import logging
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine
+from dataclasses import dataclass, field
 from typing import Any
 
 from aiohttp import web
@@ -17,11 +18,11 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from httpapi.web.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
 from httpapi.web.scopes import check_team
-from httpapi.web.time_slices import TimeSlices
+from httpapi.web.time_slices import SLICE_S, TimeSlices
 from httpapi.wire import render
 from httpapi.wire.decode import build
 from httpapi.wire.problem import TooSlow, Unexpected, problem, unreadable_body
-from node.interface import HoraeError, JobRequest, Overloaded, Scheduler, TooLarge
+from node.interface import CREATED_JOBS_MAX, HoraeError, JobCreated, JobRequest, NewJob, Overloaded, Scheduler, TooLarge
 
 BATCH_LINES_MAX = 10_000
 TRAILING_BLANKS_MAX = 100
@@ -29,8 +30,11 @@ TRAILING_BLANKS_MAX = 100
 BATCH_BYTES_MAX = 32 * 1024 * 1024
 LINE_BYTES_MAX = BODY_BYTES_MAX
 """Maximum size of one line: the same as for the body of a request that creates a single job."""
-IN_FLIGHT_MAX = 512
-"""Lines processed concurrently: enough for several full group commits."""
+GROUP_BYTES_MAX = 48 * 1024
+"""Size of its lines at which a group is full, like at CREATED_JOBS_MAX lines."""
+GROUPS_IN_FLIGHT_MAX = 4
+TURN_S = SLICE_S * 0.6
+"""Time spent on validation before yielding to the event loop, which also sends the current group."""
 BATCH_WAIT_S = 120.0
 """Total time to wait for the body, so that a slow client cannot hold a write slot indefinitely."""
 OVERLOADED_WAIT_S = 0.2
@@ -93,6 +97,15 @@ async def _next_chunk(request: web.Request, wait_s: float) -> bytes:
         raise unreadable_body(error) from None
 
 
+@dataclass(slots=True)
+class _Group:
+    """Consecutive lines that are written together. Each has a job to create, or has already been rejected."""
+
+    lines: dict[int, NewJob | HoraeError] = field(default_factory=dict)
+    size: int = 0
+    is_open: bool = True
+
+
 class Batch:
     """One bulk request. Lines without their own idempotency key use `key` plus the line number."""
 
@@ -100,12 +113,13 @@ class Batch:
         self._slices = slices
         self._scheduler = scheduler
         self._key = key
-        self._capacity = asyncio.Semaphore(IN_FLIGHT_MAX)
-        self._results: asyncio.Queue[Awaitable[Json] | None] = asyncio.Queue()
+        self._capacity = asyncio.Semaphore(GROUPS_IN_FLIGHT_MAX)
+        self._group = _Group(is_open=False)
+        self._results: asyncio.Queue[Awaitable[list[Json]] | None] = asyncio.Queue()
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    async def results(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Json]:
-        """Yield one result per non-blank line, in order, while later lines are still being read.
+    async def results(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[list[Json]]:
+        """Yield the results of the non-blank lines in order, a group at a time, while later lines are still being read.
 
         Reading never waits for the consumer, because a client that sends everything before it reads would deadlock.
         """
@@ -132,7 +146,8 @@ class Batch:
         return task
 
     async def _read(self, lines: AsyncIterator[bytes]) -> None:
-        number = 0
+        number, clock = 0, asyncio.get_running_loop().time
+        turn_ends_s = clock() + TURN_S
         try:
             async for line in lines:
                 number += 1
@@ -141,50 +156,78 @@ class Batch:
                     raise TooLarge(
                         f"More than {BATCH_LINES_MAX} lines; send this line and the rest in another request."
                     )
-                if not is_blank:
-                    for _ in range(_weight(line)):
-                        await self._capacity.acquire()
-                    self._results.put_nowait(self._start(self._result(number, line)))
+                if is_blank:
+                    continue
+                if clock() >= turn_ends_s:
+                    await asyncio.sleep(0)
+                    turn_ends_s = clock() + TURN_S
+                if not self._has_capacity_for(line):
+                    must_wait = self._capacity.locked()
+                    await self._open_group()
+                    if must_wait:
+                        turn_ends_s = clock() + TURN_S
+                self._group.lines[number] = self._prepare(number, line)
+                self._group.size += len(line)
         except HoraeError as error:
-            last: asyncio.Future[Json] = asyncio.Future()
-            last.set_result(_rejected(max(number, 1), error))
-            self._results.put_nowait(last)
+            await self._open_group()
+            self._group.lines[max(number, 1)] = error
         finally:
             self._results.put_nowait(None)
 
-    async def _result(self, number: int, line: bytes) -> Json:
+    def _has_capacity_for(self, line: bytes) -> bool:
+        group = self._group
+        return group.is_open and len(group.lines) < CREATED_JOBS_MAX and group.size + len(line) <= GROUP_BYTES_MAX
+
+    async def _open_group(self) -> None:
+        """Start a group. Its task closes and writes it as soon as reading yields to the event loop."""
+        await self._capacity.acquire()
+        self._group = _Group()
+        self._results.put_nowait(self._start(self._write(self._group)))
+
+    def _prepare(self, number: int, line: bytes) -> NewJob | HoraeError:
         try:
-            return {"line": number, **await self._slices.run(self._create(number, line))}
+            job = build(JobRequest, decode_json(line, subject="The line"))
+            check_idempotency_key("idempotency_key", job.idempotency_key)
+            check_team(job.team)
+            key = job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
+            return self._scheduler.jobs.prepare(job, idempotency_key=key)
         except HoraeError as error:
-            return _rejected(number, error)
+            return error.with_traceback(None)  # The frames would keep the decoded line in memory.
         except Exception as error:
-            occurrence = secrets.token_hex(8)
-            logger.error("line %d of a batch failed: id=%s", number, occurrence, exc_info=error)
-            return _rejected(number, Unexpected(f"{Unexpected.__doc__} Id: {occurrence}"))
+            return _unexpected(number, error)
+
+    async def _write(self, group: _Group) -> list[Json]:
+        group.is_open = False
+        try:
+            return await self._slices.run(self._create(group.lines))
         finally:
-            for _ in range(_weight(line)):
-                self._capacity.release()
+            self._capacity.release()
 
-    async def _create(self, number: int, line: bytes) -> Json:
-        job = build(JobRequest, decode_json(line, subject="The line"))
-        check_idempotency_key("idempotency_key", job.idempotency_key)
-        check_team(job.team)
-        key = job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
-        for left in reversed(range(OVERLOADED_TRIES)):
-            try:
-                created = await self._scheduler.jobs.create(job, idempotency_key=key)
-                return {"status": 201 if created.created else 200, **render.job_created(created)}
-            except Overloaded:
-                if not left:
-                    raise
+    async def _create(self, lines: dict[int, NewJob | HoraeError]) -> list[Json]:
+        waiting = {number: line for number, line in lines.items() if isinstance(line, NewJob)}
+        outcomes: dict[int, JobCreated | HoraeError] = {
+            number: line for number, line in lines.items() if isinstance(line, HoraeError)
+        }
+        for attempt in range(OVERLOADED_TRIES):
+            if not waiting:
+                break
+            if attempt:
                 await asyncio.sleep(OVERLOADED_WAIT_S)
-        raise AssertionError("the last try returns or raises")
+            try:
+                outcomes.update(zip(waiting, await self._scheduler.jobs.create_many([*waiting.values()]), strict=True))
+            except Exception as error:
+                outcomes |= dict.fromkeys(waiting, _unexpected(min(waiting), error))
+            waiting = {number: job for number, job in waiting.items() if isinstance(outcomes[number], Overloaded)}
+        return [_result(number, outcomes[number]) for number in lines]
 
 
-def _weight(line: bytes) -> int:
-    """Return how many in-flight slots a line takes. Long lines take several, because decoded JSON uses much memory."""
-    return max(len(line) * IN_FLIGHT_MAX // LINE_BYTES_MAX, 1)
+def _unexpected(number: int, error: Exception) -> HoraeError:
+    occurrence = secrets.token_hex(8)
+    logger.error("line %d of a batch failed: id=%s", number, occurrence, exc_info=error)
+    return Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
 
 
-def _rejected(number: int, error: HoraeError) -> Json:
-    return {"line": number, "status": error.status, "problem": problem(error, write=True)}
+def _result(number: int, outcome: JobCreated | HoraeError) -> Json:
+    if isinstance(outcome, HoraeError):
+        return {"line": number, "status": outcome.status, "problem": problem(outcome, write=True)}
+    return {"line": number, "status": 201 if outcome.created else 200, **render.job_created(outcome)}

@@ -122,7 +122,11 @@ def decode_json(body: bytes, subject: str = "The body") -> Any:
     """Decode JSON, or raise Malformed with the error position. `subject` names the text in error messages."""
     if not body:
         raise Malformed(f"{subject} is empty; a JSON object is expected.")
-    if _count_values(body) > VALUES_MAX and _count_values(_without_strings(body)) > VALUES_MAX:
+    if (
+        len(body) > VALUES_MAX
+        and _count_values(body) > VALUES_MAX
+        and _count_values(_without_strings(body)) > VALUES_MAX
+    ):
         raise Malformed(f"{subject} has more than {VALUES_MAX} JSON values.")
     try:
         value = msgspec.json.decode(body)
@@ -132,7 +136,9 @@ def decode_json(body: bytes, subject: str = "The body") -> Any:
         raise Malformed(f"{subject} is not JSON: {error}") from None
     if body.count(b"[") + body.count(b"{") > NESTING_MAX and _is_too_deep(value):
         raise _too_deep()
-    json.loads(body, object_pairs_hook=partial(_reject_duplicate_keys, subject))
+    # A duplicate key loses a colon in decoding, and only an escape could add one.
+    if b"\\u003" in body or msgspec.json.encode(value).count(b":") != body.count(b":"):
+        json.loads(body, object_pairs_hook=partial(_reject_duplicate_keys, subject))
     return value
 
 

@@ -55,6 +55,8 @@ def build(kind: type[T], value: Any) -> T:
         built = msgspec.convert(value, kind)
     except msgspec.ValidationError:
         built = None
+    if built is not None and _has_only_known_names(kind, value):
+        return built
     fields = _fields(kind)
     errors = unknown_names(value, fields, "")
     for name, (field, annotation) in fields.items():
@@ -66,6 +68,31 @@ def build(kind: type[T], value: Any) -> T:
     if errors or built is None:
         raise Invalid(errors=errors[:ERRORS_MAX])
     return built
+
+
+def _has_only_known_names(kind: type[msgspec.Struct], value: dict[str, Any]) -> bool:
+    """Return whether a value that converts to `kind` is free of unknown fields, without building error messages."""
+    for name, members in _member_names(kind):
+        member = value.get(name)
+        if isinstance(member, dict):
+            known = members.get(None) or members.get(member.get("type"))
+            if known is None or not member.keys() <= known:
+                return False
+    return value.keys() <= _fields(kind).keys()
+
+
+@cache
+def _member_names(kind: type[msgspec.Struct]) -> list[tuple[str, dict[Any, set[str]]]]:
+    """Return each field that can hold a struct, with the JSON names in those structs by tag."""
+    return [
+        (name, {tag: _json_names(struct) for tag, struct in structs.items()})
+        for name, (field, _) in _fields(kind).items()
+        if (structs := _structs(field.type))
+    ]
+
+
+def _json_names(struct: inspect.StructType) -> set[str]:
+    return {field.encode_name for field in struct.fields} | ({struct.tag_field} if struct.tag_field else set())
 
 
 @cache

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import Protocol
 
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - naive, so that isoformat adds no offset
@@ -38,6 +39,7 @@ class SystemClock:
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
+@lru_cache(maxsize=2048)  # Many jobs and runs share a due time.
 def rfc3339(time_ms: int) -> str:
     """Format Unix milliseconds as RFC 3339 in UTC, such as "2026-11-30T01:00:00.000Z"."""
     return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds") + "Z"

@@ -52,6 +52,7 @@ from node.interface.jobs import (
     JobSort,
     JobState,
     JobView,
+    NewJob,
     Preview,
     ResumeFrom,
     Upcoming,
@@ -126,6 +127,7 @@ from statemachine.model.records import (
     Token,
 )
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, Target, TargetType
+from statemachine.protocol.commands import CREATED_JOBS_MAX
 from statemachine.protocol.events import RunChange
 
 REASON_LENGTH_MAX = 500

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+from node.interface.errors import Invalid
 from node.interface.paging import Page
 from statemachine.model.records import Job, JobStats, Run
 from statemachine.model.targets import TargetType
@@ -84,6 +85,17 @@ class Upcoming:
     def key(self) -> tuple[int, str]:
         """Return the sort key."""
         return self.at_ms, self.job_id if self.run is None else self.run.run_id
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class NewJob:
+    """A validated request to create a job."""
+
+    team: str
+    job: Job | Invalid
+    """The job, or the reason why it is invalid. A repeated request can be invalid and still have a result."""
+    idempotency_key: str | None
+    digest: bytes
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -15,6 +15,7 @@ from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated,
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
 from node.interface.cluster import ClusterView, NodeView, ResumePreview, UnrunnableJobs
+from node.interface.errors import HoraeError
 from node.interface.jobs import (
     ANY_JOB,
     JobChanged,
@@ -23,6 +24,7 @@ from node.interface.jobs import (
     JobPage,
     JobSort,
     JobView,
+    NewJob,
     Preview,
     ResumeFrom,
     Upcoming,
@@ -51,6 +53,12 @@ class JobService(Protocol):
 
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         """Create a job. Repeating the request with the same key returns the first job."""
+
+    def prepare(self, request: JobRequest, *, idempotency_key: str | None = None) -> NewJob:
+        """Validate a request for `create_many`, and choose its job ID and first tick."""
+
+    async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
+        """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""
 
     async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
         """Return a job. Raise NotFound if it does not exist or was deleted."""

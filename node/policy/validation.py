@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import compress
+from operator import attrgetter, is_not
 from typing import Any, NoReturn
 
 import msgspec
@@ -41,6 +43,8 @@ DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
 """Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
 """Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
+_spec_values = attrgetter(*JobSpec.__struct_fields__)
+_SPEC_DEFAULTS = [field.default for field in msgspec.structs.fields(JobSpec)]
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
 
@@ -100,7 +104,9 @@ def admit(
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, over_limit.items()))
     since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
-    fields = {name: getattr(request, name) for name in JobSpec.__struct_fields__}
+    values = _spec_values(request)
+    # Passing all fields to Job, even those with its defaults, would cost as much as the whole validation.
+    fields = dict(compress(zip(JobSpec.__struct_fields__, values, strict=True), map(is_not, values, _SPEC_DEFAULTS)))
     fields.update(
         tz=times.spec.tz,
         args=args,

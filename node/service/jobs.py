@@ -20,6 +20,7 @@ from node.interface import (
     Conflict,
     Consistency,
     FieldError,
+    HoraeError,
     Invalid,
     JobChanged,
     JobCreated,
@@ -28,6 +29,7 @@ from node.interface import (
     JobRequest,
     JobSort,
     JobView,
+    NewJob,
     NotFound,
     OverlapPolicy,
     Page,
@@ -37,6 +39,7 @@ from node.interface import (
     Quarantined,
     Read,
     ResumeFrom,
+    TooLarge,
     Unavailable,
     Upcoming,
 )
@@ -55,6 +58,7 @@ from node.service.core.scans import in_turns
 from node.service.runs import read_run
 from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
+from statemachine.model.cluster_version import version_of
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
@@ -66,6 +70,8 @@ from statemachine.model.records import (
 from statemachine.protocol.commands import (
     AnyReply,
     Command,
+    CreateJobs,
+    CreateJobsReply,
     DeleteJob,
     FireSkip,
     JobReply,
@@ -155,22 +161,60 @@ class Jobs(BaseService):
     # --- New jobs and manual runs
 
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        key = idempotency_key or request.idempotency_key
-        digest = digest_of(request)
-        now_ms = self._clock.wall_ms()
+        return await self._create(self.prepare(request, idempotency_key=idempotency_key))
+
+    def prepare(self, request: JobRequest, *, idempotency_key: str | None = None) -> NewJob:
+        key, job_id, now_ms = idempotency_key or request.idempotency_key, self._deps.new_id(), self._clock.wall_ms()
+        job: Job | Invalid
         try:
-            job = admit(
-                request, job_id=self._deps.new_id(), now_ms=now_ms, allow_link_local=self._deps.allow_link_local
-            )
-        except Invalid:
+            job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local)
+        except Invalid as error:
+            job = error.with_traceback(None)  # The frames would keep the request in memory.
+        return NewJob(team=request.team, job=job, idempotency_key=key, digest=digest_of(request) if key else b"")
+
+    async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
+        creates = {number: _command(new, new.job) for number, new in enumerate(jobs) if isinstance(new.job, Job)}
+        try:
+            replies = dict(zip(creates, await self._propose_together(tuple(creates.values())), strict=False))
+        except HoraeError as error:
+            return [error if number in creates else await self._outcome(new) for number, new in enumerate(jobs)]
+        outcomes = (self._outcome(new, replies.get(number)) for number, new in enumerate(jobs))
+        if len(replies) == len(jobs) and not any(create.job.exclude_calendars for create in creates.values()):
+            return [await outcome for outcome in outcomes]  # None of them waits, so tasks would only cost time.
+        return await asyncio.gather(*outcomes)
+
+    async def _propose_together(self, creates: tuple[PutJob, ...]) -> Sequence[JobReply]:
+        """Return a reply for each create, or none if they were not applied and have to be proposed one by one."""
+        with self._reads.open_at(0) as (view, _):
+            if len(creates) < 2 or view.cluster_version() < version_of(CreateJobs):
+                return ()
+        try:
+            reply = await self._proposer.propose(CreateJobs(now_ms=creates[-1].now_ms, creates=creates))
+        except HoraeError as error:
+            if error.definite and error.status in (TooLarge.status, HoraeError.status):
+                return ()  # One job may be the cause, and it must not fail the others.
+            raise
+        expect_ok(reply)
+        assert isinstance(reply, CreateJobsReply)
+        return reply.replies
+
+    async def _outcome(self, new: NewJob, reply: AnyReply | None = None) -> JobCreated | HoraeError:
+        try:
+            return await self._create(new, reply)
+        except HoraeError as error:
+            return error
+
+    async def _create(self, new: NewJob, reply: AnyReply | None = None) -> JobCreated:
+        """Return the result of a create. Propose it first, unless it already has a `reply`."""
+        job, key = new.job, new.idempotency_key
+        if isinstance(job, Invalid):
             # A retry can arrive after its run_at has passed. It must still get the original result.
-            earlier = None if key is None else await self._created_earlier(request.team, key, digest)
+            earlier = None if key is None else await self._created_earlier(new.team, key, new.digest)
             if earlier is None:
-                raise
+                raise job
             return earlier
-        reply = await self._proposer.propose(PutJob(now_ms=now_ms, job=job, idempotency_key=key, body_digest=digest))
-        created = _created(request, reply)
-        if not request.exclude_calendars:
+        created = _created(job, reply or await self._proposer.propose(_command(new, job)))
+        if not job.exclude_calendars:
             return created
         # The tick in the reply may fall on an excluded day.
         view = await read_after_commit("The job was created", self._read_back(created.job_id))
@@ -367,6 +411,10 @@ def digest_of(request: JobRequest) -> bytes:
     return request_digest("create", job=msgspec.structs.replace(request, idempotency_key=None))
 
 
+def _command(new: NewJob, job: Job) -> PutJob:
+    return PutJob(now_ms=job.created_ms, job=job, idempotency_key=new.idempotency_key, body_digest=new.digest)
+
+
 def _job_view(view: ReadView, job: Job) -> JobView:
     try:
         next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job)
@@ -440,13 +488,13 @@ def _new_version(job_id: str, reply: AnyReply) -> int:
     return reply.version
 
 
-def _created(request: JobRequest, reply: AnyReply) -> JobCreated:
+def _created(job: Job, reply: AnyReply) -> JobCreated:
     if reply.code == "name_taken":
-        raise Conflict.of_field("name", f"another job of team {request.team} has this name")
+        raise Conflict.of_field("name", f"another job of team {job.team} has this name")
     if reply.code == "jobs_limit":
-        message = f"team {request.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
+        message = f"team {job.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
         raise Conflict.of_field("team", message)
-    _check_reply(request.name, reply)
+    _check_reply(job.name, reply)
     assert isinstance(reply, JobReply) and reply.job_id is not None
     return JobCreated(
         job_id=reply.job_id, version=reply.version or 1, next_run_ms=reply.next_ms, created=reply.code == "ok"

@@ -5,7 +5,7 @@ The log is bounded by age and size. Each new entry removes at most AUDIT_PRUNE_M
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from statemachine.access.grants import requires_tokens
@@ -50,6 +50,15 @@ class _Subject(NamedTuple):
     version: int | None = None
 
 
+class _Action(NamedTuple):
+    """One action to record. `subject` is as it was before the action."""
+
+    verb: str
+    subject: _Subject
+    version_after: int | None
+    reply: c.Reply
+
+
 def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     """Apply the wrapped command, record its outcome and return its reply."""
     if command_version(command.command) > ctx.version:  # Not recorded, because older builds cannot decode it.
@@ -65,27 +74,44 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
         return c.PlainReply(code="token_required")
     before = _subject(ctx, inner)
     reply = handle(ctx, inner)
-    after = _subject(ctx, inner)
-    entry = AuditEntry(
-        number=_next_number(ctx),
-        at_ms=ctx.now_ms,
-        caller_id=command.caller_id,
-        caller=command.caller,
-        address=command.address,
-        verb=inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag),
-        about=_created_id(reply) or _truncate(before.about),
-        name=None if before.name is None else _truncate(before.name),
-        team=None if before.team is None else _truncate(before.team),
-        version_before=before.version,
-        version_after=after.version,
-        code=reply.code,
-        caller_team=command.caller_team,
-    )
-    ctx.transaction.put(U64.pack(entry.number), encode(entry), db=ctx.tables.audit, append=True)
-    ctx.transaction.put(_team_key(entry), b"", db=ctx.tables.audit_by_team)
-    add_to_count(ctx, ctx.tables.audit_counts, entry.caller_team, 1)
-    _prune(ctx, entry.caller_team)
+    if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
+        _append(ctx, command, list(map(_create_action, inner.creates, reply.replies)))
+        _prune_own(ctx, command.caller_team, len(reply.replies))
+        _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX * len(reply.replies))
+    else:
+        verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
+        _append(ctx, command, [_Action(verb, before, _subject(ctx, inner).version, reply)])
+        _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX)
     return reply
+
+
+def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
+    job = create.job
+    return _Action("put_job", _Subject(job.job_id, job.name, job.team), 1 if reply.code == "ok" else None, reply)
+
+
+def _append(ctx: ApplyContext, command: c.Audited, actions: Sequence[_Action]) -> None:
+    put, tables, now_ms, team = ctx.transaction.put, ctx.tables, ctx.now_ms, team_prefix(command.caller_team or "")
+    for number, (verb, subject, version_after, reply) in enumerate(actions, _next_number(ctx)):
+        entry = AuditEntry(
+            number=number,
+            at_ms=now_ms,
+            caller_id=command.caller_id,
+            caller=command.caller,
+            address=command.address,
+            verb=verb,
+            about=_created_id(reply) or _truncate(subject.about),
+            name=subject.name and _truncate(subject.name),
+            team=subject.team and _truncate(subject.team),
+            version_before=subject.version,
+            version_after=version_after,
+            code=reply.code,
+            caller_team=command.caller_team,
+        )
+        key = U64.pack(number)
+        put(key, encode(entry), db=tables.audit, append=True)
+        put(team + key, b"", db=tables.audit_by_team)
+    add_to_count(ctx, tables.audit_counts, command.caller_team, len(actions))
 
 
 def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:
@@ -133,7 +159,7 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _secret(ctx, command.team, command.name)
         case c.ClearAlarm():
             return _Subject(command.node)
-        case c.PauseCluster() | c.ResumeCluster():
+        case c.PauseCluster() | c.ResumeCluster() | c.CreateJobs():
             return _Subject()
         case _:  # NoteAction. mypy rejects this line if an AuditedCommand has no case above.
             return _Subject(command.about)
@@ -190,9 +216,27 @@ def _team_key(entry: AuditEntry) -> bytes:
     return team_prefix(entry.caller_team or "") + U64.pack(entry.number)
 
 
-def _prune(ctx: ApplyContext, team: str | None) -> None:
-    """Remove old entries after `team` added one. The newest entry is never removed."""
-    for _ in range(AUDIT_PRUNE_MAX):
+def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
+    """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
+    held, used = count_of(ctx, ctx.tables.audit_counts, team), ctx.transaction.stat(ctx.tables.audit)["entries"]
+    excess = sum(not _is_within_share(team, held - removed, used - removed) for removed in range(limit))
+    own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
+    own.set_range(team_prefix(team or ""))
+    for _ in range(excess):
+        ctx.transaction.delete(own.key()[-U64.size :], db=ctx.tables.audit)
+        own.delete()
+    add_to_count(ctx, ctx.tables.audit_counts, team, -excess)
+
+
+def _is_within_share(team: str | None, held: int, used: int) -> bool:
+    return held <= AUDIT_TEAM_MIN or within_share(
+        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
+    )
+
+
+def _prune(ctx: ApplyContext, team: str | None, limit: int) -> None:
+    """Remove up to `limit` old entries after `team` added some. The newest entry is never removed."""
+    for _ in range(limit):
         entry = _next_to_prune(ctx, team)
         if entry is None:
             return
@@ -212,9 +256,7 @@ def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
     if oldest.at_ms <= ctx.now_ms - AUDIT_KEPT_MS:
         return oldest
     held, used = count_of(ctx, ctx.tables.audit_counts, team), ctx.transaction.stat(ctx.tables.audit)["entries"]
-    if held <= AUDIT_TEAM_MIN or within_share(
-        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
-    ):
+    if _is_within_share(team, held, used):
         return oldest if used > AUDIT_ENTRIES_MAX else None
     own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
     own.set_range(team_prefix(team or ""))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from statemachine.access.grants import missing_grant
@@ -11,7 +13,7 @@ from statemachine.jobs.versions import archive, replay_idempotent, store_idempot
 from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import Job
 from statemachine.model.validation import job_error
-from statemachine.protocol.commands import DeleteJob, JobReply, PutJob
+from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.finished_queue import maybe_request_completion_check
@@ -32,6 +34,14 @@ from statemachine.store.schedule_cursor import (
 
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     """Create or replace a job."""
+    reply = _put(ctx, command, set())
+    if not command.expected_version:
+        _notify_owners(ctx, [reply])
+    return reply
+
+
+def _put(ctx: ApplyContext, command: PutJob, granted: set[tuple[str, type]]) -> JobReply:
+    """Create or replace a job. `granted` caches the target types that teams may use, within one command."""
     job = command.job
     error = job_error(job)
     if error is None and job.version != command.expected_version + 1:
@@ -41,8 +51,10 @@ def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     reply = replay_idempotent(ctx, job.team, command)
     if reply is not None:
         return reply
-    if denial := missing_grant(ctx.transaction, ctx.tables, job):
-        return JobReply(code="target_not_granted", detail=denial)
+    if (grant := (job.team, type(job.target))) not in granted:
+        if denial := missing_grant(ctx.transaction, ctx.tables, job):
+            return JobReply(code="target_not_granted", detail=denial)
+        granted.add(grant)
     unknown = unknown_calendar(ctx, job)
     if unknown is not None:
         return JobReply(code="unknown_calendar", detail=unknown)
@@ -50,6 +62,25 @@ def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
         # The proposer's skewed clock computed the first tick, so earlier ticks could be lost.
         return JobReply(code="clock_off")
     return _create(ctx, command) if command.expected_version == 0 else _replace(ctx, command)
+
+
+def create_jobs(ctx: ApplyContext, command: CreateJobs) -> CreateJobsReply:
+    """Create each job independently of the others."""
+    if any(create.expected_version for create in command.creates):
+        return CreateJobsReply(code="malformed", detail="expected_version must be 0", replies=())
+    ctx.items += len(command.creates)
+    granted: set[tuple[str, type]] = set()
+    replies = [_put(ctx, create, granted) for create in command.creates]
+    _notify_owners(ctx, replies)
+    return CreateJobsReply(replies=tuple(replies))
+
+
+def _notify_owners(ctx: ApplyContext, replies: Iterable[JobReply]) -> None:
+    """Tell each bucket owner the earliest first tick of its new jobs. It scans for the others from there."""
+    ticks = [(reply.next_ms, reply.job_id) for reply in replies if reply.code == "ok" and reply.next_ms is not None]
+    earliest = {ctx.owner_of(str(job_id)): (str(job_id), due_ms) for due_ms, job_id in sorted(ticks, reverse=True)}
+    for job_id, due_ms in earliest.values():
+        notify_bucket_owner(ctx, job_id, due_ms)
 
 
 def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
@@ -91,6 +122,7 @@ def _create(ctx: ApplyContext, command: PutJob) -> JobReply:
     use.jobs += 1
     ctx.count("jobs")
     _store(ctx, job)
+    ctx.freed.discard(job.job_id)  # A new job has no parked runs to look for.
     store_idempotency_key(ctx, job, command)
     return JobReply(job_id=job.job_id, version=job.version, next_ms=job.first_due_ms)
 
@@ -116,6 +148,9 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     _unindex(ctx, before)
     archive(ctx, before)
     _store(ctx, job)
+    next_ms = job.first_due_ms if job.paused_ms is None else None
+    if next_ms is not None:
+        notify_bucket_owner(ctx, job.job_id, next_ms)
     if job.max_runs is not None:
         supersede_reserved(ctx, job)
     maybe_request_completion_check(ctx, job)
@@ -123,7 +158,6 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         mark_active_runs(ctx, job)
     store_idempotency_key(ctx, job, command)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
-    next_ms = job.first_due_ms if job.paused_ms is None else None
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
 
 
@@ -149,7 +183,6 @@ def _store(ctx: ApplyContext, job: Job) -> None:
     add_calendar_refs(ctx, job)
     if job.first_due_ms is not None and job.paused_ms is None:
         set_next_due(ctx, job, job.first_due_ms)
-        notify_bucket_owner(ctx, job.job_id, job.first_due_ms)
 
 
 def _unindex(ctx: ApplyContext, job: Job) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from functools import cache
+from itertools import compress, count
+from operator import is_not
 from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
@@ -51,27 +53,30 @@ def field_doc(struct: type[msgspec.Struct], name: str) -> Any:
 def limit_errors(struct: msgspec.Struct, prefix: str = "") -> list[ErrorAt]:
     """Return an error for each value outside its declared limits, including values in nested structs."""
     errors: list[ErrorAt] = []
-    for name, default, check in _checks(type(struct)):
-        value = getattr(struct, name)
-        if value is not default and value is not None:
-            check(prefix + name, value, errors)
+    values = msgspec.structs.astuple(struct)
+    defaults, checks = _checks(type(struct))
+    # Most fields have their default. Skipping them in C matters, because every replica checks every new job.
+    for position in compress(count(), map(is_not, values, defaults)):
+        if position in checks and values[position] is not None:
+            name, check = checks[position]
+            check(prefix + name, values[position], errors)
     return errors
 
 
 @cache
-def _checks(kind: type[msgspec.Struct]) -> list[tuple[str, Any, _Check]]:
-    """Return the name, default and check of each documented field that has limits or holds a struct."""
-    checks = []
-    for field in msgspec.structs.fields(kind):
+def _checks(kind: type[msgspec.Struct]) -> tuple[list[Any], dict[int, tuple[str, _Check]]]:
+    """Return the defaults, and by position the name and check of each field that has limits or holds a struct."""
+    checks, fields = {}, msgspec.structs.fields(kind)
+    for position, field in enumerate(fields):
         if get_origin(field.type) is Annotated:
             inner, *annotations = get_args(field.type)
             meta = next((item for item in annotations if isinstance(item, msgspec.Meta)), msgspec.Meta())
             if meta.extra:
                 check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra)
-                checks.append((field.name, field.default, check))
+                checks[position] = field.name, check
             elif any(hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)):
-                checks.append((field.name, field.default, _check_struct))
-    return checks
+                checks[position] = field.name, _check_struct
+    return [field.default for field in fields], checks
 
 
 def _check_struct(path: str, value: msgspec.Struct, errors: list[ErrorAt]) -> None:
@@ -97,6 +102,8 @@ def _size_check(limits: Mapping[str, int]) -> _Check:
 
     def check(path: str, value: Any, errors: list[ErrorAt]) -> None:
         size = len(value)
+        if least <= size <= most and not (item_length and size):
+            return
         if size < least:
             errors.append((path, f"is shorter than {least}" if size else "must not be empty"))
         elif isinstance(value, str):

@@ -33,26 +33,23 @@ def job_error(job: Job) -> str | None:
 
 def _invalid_field(job: Job) -> str | None:
     calendars, expressions = job.exclude_calendars, job.expressions
-    validity = (
-        ("job_id", _JOB_ID.fullmatch(job.job_id)),
-        # NUL separates the parts of a key.
-        ("name", "\0" not in job.name),
-        ("team", "\0" not in job.team),
-        ("exclude_calendars", not calendars or len({c for c in calendars if c and "\0" not in c}) == len(calendars)),
-        (
-            "expressions",
-            len(expressions) <= SCHEDULES_MAX and max(map(len, ("", *expressions))) <= EXPRESSION_LENGTH_MAX,
-        ),
-        ("tz", len(job.tz) <= WORD_LENGTH_MAX),
-        ("args", len(job.args) <= ARGS_BYTES_MAX),
-        # Only quarantine, DeleteJob and PauseJob set these fields; PutJob must not.
-        ("quarantine", job.quarantine is None),
-        ("deleted_ms", job.deleted_ms is None),
-        ("paused_ms", job.paused_ms is None and job.pause_reason is None),
-    )
-    for field, is_valid in validity:
-        if not is_valid:
-            return field
+    if not _JOB_ID.fullmatch(job.job_id):
+        return "job_id"
+    if "\0" in job.name or "\0" in job.team:  # NUL separates the parts of a key.
+        return "name" if "\0" in job.name else "team"
+    if calendars and len({name for name in calendars if name and "\0" not in name}) != len(calendars):
+        return "exclude_calendars"
+    if len(expressions) > SCHEDULES_MAX or (expressions and max(map(len, expressions)) > EXPRESSION_LENGTH_MAX):
+        return "expressions"
+    if len(job.tz) > WORD_LENGTH_MAX:
+        return "tz"
+    if len(job.args) > ARGS_BYTES_MAX:
+        return "args"
+    # Only quarantine, DeleteJob and PauseJob set these fields; PutJob must not.
+    if job.quarantine is not None or job.deleted_ms is not None:
+        return "deleted_ms" if job.quarantine is None else "quarantine"
+    if job.paused_ms is not None or job.pause_reason is not None:
+        return "paused_ms"
     for field in ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms"):
         if not 0 <= (getattr(job, field) or 0) <= TIME_MS_MAX:
             return field

@@ -73,6 +73,8 @@ from statemachine.protocol.events import (
     StopRequested,
 )
 
+CREATED_JOBS_MAX = 256
+"""Jobs per CreateJobs: about 10 ms."""
 FIRE_ITEMS_MAX = 512
 FIRE_RUNS_MAX = 64
 """Runs that one item of a Fire may create."""
@@ -189,6 +191,13 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
 
 
+@since(2)
+class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):
+    """Create several jobs. Each gets the reply and the audit entry that it would get alone."""
+
+    creates: Annotated[tuple[PutJob, ...], Meta(min_length=1, max_length=CREATED_JOBS_MAX)]
+
+
 class DeleteJob(Command, frozen=True, kw_only=True, tag="delete_job"):
     """Delete a job, leaving a tombstone for its history. `expected_version` None matches any version.
 
@@ -239,6 +248,13 @@ class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
     job_id: str | None = None
     version: int | None = None
     next_ms: int | None = None
+
+
+@since(2)
+class CreateJobsReply(Reply, frozen=True, kw_only=True, tag="jobs"):
+    """One reply per create, in order."""
+
+    replies: tuple[JobReply, ...]
 
 
 # Backfills and calendars
@@ -892,6 +908,7 @@ class RepairReply(Reply, frozen=True, kw_only=True, tag="heal"):
 
 AuditedCommand = (
     PutJob
+    | CreateJobs
     | DeleteJob
     | PauseJob
     | ResumeJob
@@ -917,6 +934,7 @@ AuditedCommand = (
 
 AnyCommand = (
     PutJob
+    | CreateJobs
     | DeleteJob
     | PauseJob
     | ResumeJob
@@ -975,6 +993,7 @@ AnyCommand = (
 AnyReply = (
     PlainReply
     | JobReply
+    | CreateJobsReply
     | TeamReply
     | RunReply
     | LeaseReply

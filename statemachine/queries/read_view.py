@@ -63,7 +63,6 @@ from statemachine.protocol.codec import (
     decode_bucket,
     decode_calendar,
     decode_due,
-    decode_idempotency,
     decode_job,
     decode_notification,
     decode_replica_check,
@@ -82,6 +81,7 @@ from statemachine.queries.upcoming import upcoming_ms
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
 from statemachine.store.dead_letters import dead_run_ids
+from statemachine.store.idempotency import read_idempotency_entry
 from statemachine.store.keys import (
     LANE_END,
     SEPARATOR,
@@ -93,7 +93,6 @@ from statemachine.store.keys import (
     job_backfill_key,
     need_of,
     outbox_key,
-    pair_key,
     parse_run_id,
     row_prefix,
     row_run_id,
@@ -259,8 +258,7 @@ class ReadView:
 
     def idempotency_entry(self, team: str, key: str) -> IdempotencyEntry | None:
         """Return the record of a team's idempotency key. It may be older than IDEMPOTENCY_KEPT_MS."""
-        value = self._get(self._tables.idempotency, pair_key(team, key))
-        return None if value is None else decode_idempotency(value)
+        return read_idempotency_entry(self._transaction, self._tables, team, key)
 
     # Ticks, timers and deadlines
 

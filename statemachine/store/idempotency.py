@@ -2,22 +2,43 @@
 
 from __future__ import annotations
 
+import re
+from typing import Any
+
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
 from statemachine.model.records import IdempotencyEntry
 from statemachine.protocol.codec import decode_idempotency, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, pair_key
+from statemachine.store.tables import Tables
+
+_BATCH_LINE = re.compile(r"(.*):([1-9][0-9]{0,5})")
 
 
 def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:
     """Return the key's record, or None if the key is None, unknown or expired."""
     if key is None:
         return None
-    value = ctx.transaction.get(pair_key(team, key), db=ctx.tables.idempotency)
+    entry = read_idempotency_entry(ctx.transaction, ctx.tables, team, key)
+    return entry if entry is not None and entry.created_ms + IDEMPOTENCY_KEPT_MS > ctx.now_ms else None
+
+
+def read_idempotency_entry(transaction: Any, tables: Tables, team: str, key: str) -> IdempotencyEntry | None:
+    """Return the key's record, even if it has expired."""
+    line_key = _line_key(team, key)
+    value = None if line_key is None else transaction.get(line_key, db=tables.idempotency)
     if value is None:
-        return None
-    entry = decode_idempotency(value)
-    return entry if entry.created_ms + IDEMPOTENCY_KEPT_MS > ctx.now_ms else None
+        value = transaction.get(pair_key(team, key), db=tables.idempotency)
+    return None if value is None else decode_idempotency(value)
+
+
+def _line_key(team: str, key: str) -> bytes | None:
+    """Return the row key for KEY:LINE, as batches use it, from cluster version 2 on.
+
+    The lines of a batch sort together. By digest, each would rewrite another page of a large table.
+    """
+    match = _BATCH_LINE.fullmatch(key)
+    return None if match is None else pair_key(team, match[1]) + match[2].encode().zfill(6)
 
 
 def store_idempotency_entry(ctx: ApplyContext, team: str, key: str | None, entry: IdempotencyEntry) -> None:
@@ -25,7 +46,7 @@ def store_idempotency_entry(ctx: ApplyContext, team: str, key: str | None, entry
     if key is None:
         return
     _prune(ctx, entry.created_ms)
-    entry_key = pair_key(team, key)
+    entry_key = (_line_key(team, key) if ctx.version >= 2 else None) or pair_key(team, key)
     before = ctx.transaction.get(entry_key, db=ctx.tables.idempotency)
     if before is not None:
         # The key has expired. Delete its time index row, or pruning that row would delete the new entry.

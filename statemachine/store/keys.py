@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from hashlib import blake2b
 from struct import Struct
 from typing import NamedTuple
@@ -182,6 +183,7 @@ def job_backfill_key(job_id: str, backfill_id: str) -> bytes:
     return job_id.encode() + SEPARATOR + backfill_id.encode()
 
 
+@lru_cache(maxsize=256)
 def pair_prefix(text: str) -> bytes:
     """Return the digest of one part of a `pair_key`. The text itself may be too long for an LMDB key."""
     return blake2b(text.encode(), digest_size=16).digest()

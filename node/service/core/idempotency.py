@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cache
 from hashlib import blake2b
+from itertools import compress
+from operator import ne
 from typing import Any
 
 import msgspec
@@ -28,14 +30,15 @@ def _without_defaults(value: Any) -> Any:
 
 
 def _given_fields(value: Struct) -> Iterator[tuple[str, Any]]:
-    for name, default in _defaults(type(value)):
-        if (content := getattr(value, name)) != default:
-            yield name, _without_defaults(content)
+    names, defaults = _defaults(type(value))
+    contents = msgspec.structs.astuple(value)
+    for name, content in compress(zip(names, contents, strict=True), map(ne, contents, defaults)):
+        yield name, content if type(content) is str else _without_defaults(content)
 
 
 @cache
-def _defaults(kind: Any) -> list[tuple[str, Any]]:
-    return [
-        (field.name, field.default if field.default_factory is NODEFAULT else field.default_factory())
-        for field in msgspec.structs.fields(kind)
-    ]
+def _defaults(kind: Any) -> tuple[list[str], list[Any]]:
+    """Return the names and the defaults of a struct's fields."""
+    fields = msgspec.structs.fields(kind)
+    defaults = [field.default if field.default_factory is NODEFAULT else field.default_factory() for field in fields]
+    return [field.name for field in fields], defaults

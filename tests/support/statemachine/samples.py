@@ -17,6 +17,7 @@ HTTP_JOB = a_job(
 COMMANDS: list[c.Command] = [
     put_job(key="k"),
     c.PutJob(now_ms=1, job=HTTP_JOB),
+    c.CreateJobs(now_ms=1, creates=(put_job(key="k:1"), put_job("B"))),
     c.DeleteJob(now_ms=1, job_id="A"),
     c.ReleaseQuarantine(now_ms=1, job_id="A"),
     c.PauseJob(now_ms=1, job_id="A", reason="why", expected_version=1, idempotency_key="k"),

@@ -106,13 +106,14 @@ async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend)
 
     async def lines() -> AsyncIterator[bytes]:
         yield b"{"  # not JSON
+        await asyncio.sleep(0)  # sends the first group
         yield line("a").encode()
         await asyncio.Event().wait()
 
-    backend.intercept("jobs.create", slow)
+    backend.intercept("jobs.create_many", slow)
     before = asyncio.all_tasks()
     results = Batch(backend.service, TimeSlices(), key=None).results(lines())
-    assert (await anext(results))["status"] == 400
+    assert (await anext(results))[0]["status"] == 400
     await started.wait()
     await results.aclose()
     assert cancelled.is_set()
@@ -125,10 +126,10 @@ async def test_client_that_does_not_read_gets_an_incomplete_response(
     monkeypatch.setattr(httpapi.web.respond, "WRITE_S", 0.1)
     closed = asyncio.Event()
 
-    async def endless(*_: Any) -> AsyncIterator[dict[str, Any]]:
+    async def endless(*_: Any) -> AsyncIterator[list[dict[str, Any]]]:
         try:
             while True:
-                yield {"line": 1, "detail": "x" * 65_536}
+                yield [{"line": 1, "detail": "x" * 65_536}]
         finally:
             closed.set()
 
@@ -181,23 +182,40 @@ async def test_line_is_retried_while_the_log_is_overloaded(
     monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
     rejections = 3
 
-    async def overloaded_at_first(create: Any, *args: Any, **options: Any) -> JobCreated:
+    async def overloaded_at_first(create_many: Any, jobs: list[Any]) -> Any:
         nonlocal rejections
         rejections -= 1
         if rejections >= 0:
-            raise Overloaded
-        return await create(*args, **options)
+            return [*await create_many(jobs[:-1]), Overloaded()]
+        return await create_many(jobs)
 
-    backend.intercept("jobs.create", overloaded_at_first)
-    assert [item["status"] for item in await send(api, line("a"))] == [201]
+    backend.intercept("jobs.create_many", overloaded_at_first)
+    assert [item["status"] for item in await send(api, "\n".join(map(line, "abc")))] == [201] * 3
 
 
 async def test_internal_error_is_reported_in_its_lines_result(backend: Backend, api: TestClient) -> None:
-    backend.intercept("jobs.create", AsyncMock(side_effect=RuntimeError("secret detail")))
+    backend.intercept("jobs.create_many", AsyncMock(side_effect=RuntimeError("secret detail")))
     [result] = await send(api, line("a"))
     assert result["status"] == 500
     assert result["problem"]["outcome"] == "indefinite"
     assert "secret" not in json.dumps(result)
+
+
+async def test_line_that_fails_in_the_state_machine_does_not_fail_its_group(
+    backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_for_b(job: Any) -> None:
+        assert job.name != "b"
+
+    monkeypatch.setattr(backend.log.shared.machine, "_on_failure", lambda _: None)
+    monkeypatch.setattr("statemachine.jobs.crud.job_error", fail_for_b)
+    assert [item["status"] for item in await send(api, "\n".join(map(line, "abc")))] == [201, 500, 201]
+
+
+async def test_first_line_with_a_name_wins_across_groups(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(httpapi.web.batch, "CREATED_JOBS_MAX", 3)
+    results = await send(api, "\n".join(map(line, "abcdefg" * 3)))
+    assert [item["status"] for item in results] == [201] * 7 + [409] * 14
 
 
 async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[bytes], HoraeError | None]:

@@ -1,0 +1,91 @@
+"""CreateJobs has the effect of its creates, applied one by one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from statemachine.access import audit
+from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
+from statemachine.model.records import Team
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.events import DueChanged
+from statemachine.store.tables import TABLE_NAMES
+from tests.support.statemachine.driver import NOW_MS, Driver, open_session, put_job
+
+HTTP = HttpTarget(url="http://a/")
+
+
+def audited(command: c.Command, team: str | None = "t") -> c.Audited:
+    data = encode_command(command)
+    return c.Audited(now_ms=NOW_MS, caller_id="T1", caller="ci", address="", command=data, caller_team=team)
+
+
+def create_jobs(*creates: c.PutJob) -> c.CreateJobs:
+    return c.CreateJobs(now_ms=NOW_MS, creates=creates)
+
+
+def test_replies_and_state_equal_those_of_single_creates(driver: Driver, tmp_path: Path) -> None:
+    creates = (
+        put_job("A", key="batch:1", target=HTTP),
+        put_job("B", name="job A"),
+        put_job("C", key="batch:1"),
+        put_job("D", priority=10),
+        put_job("E", team="small", target=HTTP),
+        put_job("F", team="small"),
+        put_job("G", team="small"),
+        put_job("H", team="small", target=HTTP),
+    )
+    singly = Driver(tmp_path / "singly")
+    for each in (driver, singly):
+        each.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="small", max_jobs=1, target_types=())))
+    replies = driver.apply(audited(create_jobs(*creates))).reply.replies
+    codes = "ok name_taken existing malformed target_not_granted ok jobs_limit target_not_granted"
+    assert [reply.code for reply in replies] == codes.split()
+    assert list(replies) == singly.apply(*map(audited, creates)).replies
+    assert {name for name in TABLE_NAMES if driver.table(name) != singly.table(name)} == {"results"}
+    singly.environment.close()
+
+
+def test_an_update_is_rejected(driver: Driver) -> None:
+    driver.put("A")
+    assert driver.apply(audited(create_jobs(put_job("B"), put_job("A", version=2)))).reply.code == "malformed"
+    with driver.read_view() as view:
+        assert [(job.job_id, job.version) for job in view.jobs()] == [("A", 1)]
+        assert [(entry.verb, entry.code) for entry in view.audit_entries()] == [("create_jobs", "malformed")]
+
+
+def test_a_team_loses_only_its_own_audit_entries(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "AUDIT_ENTRIES_MAX", 16)
+    monkeypatch.setattr(audit, "AUDIT_TEAM_MIN", 1)
+    driver.apply(audited(put_job("other"), team="other"))
+    for batch in "AB":
+        driver.apply(audited(create_jobs(*(put_job(f"{batch}{number}") for number in range(10)))))
+    with driver.read_view() as view:
+        assert [entry.about for entry in view.audit_entries()] == ["B9", "B8", "B7", "B6", "B5", "B4", "other"]
+    assert len(driver.table("audit_by_team")) == 7
+    assert [int.from_bytes(count) for count in driver.table("audit_counts").values()] == [1, 6]
+
+
+def test_the_owner_is_told_the_earliest_first_tick(owned: Driver) -> None:
+    ticks = {"A": 3000, "B": 4000, "C": 2000, "D": 2000}
+    outcome = owned.apply(create_jobs(*(put_job(name, first_due_ms=NOW_MS + ms) for name, ms in ticks.items())))
+    assert [event.at_ms - NOW_MS for _, event in outcome.sent(DueChanged)] == [2000]
+
+
+def test_a_batch_key_of_version_1_is_recognized_after_the_upgrade(tmp_path: Path) -> None:
+    driver = Driver(tmp_path, 1)
+    driver.apply(replace(open_session("n1", 1, slots=1, ahead=0), version_max=2))
+    assert driver.apply(create_jobs(put_job("A"))).reply.code == "upgrade_required"
+    driver.put("A", key="batch:1")
+    driver.apply(c.RaiseVersion(now_ms=NOW_MS, version=2, members=("n1",)))
+    assert (driver.put("B", key="batch:1").job_id, driver.put("C", key="batch:01").job_id) == ("A", "C")
+    later_ms = NOW_MS + IDEMPOTENCY_KEPT_MS
+    for renewal in range(1, 4):
+        driver.renew(renewal=renewal, now_ms=later_ms)
+    assert [driver.put(name, key="batch:1", now_ms=later_ms).job_id for name in "DE"] == ["D", "D"]
+    driver.environment.close()
