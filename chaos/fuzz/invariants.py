@@ -6,15 +6,15 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunState
+from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunState, Session
 from statemachine.model.stats import with_rollup_entry
 from statemachine.model.targets import TARGET_TYPES
+from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
     decode_backfill,
     decode_job,
     decode_rollup_entry,
     decode_run,
-    decode_session,
     decode_stats,
     decode_timer,
 )
@@ -33,6 +33,7 @@ from statemachine.store.keys import (
     split_waiting_key,
     waiting_key,
 )
+from statemachine.store.workers import free_keys
 
 
 class Driver(Protocol):
@@ -54,11 +55,32 @@ def check(driver: Driver) -> None:
     runs = {key.decode(): decode_run(value) for key, value in driver.table("runs").items()}
     check_run_indexes(driver, runs)
     check_counters(driver, runs)
+    check_workers(driver, runs)
     check_due_index(driver)
     check_secondary_indexes(driver, runs)
     check_job_stats(driver, runs)
     check_parked_runs(runs)
     check_deadlines(driver, runs)
+
+
+def sessions_of(driver: Driver) -> list[Session]:
+    with driver.read_view() as view:
+        return [*view.sessions(), *view.workers()]
+
+
+def check_workers(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check that the free slots, the pools and the claims by team match the records of the stateless workers."""
+    with driver.read_view() as view:
+        workers, pools = list(view.workers()), view.worker_pools()
+    assert not set(driver.table("sessions")) & set(driver.table("workers"))
+    assert set(driver.table("free_workers")) == {key for worker in workers for key in free_keys(worker)}
+    assert {key.decode() for key in driver.table("worker_pools")} == {worker.pool_id for worker in workers}
+    for key, pool in zip(driver.table("worker_pools"), pools, strict=True):
+        parts = [worker.totals() for worker in workers if worker.pool_id == key.decode()]
+        assert pool.totals == tuple(map(sum, zip(*parts, strict=True)))
+    nodes = {worker.node for worker in workers}
+    held = Counter((run.node, run.team) for run in runs.values() if is_held(run) and run.node in nodes)
+    assert held == {(one.node, team): sum(due + ahead) for one in workers for team, (due, ahead) in one.teams.items()}
 
 
 def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
@@ -105,8 +127,7 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that session and queue counters match a recount and stay within capacity."""
     claims = Counter((run.node, run.session, run.ahead) for run in runs.values() if is_held(run))
     leased = Counter((run.node, run.session, run.ahead) for run in runs.values() if run.attempt_lease is not None)
-    for value in driver.table("sessions").values():
-        session = decode_session(value)
+    for session in sessions_of(driver):
         due, ahead = (session.node, session.incarnation, False), (session.node, session.incarnation, True)
         # A session adopts started attempts even if it has less capacity than the previous one.
         assert session.held_due == claims[due] <= session.slots + leased[due]
@@ -132,7 +153,7 @@ def check_usage(driver: Driver, runs: dict[str, Run]) -> None:
     ahead = Counter(run.team for run in claimed if run.ahead)
     kinds = Counter((run.node, run.session, run.ahead, kind_of_lane(run.lane)) for run in claimed)
     leased = Counter((run.node, run.session, run.ahead, kind_of_lane(run.lane)) for run in claimed if run.attempt_lease)
-    for session in map(decode_session, driver.table("sessions").values()):
+    for session in sessions_of(driver):
         for kind, most in session.kind_slots.items():
             mine = session.node, session.incarnation
             assert session.kinds_due.get(kind, 0) == kinds[*mine, False, kind] <= most + leased[*mine, False, kind]
@@ -150,7 +171,11 @@ def check_usage(driver: Driver, runs: dict[str, Run]) -> None:
         for is_ahead in (False, True)
         for kind, count in zip(TARGET_TYPES, use.claims[node][is_ahead], strict=False)
     }
-    assert Counter(by_node) == Counter((run.team, run.node, run.ahead, kind_of_lane(run.lane)) for run in claimed)
+    pools: dict[str | None, str] = {
+        one.node: one.pool_id for one in sessions_of(driver) if isinstance(one, WorkerSession)
+    }
+    holders = ((run.team, pools.get(run.node, run.node), run.ahead, kind_of_lane(run.lane)) for run in claimed)
+    assert Counter(by_node) == Counter(holders)
 
 
 def check_due_index(driver: Driver) -> None:
@@ -197,11 +222,7 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
         assert sorted([*driver.table(table).values(), *unmigrated]) == sorted(job.job_id.encode() for job in jobs)
     paused = {job.job_id.encode() for job in jobs if job.paused_ms is not None}
     assert paused.difference(unmigrated) <= set(driver.table("paused_jobs")) <= paused
-    live = {
-        (session.node, session.incarnation)
-        for session in map(decode_session, driver.table("sessions").values())
-        if session.live
-    }
+    live = {(session.node, session.incarnation) for session in sessions_of(driver) if session.live}
     holding = {(run.node, run.session) for run in runs.values() if is_held(run) and run.session != DISCONNECTED}
     assert all(is_held(run) for run in runs.values() if run.attempt_lease is not None)
     assert all(run.attempt_lease is not None for run in runs.values() if is_held(run) and run.session == DISCONNECTED)

@@ -475,6 +475,10 @@ class Client:
         """Return the cluster's leader, term and nodes."""
         return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))
 
+    async def workers(self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
+        """Return a page of workers, by node ID."""
+        return await self._json("GET", "/v1/cluster/workers", query=query_of(prefix=prefix, limit=limit, cursor=cursor))
+
     async def diagnostics(self) -> Json:
         """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
         return await self._json("GET", "/v1/cluster/diagnostics")

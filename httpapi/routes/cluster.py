@@ -12,20 +12,30 @@ from aiohttp import web
 from httpapi.web import parameters, scopes
 from httpapi.web.forwarding import FORWARDED_HEADER, PEERS
 from httpapi.web.parameters import (
+    Paging,
     ReadConsistency,
 )
 from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
 from httpapi.web.redaction import visible_status
 from httpapi.web.respond import (
     APPLIED_INDEX_HEADER,
+    READ_HEADERS,
     json_response,
+    page_response,
     write_chunk,
 )
 from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.decode import shorten
 from httpapi.wire.operations import BINARY, Response
-from httpapi.wire.responses import ClusterResponse, LeaderResponse, MembersResponse, NodeResponse, PurgeResponse
+from httpapi.wire.responses import (
+    ClusterResponse,
+    LeaderResponse,
+    MembersResponse,
+    NodeResponse,
+    PurgeResponse,
+    WorkerPageResponse,
+)
 from node.interface import Consistency, NotFound, Scheduler, Unavailable, doc
 
 route = Routes(tag="cluster")
@@ -34,6 +44,7 @@ ADDRESS_LENGTH_MAX = 259
 """The longest host name, plus a colon and a port."""
 DEADLINE_S_MAX = 366 * 86_400
 NODE = replace(parameters.text("node", "The member's node ID."), required=True)
+PREFIX = parameters.text("prefix", "Only the workers whose node ID starts with this text.")
 MEMBERS = {200: Response("The members after the change.", MembersResponse)}
 
 
@@ -83,6 +94,21 @@ async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
     """
     view = await api.cluster.status(consistency=consistency)
     return json_response(visible_status(view), headers={APPLIED_INDEX_HEADER: str(view.applied_index)})
+
+
+@route(
+    "GET",
+    "/v1/cluster/workers",
+    role="viewer",
+    scope=scopes.all_teams,
+    responses={200: Response("A page of workers.", WorkerPageResponse, headers=READ_HEADERS)},
+)
+async def list_workers(api: Scheduler, prefix: Annotated[str | None, PREFIX], page: Paging) -> web.Response:
+    """List workers by node ID.
+
+    A worker that has stopped is listed for ten minutes, or for as long as it holds runs.
+    """
+    return page_response(await api.cluster.workers(prefix=prefix or "", **page), render.worker)
 
 
 @route(

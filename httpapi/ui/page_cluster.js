@@ -1,7 +1,8 @@
-// The Cluster page: each node's role, session, buckets, replication lag and clock skew.
+// The Cluster page: each node's role, session, buckets, replication lag and clock skew, and a page of workers.
 
 import { element, svg } from "./dom.js";
 import { read } from "./api.js";
+import { timeElement } from "./format.js";
 import { showPause } from "./pause_banner.js";
 import { showPolled } from "./polling.js";
 import { badge } from "./states.js";
@@ -20,14 +21,38 @@ const COLUMNS = [
   { title: "Address" },
   { title: "Version" },
 ];
+const WORKER_COLUMNS = [
+  { title: "Worker" },
+  { title: "State" },
+  { title: "Running", class: "column-number" },
+  { title: "Tags" },
+  { title: "Member" },
+  { title: "Last seen" },
+  { title: "Version" },
+];
+const WORKER_BADGES = { available: "live", stopped: "gone" };
 
 export function showCluster(page) {
   page.title("Cluster");
-  const fetchData = async (signal) => (await read("/v1/cluster", { signal })).body;
+  const cursor = new URLSearchParams(location.search).get("workers");
+  const fetchData = async (signal) => {
+    const cluster = (await read("/v1/cluster", { signal })).body;
+    return { cluster, workers: cluster.workers?.known ? await readWorkers(cursor, signal) : null };
+  };
   showPolled(page, { subject: "cluster status", intervalMs: POLL_MS, fetchData, draw: render });
 }
 
-function render(cluster) {
+/** Return a page of workers, or null for a team token, which sees only the totals. */
+async function readWorkers(cursor, signal) {
+  try {
+    return (await read("/v1/cluster/workers", { query: cursor ? { cursor } : {}, signal })).body;
+  } catch (problem) {
+    if (problem.status === 403) return null;
+    throw problem;
+  }
+}
+
+function render({ cluster, workers }) {
   showPause(cluster.pause);
   const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
   const nodes = table("Nodes", COLUMNS);
@@ -36,6 +61,7 @@ function render(cluster) {
   const facts = [
     ["Leader", cluster.leader ?? "none"],
     ["Cluster version", String(cluster.cluster_version)],
+    ["Workers", describeWorkers(cluster.workers)],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],
     ["Served by", cluster.node],
@@ -48,7 +74,29 @@ function render(cluster) {
     ...cluster.alarms.map((alarm) => element("p", { class: "notice failure", role: "alert" }, `Corruption alarm: node ${alarm.node} ${alarm.rebuilt ? "has rebuilt" : "is rebuilding"} its damaged database. Check its disk and memory, then run `, element("code", {}, `horae cluster alarm clear ${alarm.node}`), ".")),
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
+    workers && workerTable(workers.items),
+    workers?.next_cursor && element("p", {}, element("a", { href: `/ui/cluster?workers=${workers.next_cursor}` }, "Next workers")),
   ].filter(Boolean);
+}
+
+function describeWorkers(totals) {
+  if (!totals?.known) return "none";
+  const [live, available, running, slots] = [totals.live, totals.available, totals.running, totals.slots].map((number) => number.toLocaleString("en-GB"));
+  return `${live} live, ${available} available; ${running} running in ${slots} slots`;
+}
+
+function workerTable(workers) {
+  const { root, body } = table("Workers", WORKER_COLUMNS);
+  body.append(...workers.map((worker) => row(WORKER_COLUMNS, [
+    element("strong", {}, worker.node),
+    badge(WORKER_BADGES[worker.state] ?? "lost", worker.state.replace("_", " ")),
+    `${worker.running} / ${worker.slots}`,
+    Object.entries(worker.tags).map(([name, value]) => `${name}=${value}`).join(", ") || "–",
+    element("code", {}, worker.http),
+    timeElement(worker.renewed_at),
+    worker.version,
+  ])));
+  return root;
 }
 
 function nodeRow(node, cluster, maxIndex) {

@@ -10,7 +10,7 @@ from node.interface import CALLER, ClusterView
 
 TEAM_FIELDS = frozenset((
     "cluster_id", "node", "leader", "term", "applied_index", "quorum", "stale_s", "requires_tokens", "cluster_version",
-    "tzdata", "pause", "alarms", "nodes",
+    "tzdata", "pause", "alarms", "nodes", "workers",
 ))  # fmt: skip
 TEAM_NODE_FIELDS = frozenset((
     "node", "http", "raft", "role", "live", "reachable", "buckets", "running", "claims", "slots", "kind_slots", "tags",

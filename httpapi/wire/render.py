@@ -36,6 +36,7 @@ from node.interface import (
     TeamView,
     Token,
     Upcoming,
+    WorkerSession,
     job_state,
 )
 from node.interface.signing import SECRET_MASK, is_reference
@@ -209,6 +210,7 @@ def cluster(view: ClusterView) -> Json:
         keys=_fill(responses.KeyUseResponse, view.keys),
         alarms=[_fill(responses.AlarmResponse, alarm) for alarm in view.alarms],
         pause=_pause(view.pause),
+        workers=_fill(responses.WorkerTotalsResponse, view.workers),
         nodes=[node(member) for member in view.nodes],
     )
 
@@ -225,6 +227,21 @@ def resume_preview(view: ResumePreview) -> Json:
 def node(view: NodeView) -> Json:
     keys = None if view.keys is None else _fill(responses.NodeKeysResponse, view.keys)
     return _fill(responses.NodeResponse, view, keys=keys, kind_slots=dict(view.kind_slots), tags=dict(view.tags))
+
+
+def worker(session: WorkerSession) -> Json:
+    running = session.running if session.live else 0
+    return _fill(responses.WorkerResponse, session, state=_worker_state(session), running=running)
+
+
+def _worker_state(session: WorkerSession) -> responses.WorkerState:
+    if not session.live:
+        return "stopped"
+    if session.suspect:
+        return "unresponsive"
+    if session.draining:
+        return "draining"
+    return "available" if session.is_available else "clock_skewed"
 
 
 def upcoming(item: Upcoming) -> Json:

@@ -438,6 +438,44 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     keys: Annotated[NodeKeysResponse | None, doc("The keys that the node last reported, or null.")]
 
 
+WorkerState = Literal["available", "draining", "unresponsive", "clock_skewed", "stopped"]
+
+
+class WorkerResponse(ResponseBody, frozen=True, kw_only=True):
+    """A worker."""
+
+    node: Annotated[str, doc("Node ID.")]
+    state: Annotated[WorkerState, doc("Only an `available` worker gets new runs. A `stopped` one has no session.")]
+    http: Annotated[str, doc("API address of the member through which the worker last renewed its session.")]
+    token_id: Annotated[str, doc("ID of the worker token that it uses.")]
+    running: Annotated[int, doc("Attempts in progress.")]
+    claims: Annotated[int, field_doc(NodeResponse, "claims")]
+    slots: Annotated[int, field_doc(NodeResponse, "slots")]
+    kind_slots: Annotated[dict[str, int], field_doc(NodeResponse, "kind_slots")]
+    tags: Annotated[dict[str, str], field_doc(NodeResponse, "tags")]
+    version: Annotated[str, field_doc(NodeResponse, "version")]
+    renewed_at: Annotated[Instant, doc("Time of the last session renewal.")]
+
+
+class WorkerPageResponse(PageResponse[WorkerResponse], frozen=True, kw_only=True):
+    """A page of workers."""
+
+
+class WorkerTotalsResponse(ResponseBody, frozen=True, kw_only=True):
+    """Totals over all workers."""
+
+    known: Annotated[int, doc("Workers that are live or have stopped recently.")]
+    live: Annotated[int, doc("Workers that have a session.")]
+    available: Annotated[int, doc("Live workers that get new runs.")]
+    slots: Annotated[int, doc("Slots of the available workers.")]
+    running: Annotated[int, doc("Attempts in progress.")]
+    claims: Annotated[int, doc("Runs that workers hold, started or not.")]
+
+
+NO_WORKERS = WorkerTotalsResponse(known=0, live=0, available=0, slots=0, running=0, claims=0)
+"""The value for a report from a node of release 0.1."""
+
+
 class PurgeResponse(ResponseBody, frozen=True, kw_only=True):
     """The result of purging a node."""
 
@@ -531,7 +569,8 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     alarms: Annotated[list[AlarmResponse], doc("The corruption alarms that have not been cleared.")]
     database: Annotated[DatabaseResponse | None, doc("The responding node's database. Null for a team token.")]
     backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]
-    nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
+    workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")] = NO_WORKERS
+    nodes: Annotated[list[NodeResponse], doc("The nodes that have a replica of the state.")]
 
 
 class NodeReportResponse(ResponseBody, frozen=True, kw_only=True):

@@ -127,6 +127,7 @@ from statemachine.model.records import (
     Token,
 )
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, Target, TargetType
+from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import CREATED_JOBS_MAX
 from statemachine.protocol.events import RunChange
 

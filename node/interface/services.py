@@ -308,7 +308,7 @@ class ClusterService(Protocol):
     async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
         """Return the cluster and its nodes."""
 
-    async def workers(self, **page: Unpack[PageOptions]) -> Page[WorkerSession]:
+    async def workers(self, *, prefix: str = "", **page: Unpack[PageOptions]) -> Page[WorkerSession]:
         """List the stateless workers by node id, including those that have stopped recently."""
 
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:

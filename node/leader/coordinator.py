@@ -120,7 +120,8 @@ class Coordinator:
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
         actions += self._expire_ended(now_ms, view)
-        actions += self._check_workers(now_s, now_ms, view)
+        if view.cluster_version() >= 2:
+            actions += self._check_workers(now_s, now_ms, view)
         for session in sessions:
             if not session.live and now_s >= self._lease_check_s.get(session.node, now_s):
                 actions += self._expire_leases(now_s, now_ms, session, view)
@@ -130,7 +131,8 @@ class Coordinator:
     def _check_workers(self, now_s: float, now_ms: int, view: CoordinatorView) -> list[Action]:
         """Check the next workers. The step ends early once its actions, and those in flight, are enough work."""
         actions: list[Action] = []
-        gone: dict[str, int] = {}
+        replicas = [session for session in view.sessions() if not (session.raft or session.takes_buckets)]
+        gone = [session for session in replicas if self._is_gone(now_s, session, view)]  # Workers of release 0.1.
         budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
         for worker in self._sweep.next_slice(view):
             _observe_renewals(self._first_seen, now_s, [worker])
@@ -146,17 +148,21 @@ class Coordinator:
             elif worker.teams:
                 if now_s >= self._lease_check_s.get(worker.node, now_s):
                     found = self._expire_leases(now_s, now_ms, worker, view)
-            elif now_s - self._first_seen[worker.node].seen_s >= FORGET_AFTER_S:
-                gone[worker.node] = worker.renewed_ms
+            elif self._is_gone(now_s, worker, view):
+                gone.append(worker)
             if found:
                 actions += found
                 budget -= ACTION_CLAIMS + worker.claims
-            if budget <= 0 or len(gone) == WORKER_RENEWALS_MAX:
+            if budget <= 0 or len(gone) >= WORKER_RENEWALS_MAX:
                 break
         if gone:
-            command = ForgetWorkers(now_ms=now_ms, nodes=tuple(gone), renewed_before_ms=max(gone.values()) + 1)
-            actions.append(Action(key=("forget", "", 0), command=command))
+            sessions = tuple((session.node, session.incarnation) for session in gone[:WORKER_RENEWALS_MAX])
+            actions.append(Action(key=("forget", "", 0), command=ForgetWorkers(now_ms=now_ms, sessions=sessions)))
         return actions
+
+    def _is_gone(self, now_s: float, session: Session, view: CoordinatorView) -> bool:
+        is_old = not session.live and now_s - self._first_seen[session.node].seen_s >= FORGET_AFTER_S
+        return is_old and not any(view.claims_of(session.node, DISCONNECTED))
 
     def _forget(self, node: str) -> None:
         for by_node in (self._last_renewals, self._first_seen, self._lease_check_s):

@@ -165,7 +165,7 @@ def _describe(command: LeaderCommand) -> str:
     if isinstance(command, AssignBuckets):
         return f"reassign {len(command.moves)} buckets"
     if isinstance(command, ForgetWorkers):
-        return f"forget {len(command.nodes)} workers"
+        return f"forget {len(command.sessions)} workers"
     if isinstance(command, SuspectSession):
         return f"mark node {command.node} as suspect"
     if isinstance(command, ExpireLeases):
@@ -180,7 +180,7 @@ def _log_result(command: LeaderCommand, code: str) -> None:
         nodes = ", ".join(sorted({str(move.node) for move in command.moves}))
         logger.info("reassigned %d buckets to %s", len(command.moves), nodes)
     elif isinstance(command, ForgetWorkers):
-        logger.info("forgot %d workers that have stopped", len(command.nodes))
+        logger.info("forgot %d workers that have stopped", len(command.sessions))
     elif isinstance(command, SuspectSession):
         logger.info("marked node %s as suspect: its session renewal is overdue", command.node)
     elif isinstance(command, ExpireLeases):

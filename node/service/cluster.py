@@ -114,9 +114,9 @@ class Cluster(BaseService):
             ],
         )
 
-    async def workers(self, **page: Unpack[PageOptions]) -> Page[WorkerSession]:
+    async def workers(self, *, prefix: str = "", **page: Unpack[PageOptions]) -> Page[WorkerSession]:
         return await self._reads.page(
-            "workers", lambda view, after: view.workers(after or ""), attrgetter("node"), page
+            "workers", lambda view, after: view.workers(after or "", prefix), attrgetter("node"), page
         )
 
     def _stale_s(self, probed_s: float, view: ReadView) -> float | None:

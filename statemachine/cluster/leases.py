@@ -8,7 +8,7 @@ therefore renews all its attempt leases. See "Attempt leases" in DESIGN.md.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import islice, takewhile
 
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import DISCONNECTED, Run
@@ -61,7 +61,8 @@ def claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
     cursor = ctx.transaction.cursor(db=ctx.tables.claims)
     if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
         return []
-    return [key[len(prefix) :].decode() for key, _ in islice(cursor, REAP_SLICE_MAX + 1) if key.startswith(prefix)]
+    rows = takewhile(lambda row: row[0].startswith(prefix), cursor)
+    return [key[len(prefix) :].decode() for key, _ in islice(rows, REAP_SLICE_MAX + 1)]
 
 
 def claimed_runs(ctx: ApplyContext, prefix: bytes, run_ids: Sequence[str]) -> Iterator[Run]:

@@ -22,6 +22,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, command_version, decode_command
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
+from statemachine.store.node_state import NodeState
 from statemachine.store.workers import WorkerState, pool_id_of
 
 _Report = c.Start | c.Finish | c.Withdraw | c.Abandon | c.Detach
@@ -58,8 +59,9 @@ def worker_request(
 
 def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
     """Open a worker's session. Only its capacity, tags and versions are taken from the command."""
-    node, previous = command.node, ctx.workers.get(command.node)
-    if node in ctx.nodes or (previous is not None and not _may_replace(ctx, previous, token)):
+    node, previous = command.node, ctx.node(command.node)
+    is_own = isinstance(previous, WorkerState) and previous.session.token_id == token.token_id
+    if not (previous is None or is_own or _has_left(ctx, previous)):
         return c.PlainReply(code="node_taken")
     if not command.version_min <= ctx.version <= command.version_max:
         return c.PlainReply(code="upgrade_required")
@@ -73,7 +75,7 @@ def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
         tags=dict(sorted((command.tags | token.tags).items())),
         kind_slots=dict(sorted(command.kind_slots.items())),
     )
-    if error := _limit_error(ctx, pool, is_new_worker=previous is None or previous.session.token_id != token.token_id):
+    if error := _limit_error(ctx, pool, is_new_worker=not is_own):
         return c.PlainReply(code="workers_limit", detail=error)
     if previous is not None and previous.session.live:
         end_session(ctx, previous)
@@ -90,12 +92,21 @@ def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
     return c.SessionReply()
 
 
-def _may_replace(ctx: ApplyContext, worker: WorkerState, token: Token) -> bool:
-    """Return whether the token may use the worker's node id. Another token may once the worker has left for good."""
-    session = worker.current()
-    if session.token_id == token.token_id:
-        return True
-    return not session.live and not session.teams and (session.draining or not is_worker_token(ctx, session.token_id))
+def _has_left(ctx: ApplyContext, node_state: NodeState) -> bool:
+    """Return whether a node has left for good, so that another token may use its id."""
+    if not _is_idle_worker(ctx, node_state):
+        return False
+    session = node_state.session
+    return not isinstance(session, WorkerSession) or session.draining or not is_worker_token(ctx, session.token_id)
+
+
+def _is_idle_worker(ctx: ApplyContext, node_state: NodeState) -> bool:
+    """Return whether this is a worker, stateless or of release 0.1, that has neither a live session nor a claim."""
+    session = node_state.session
+    if session.live or session.raft or session.takes_buckets:
+        return False
+    prefix, cursor = session.node.encode() + SEPARATOR, ctx.transaction.cursor(db=ctx.tables.claims)
+    return not (cursor.set_range(prefix) and cursor.key().startswith(prefix))
 
 
 def _limit_error(ctx: ApplyContext, pool: WorkerPool, *, is_new_worker: bool) -> str | None:
@@ -152,14 +163,18 @@ def _off_at_ms(ctx: ApplyContext, wall_ms: int) -> int | None:
 
 
 def forget_workers(ctx: ApplyContext, command: c.ForgetWorkers) -> c.PlainReply:
-    """Delete the listed workers whose session has ended, that hold no claim and that have not renewed since."""
-    for node in command.nodes:
-        worker = ctx.workers.get(node)
-        if worker is None or not worker.current().is_forgettable(command.renewed_before_ms):
+    """Delete every trace of the listed workers, unless they hold a claim or have opened a session since."""
+    transaction, tables = ctx.transaction, ctx.tables
+    for node, incarnation in command.sessions:
+        node_state = ctx.node(node)
+        if node_state is None or node_state.session.incarnation != incarnation or not _is_idle_worker(ctx, node_state):
             continue
-        ctx.remove_worker(worker)
-        # A session whose last claims were finished instead of revoked is still listed.
-        prefix, cursor = node.encode() + SEPARATOR, ctx.transaction.cursor(db=ctx.tables.ended_sessions)
-        while cursor.set_range(prefix) and cursor.key().startswith(prefix):
-            cursor.delete()
+        ctx.remove_node(node)
+        # Only a worker of release 0.1 has proposed anything itself, or has reported a digest.
+        for table in (tables.proposers, tables.replica_checks):
+            transaction.delete(node.encode(), db=table)
+        for table in (tables.results, tables.ended_sessions):
+            prefix, cursor = node.encode() + SEPARATOR, transaction.cursor(db=table)
+            while cursor.set_range(prefix) and cursor.key().startswith(prefix):
+                cursor.delete()
     return c.PlainReply()

@@ -48,9 +48,6 @@ class WorkerSession(Session, frozen=True, kw_only=True):
     def claims(self) -> int:
         return sum(sum(due) + sum(ahead) for due, ahead in self.teams.values())
 
-    def is_forgettable(self, renewed_before_ms: int) -> bool:
-        return not self.live and not self.teams and self.renewed_ms < renewed_before_ms
-
     def totals(self) -> WorkerTotals:
         """Return this worker's part of its pool's totals."""
         claims = self.claims if self.teams else 0

@@ -624,10 +624,9 @@ class RenewWorkersReply(Reply, frozen=True, kw_only=True, tag="renew_workers"):
 
 @since(2)
 class ForgetWorkers(Command, frozen=True, kw_only=True, tag="forget_workers"):
-    """Delete the records of workers that are gone. Those that are live, hold claims or have renewed since are kept."""
+    """Delete workers that are gone, given as (node, incarnation of its ended session)."""
 
-    nodes: Annotated[tuple[NodeId, ...], Meta(max_length=WORKER_RENEWALS_MAX)]
-    renewed_before_ms: TimeMs
+    sessions: Annotated[tuple[tuple[NodeId, Count], ...], Meta(max_length=WORKER_RENEWALS_MAX)]
 
 
 class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise_version"):

@@ -405,10 +405,11 @@ class ReadView:
         """Return the latest session, live or not, of each node that has a replica, in order of node id."""
         return [decode_session(value) for _, value in self._scan_prefix(self._tables.sessions, b"")]
 
-    def workers(self, after: str = "") -> Iterator[WorkerSession]:
+    def workers(self, after: str = "", prefix: str = "") -> Iterator[WorkerSession]:
         """Yield the latest session, live or not, of each stateless worker whose id follows `after`, in order of id."""
         start = after[:NODE_LENGTH_MAX].encode() + SEPARATOR
-        return (decode_worker(value) for _, value in self._scan_prefix(self._tables.workers, b"", start))
+        rows = self._scan_prefix(self._tables.workers, prefix[: NODE_LENGTH_MAX + 1].encode(), start)
+        return (decode_worker(value) for _, value in rows)
 
     def worker_pools(self) -> list[WorkerPool]:
         return list(read_pools(self._transaction, self._tables).values())

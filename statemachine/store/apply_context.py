@@ -46,7 +46,7 @@ from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
 from statemachine.store.usage import Usage
-from statemachine.store.workers import Workers, WorkerState
+from statemachine.store.workers import Workers
 
 EVERY_NODE = "*"
 """The topic of events for all nodes. An event for one node uses its id as the topic."""
@@ -313,11 +313,16 @@ class ApplyContext:
 
     def add_worker(self, session: WorkerSession, pool: WorkerPool) -> None:
         teams = self._replace_worker(session.node, counted_as=session.pool_id)
+        self.remove_node(session.node)
         self.workers.add(msgspec.structs.replace(session, teams=teams), pool)
-        self._topology = None
 
-    def remove_worker(self, worker: WorkerState) -> None:
-        self.workers.remove(worker)
+    def remove_node(self, node: str) -> None:
+        """Delete a node's session, if it has one."""
+        if self.nodes.pop(node, None) is not None:
+            self.transaction.delete(node.encode(), db=self.tables.sessions)
+            self.invalidate_clock()
+        elif (worker := self.workers.get(node)) is not None:
+            self.workers.remove(worker)
         self._topology = None
 
     def _replace_worker(self, node: str, *, counted_as: str) -> dict[str, ClaimCounts]:
@@ -328,7 +333,7 @@ class ApplyContext:
         session = worker.current()
         for team, counts in session.teams.items():
             self.usage[team].move_claims(counts, session.pool_id, counted_as)
-        self.remove_worker(worker)
+        self.workers.remove(worker)
         return session.teams
 
     # Teams

@@ -13,6 +13,7 @@ from horae.cli.cluster.members import add, remove, transfer
 from horae.cli.cluster.offline import defrag, recover
 from horae.cli.cluster.pause import pause, resume
 from horae.cli.cluster.status import status
+from horae.cli.cluster.workers import workers
 
 
 @click.group()
@@ -43,3 +44,4 @@ cluster.add_command(resume)
 cluster.add_command(status)
 cluster.add_command(transfer)
 cluster.add_command(verify_backup)
+cluster.add_command(workers)

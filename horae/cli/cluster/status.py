@@ -12,6 +12,7 @@ from horae.cli.cluster.alarm import describe_alarms
 from horae.cli.cluster.drain import describe_held_runs
 from horae.cli.cluster.offline import mib
 from horae.cli.cluster.pause import describe_pause
+from horae.cli.cluster.workers import describe_workers
 from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, fields, output_option, sanitize, table
@@ -85,6 +86,8 @@ def _backups(backups: Json) -> str:
 
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
+    if "workers" in view:  # A node of release 0.1 does not report them.
+        view["workers"] = describe_workers(view["workers"])
     if view["database"] is not None:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
     head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms")])

@@ -54,6 +54,7 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/runs:redrive", "", {}, 200),
     ("POST /v1/runs:redrive", "", {"team": RED}, 403),
     ("POST /v1/runs:redrive", "", {"job_id": "{job_id}"}, 404),
+    ("GET /v1/cluster/workers", "", None, 403),
     ("GET /v1/cluster/diagnostics", "", None, 403),
     ("GET /v1/cluster/unrunnable-jobs", "", None, 403),
     ("GET /v1/events", "", None, 200),

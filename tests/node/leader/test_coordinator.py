@@ -57,6 +57,9 @@ class Cluster:
     def workers(self, after: str = "") -> Iterator[WorkerSession]:
         return iter(())
 
+    def cluster_version(self) -> int:
+        return 2
+
     def worker_totals(self) -> WorkerTotals:
         return WorkerTotals()
 

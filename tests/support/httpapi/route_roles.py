@@ -24,6 +24,7 @@ ROUTE_ROLES = {
     "GET /v1/teams": "viewer",
     "GET /v1/teams/{team}": "viewer",
     "GET /v1/cluster": "viewer",
+    "GET /v1/cluster/workers": "viewer",
     "GET /v1/cluster/diagnostics": "viewer",
     "GET /v1/cluster/unrunnable-jobs": "viewer",
     "POST /v1/jobs/{job_id}:pause": "operator",

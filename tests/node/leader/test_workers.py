@@ -1,0 +1,99 @@
+"""The leader's handling of stateless workers, against the real state machine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from node.base.config import ClusterSettings
+from node.leader import coordinator
+from node.leader.coordinator import FORGET_AFTER_S, ActionDone, Coordinator
+from node.leader.workers import SLICE_MIN
+from statemachine.model.records import AttemptLease, RunState
+from statemachine.model.workers import WorkerTotals
+from statemachine.protocol import commands as c
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job
+from tests.support.statemachine.runs import manual, run_now
+from tests.support.statemachine.workers import from_worker, open_worker, renew_workers, worker_token
+
+SETTINGS = ClusterSettings()
+STEP_S = 0.25
+
+
+class Leader:
+    """A coordinator on virtual time, whose commands are applied at once."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver = driver
+        self.coordinator = Coordinator(SETTINGS)
+        self.now_s = 0.0
+        self.steps: list[list[c.Command]] = []
+        self._done: list[ActionDone] = []
+
+    def run(self, seconds: float, renewing: Sequence[str] = (), step_s: float = STEP_S) -> WorkerTotals:
+        for _ in range(round(seconds / step_s)):
+            self.now_s += step_s
+            if renewing:
+                self.driver.apply(renew_workers(*renewing, renewal=len(self.steps) + 1))
+            with self.driver.read_view() as view:
+                actions = self.coordinator.step(self.now_s, NOW_MS, view, self._done)
+            self.steps.append([action.command for action in actions])
+            self.driver.apply(*self.steps[-1])
+            self._done = [ActionDone(key=action.key) for action in actions]
+        with self.driver.read_view() as view:
+            return view.worker_totals()
+
+
+@pytest.fixture
+def leader(tmp_path: Path) -> Iterator[Leader]:
+    driver = Driver(tmp_path)
+    driver.apply(worker_token(), put_job())
+    yield Leader(driver)
+    driver.environment.close()
+
+
+def test_silent_worker_is_suspected_then_expired_then_forgotten(leader: Leader) -> None:
+    leader.driver.apply(open_worker("w1"), open_worker("w2"))
+    assert leader.run(SETTINGS.session_ttl_s / 2, ["w2"]).available == 2
+    assert leader.run(SETTINGS.session_ttl_s / 2, ["w2"])[:3] == (2, 2, 1)
+    assert leader.run(STEP_S, ["w2"])[:3] == (2, 1, 1)
+    assert leader.run(FORGET_AFTER_S - 10, step_s=10).known == 2
+    assert leader.run(20, step_s=10).known == 1
+    assert "w1" not in leader.coordinator._first_seen
+
+
+def test_new_leader_grants_every_worker_a_full_ttl(leader: Leader) -> None:
+    leader.driver.apply(open_worker("w1"))
+    leader.run(SETTINGS.session_ttl_s)
+    leader.coordinator.step_down()
+    assert leader.run(SETTINGS.session_ttl_s).live == 1
+
+
+def test_started_attempt_of_a_dead_worker_is_revoked_when_its_lease_ends(leader: Leader) -> None:
+    run_id, lease = manual("A", "1"), AttemptLease(length_ms=20_000)
+    leader.driver.apply(open_worker("w1"), run_now("A", "1"))
+    leader.driver.apply(from_worker("w1", c.Start(now_ms=NOW_MS, run_id=run_id, token=1, started_ms=1, lease=lease)))
+    assert leader.run(20).disconnected_claims == 1
+    assert leader.run(STEP_S).claims == 0
+    assert leader.driver.run(run_id).state is RunState.QUEUED
+
+
+def test_mass_failure_is_handled_in_bounded_steps_and_spares_the_living(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coordinator, "REVOKED_CLAIMS_MAX", 50 * coordinator.ACTION_CLAIMS)
+    nodes = [f"w{number:03}" for number in range(3 * SLICE_MIN)]
+    leader.driver.apply(*map(open_worker, nodes))
+    assert leader.run(12, nodes[::100]).live == 4
+    assert max(map(len, leader.steps)) == 50
+
+
+def test_mass_reconnect_is_handled_in_bounded_steps(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coordinator, "REVOKED_CLAIMS_MAX", 10 * (coordinator.ACTION_CLAIMS + 1))
+    nodes = [f"w{number:02}" for number in range(30)]
+    leader.driver.apply(*map(open_worker, nodes), *(run_now("A", node) for node in nodes))
+    leader.driver.apply(*(open_worker(node, 2) for node in nodes))
+    leader.run(1)
+    assert list(map(len, leader.steps)) == [10, 10, 10, 0]
