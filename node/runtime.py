@@ -53,6 +53,7 @@ from statemachine.protocol.events import (
     SessionEnded,
     SessionRenewed,
     StopRequested,
+    WithdrawRequested,
 )
 
 PRUNE_EVERY_S = 600.0
@@ -274,6 +275,8 @@ class Runtime:
         match event:
             case StopRequested():
                 self.worker.on_stop_requested(ClaimKey(event.run_id, event.token))
+            case WithdrawRequested():
+                self.worker.on_withdraw_requested(ClaimKey(event.run_id, event.token))
             case JobDeleted():
                 self.worker.on_superseded(event.job_id, INT_MAX)
             case JobUpdated():

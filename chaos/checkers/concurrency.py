@@ -18,6 +18,7 @@ from chaos.history.events import (
     LeaseExpired,
     QuotaSet,
     Redriven,
+    Released,
     SessionEnded,
     SessionOpened,
     Started,
@@ -89,7 +90,10 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
 
 
 class Span(NamedTuple):
-    """Positions in `History.truth` of a run's first claim and last event. Each redrive starts a new span."""
+    """Positions in `History.truth` of a run's first claim and last event.
+
+    Each redrive starts a new span. So does the Release of a tick whose claim ahead of time was taken back unused.
+    """
 
     first: int
     last: int
@@ -102,17 +106,24 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
     """Yield the spans of the runs of the given jobs."""
     spans: dict[str, Span] = {}
     completed: set[tuple[str, int]] = set()
+    attempted = {
+        entry.run_id: entry.index
+        for entry in reversed(history.truth)
+        if isinstance(entry, Finished | Detached) and entry.code == "ok"
+    }
     for position, entry in enumerate(history.truth):
         match entry:
             case Claimed(run_id=run_id, job_id=job_id) if job_id in job_ids:
                 span = spans.get(run_id, Span(position, position, run_id, job_id, entry.release_ms))
                 spans[run_id] = span._replace(last=position)
-            case Finished(code="ok", run_id=run_id) if run_id in spans:
+            case Finished(code="ok", run_id=run_id) | Withdrawn(code="ok", run_id=run_id) if run_id in spans:
                 spans[run_id] = spans[run_id]._replace(last=position)
             case Completed(code="ok", run_id=run_id) if run_id in spans and (run_id, entry.token) not in completed:
                 spans[run_id] = spans[run_id]._replace(last=position)
                 completed.add((run_id, entry.token))
             case Redriven(run_id=run_id) if run_id in spans:
+                yield spans.pop(run_id)
+            case Released(run_id=run_id) if run_id in spans and entry.index < attempted.get(run_id, entry.index + 1):
                 yield spans.pop(run_id)
     yield from spans.values()
 

@@ -294,6 +294,14 @@ class Completed:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Released:
+    """Release of a run that was claimed before: a retry, an expired lease, or a tick that was scheduled again."""
+
+    index: int
+    run_id: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Redriven:
     """Redrive of a dead run."""
 
@@ -362,7 +370,7 @@ class BucketsAssigned:
 
 Truth = (
     Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
-    | Detached | Completed | Redriven | Pruned | BackfillStepped | BackfillCancelled
+    | Detached | Completed | Released | Redriven | Pruned | BackfillStepped | BackfillCancelled
     | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned
 )  # fmt: skip
 """An event in the applied Raft log."""

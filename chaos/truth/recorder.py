@@ -27,6 +27,7 @@ from chaos.history.events import (
     LeaseExpired,
     QuotaSet,
     Redriven,
+    Released,
     SessionEnded,
     SessionOpened,
     Started,
@@ -214,7 +215,7 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
 
 
 def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
-    """Return the events for a backfill, redrive or calendar command; none if it was rejected."""
+    """Return the events for a backfill, release, redrive or calendar command; none if it was rejected."""
     if reply.code != "ok":
         return ()
     match command:
@@ -225,6 +226,8 @@ def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -
             return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=created)]
         case c.CancelBackfill():
             return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
+        case c.Release() if command.token:
+            return [Released(index=index, run_id=command.run_id)]
         case c.Redrive():
             return [Redriven(index=index, at_s=at_s, run_id=command.run_id)]
         case c.PutCalendar(calendar=calendar):

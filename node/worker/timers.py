@@ -55,9 +55,10 @@ class Superseded:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Stopped:
-    """Event: a claim was asked to stop. If it has not started, it is withdrawn."""
+    """Event: a claim was asked to stop. If it has not started, it is withdrawn. If it has, it is killed if `kills`."""
 
     key: ClaimKey
+    kills: bool = True
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -157,6 +157,11 @@ class Worker:
         self._timer_events.append(Stopped(key=key))
         self._wakeup.wake()
 
+    def on_withdraw_requested(self, key: ClaimKey) -> None:
+        """Withdraw a claim, unless it is already due."""
+        self._timer_events.append(Stopped(key=key, kills=False))
+        self._wakeup.wake()
+
     def on_paused(self) -> None:
         """Withdraw all unstarted claims, because the cluster was paused."""
         self._timer_events.append(Paused())
@@ -351,7 +356,7 @@ class Worker:
             self._withdraw([attempt.claim for attempt in given_up], SkipReason.SUPERSEDED)
 
     def _stop_attempts(self, events: Iterable[TimerEvent]) -> None:
-        keys = {event.key for event in events if isinstance(event, Stopped)}
+        keys = {event.key for event in events if isinstance(event, Stopped) and event.kills}
         if keys:
             self._withdraw([attempt.claim for attempt in self.attempts.stop(keys)], None)
 

@@ -6,6 +6,7 @@ changes nothing, so every tick is recorded exactly once.
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import islice, pairwise
 from operator import attrgetter
 
@@ -23,7 +24,9 @@ from statemachine.model.records import Job, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
-from statemachine.runs.lifecycle import change, create, is_held, reason_code
+from statemachine.runs.early_release import may_release_early
+from statemachine.runs.lanes import lane_of
+from statemachine.runs.lifecycle import activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.overlap import parked_ids
 from statemachine.runs.skips import collides, is_valid_skip, record_skip
@@ -92,10 +95,10 @@ def _is_backlogged(ctx: ApplyContext, job_id: str) -> bool:
 
 def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
     if job.max_runs is not None:
-        item = fire_within_limit(ctx, job, item, _create_run)
+        item = fire_within_limit(ctx, job, item, partial(_create_run, first_ms=item.expected_ms))
     else:
         for run in item.runs:
-            _create_run(ctx, job, run)
+            _create_run(ctx, job, run, item.expected_ms)
     row = pack_row(job.version, item.next_ms)
     for run in item.runs:
         ctx.transaction.put(tick_row_key(job.job_id, run.due_ms), row, db=ctx.tables.job_runs)
@@ -120,13 +123,18 @@ def _end(ctx: ApplyContext, job_id: str) -> None:
     maybe_remove(ctx, job)
 
 
-def _create_run(ctx: ApplyContext, job: Job, tick: FireRun) -> None:
+def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> None:
+    """Create a tick's run, or re-arm the one of an earlier job version. `first_ms` is the first tick of its item."""
     run_id = run_id_of(job.job_id, tick.due_ms)
     run = scheduled_run(ctx, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
     before = ctx.run(run_id)
     if before is None:
-        if tick.due_ms >= ctx.now_ms or not is_archived_tick(ctx, job.job_id, tick.due_ms):
+        if tick.due_ms < ctx.now_ms and is_archived_tick(ctx, job.job_id, tick.due_ms):
+            return
+        if run.state is RunState.QUEUED or tick.due_ms != first_ms or not may_release_early(ctx, job, run):
             create(ctx, run)
+        else:
+            activate(ctx, create(ctx, replace(run, state=RunState.QUEUED, lane=lane_of(ctx, job))))
     elif is_rearmed_by(before, job):
         rearmed = rearm(ctx, before, run)
         if run.state is RunState.QUEUED:

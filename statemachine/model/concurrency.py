@@ -7,7 +7,7 @@ from statemachine.model.records import Job
 
 
 def has_concurrency_limit(job: Job) -> bool:
-    """Return whether the job's runs must be checked for overlap at release, instead of being dispatched ahead of time.
+    """Return whether the job's runs must be checked for overlap before they are queued.
 
     This includes `catch_up` jobs, whose newer ticks wait behind the missed ones.
     """

@@ -44,7 +44,7 @@ class Transition(StrEnum):
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive of a dead run
-    REARM = "rearm"  # a new job version takes over the tick, on Fire or when the old run is withdrawn
+    REARM = "rearm"  # a new job version takes over the tick, or an early release is taken back
 
 
 INITIAL_STATES = (_S.SCHEDULED, _S.QUEUED, _S.SKIPPED)

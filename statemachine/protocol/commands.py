@@ -71,6 +71,7 @@ from statemachine.protocol.events import (
     SessionEnded,
     SessionRenewed,
     StopRequested,
+    WithdrawRequested,
 )
 
 CREATED_JOBS_MAX = 256
@@ -1010,6 +1011,7 @@ AnyReply = (
 AnyEvent = (
     RunClaimed
     | StopRequested
+    | WithdrawRequested
     | JobDeleted
     | JobUpdated
     | SessionEnded

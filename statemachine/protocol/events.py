@@ -42,6 +42,13 @@ class StopRequested(msgspec.Struct, frozen=True, kw_only=True, array_like=True, 
     token: int
 
 
+class WithdrawRequested(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="withdraw_requested"):
+    """Sent to the holder: withdraw the claim, unless its attempt has started."""
+
+    run_id: str
+    token: int
+
+
 class JobDeleted(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="job_deleted"):
     """Sent to every node: withdraw unstarted claims of this job."""
 

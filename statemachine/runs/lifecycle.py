@@ -30,6 +30,7 @@ from statemachine.store.keys import (
     session_prefix,
     waiting_key,
 )
+from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.workers import WorkerState
 
 UNCLAIMED: dict[str, Any] = {
@@ -103,7 +104,23 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
 
 def requeue(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> None:
     """Return a held run to the queue. Unless it has started, its `run_timeout_s` counts from the next claim."""
-    change(ctx, run, move, end_by_ms=run.end_by_ms if run.has_started else None, **UNCLAIMED, **fields)
+    if is_released_early(ctx, run):
+        reschedule(ctx, run, **fields)
+    else:
+        change(ctx, run, move, end_by_ms=run.end_by_ms if run.has_started else None, **UNCLAIMED, **fields)
+
+
+def is_released_early(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether the run is an active tick that is not due yet and has not started (early_release.py)."""
+    is_unused = run.kind is RunKind.SCHEDULED and run.started_ms is None and not (run.attempts or run.retries)
+    return ctx.version >= 2 and run.exclusive and is_unused and run.release_ms > ctx.now_ms
+
+
+def reschedule(ctx: ApplyContext, run: Run, **fields: Any) -> None:
+    """Make a run that was released early wait for its Release after all."""
+    deactivate(ctx, run)
+    change(ctx, run, Transition.REARM, exclusive=False, end_by_ms=None, **UNCLAIMED, **fields)
+    notify_bucket_owner(ctx, run.job_id, run.release_ms)
 
 
 def attempt_policy(job: Job, first_attempt: int = 1) -> dict[str, Any]:

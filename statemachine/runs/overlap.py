@@ -2,7 +2,7 @@
 
 A run of any kind is active from its release until it finishes, including retry delays and lost sessions. Blocked runs
 are parked in release order. Whatever ends an active run promotes parked ones in the same apply, so a crash cannot block
-a job, and a job with parked runs always has an active run.
+a job, and a job with parked runs always has an active run. See early_release.py for ticks of idle jobs.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
+from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
@@ -44,10 +45,14 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
             return
         mark_active_runs(ctx, job, due_only=True)
     limit, blockers = concurrency_limit(job, policy), _blockers_of(ctx, job.job_id)
+    withdrawing = _take_back_early_release(ctx, run, blockers)
     in_order = _is_in_order(ctx, run, job, blockers)
     is_next = blockers.parked is None or (limit is None and not in_order)
     if is_next and _may_start(run, limit, blockers):
-        change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
+        if withdrawing and not _may_start(run, limit, _blockers_of(ctx, job.job_id)):
+            _park(ctx, run)
+        else:
+            change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
     elif policy == "replace" and not in_order:
         _replace(ctx, job, run, blockers)
     elif run.catch_up or _may_park(ctx, run, policy, blockers, in_order=in_order):
@@ -109,6 +114,15 @@ class _Blockers(NamedTuple):
 def _blockers_of(ctx: ApplyContext, job_id: str) -> _Blockers:
     active = dict(_scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(job_id)))
     return _Blockers(list(active), CATCHING_UP in active.values(), next(parked_ids(ctx, job_id), None))
+
+
+def _take_back_early_release(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
+    """Remove a tick that was released early from the blockers of `run`. Return whether a session still holds it."""
+    key = next((key for key in reversed(blockers.active) if key.count(b"-") == 1), None)  # the latest scheduled run
+    if ctx.version < 2 or key is None or not take_back(ctx, early := _existing(ctx, _active_id(key)), other=run):
+        return False
+    blockers.active.remove(key)
+    return early.node is not None
 
 
 def _active_id(key: bytes) -> str:

@@ -20,7 +20,7 @@ from chaos.checkers.concurrency import (
     teams_stay_within_quota,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Claimed, History, QuotaSet, Redriven, SessionEnded, Withdrawn
+from chaos.history.events import Claimed, History, QuotaSet, Redriven, Released, SessionEnded, Withdrawn
 from node.interface import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
@@ -67,6 +67,7 @@ def caught_up(
     return replace(GOOD, truth=[*more, *truth], states=states)
 
 
+TAKEN_BACK = Withdrawn(index=5, run_id=f"4-{JOB}", token=1, code="ok")
 RESUMED = replace(GOOD, states=[state([], jobs={JOB: job(overlap_policy="skip", version=3)})])
 OVERLAPPING = (
     claimed(6),
@@ -193,6 +194,18 @@ INVALID: list[InvalidCase] = [
         exclusive(claimed(2), claimed(4), claimed(2, 2)),
         "while",
     ),
+    (
+        "a retry's release does not end its run",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(2), finished(2), claimed(4), Released(index=99, run_id=f"2-{JOB}"), claimed(2, 2)),
+        "while",
+    ),
+    (
+        "run before the withdrawal of an early claim",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(4), claimed(2), TAKEN_BACK),
+        "while 4-job1",
+    ),
     ("skip without a reason", skips_have_reasons, skipped(None), "reason None"),
     ("skip with an unknown reason", skips_have_reasons, skipped("a whim"), "'a whim'"),
     ("overlap names no run", skips_have_reasons, skipped("overlap"), "but ''"),
@@ -235,6 +248,11 @@ VALID: list[ValidCase] = [
         exclusive(claimed(2), detached(), completed(), claimed(4), completed()),
     ),
     ("no overlap after a resume", calls_do_not_overlap, RESUMED),
+    (
+        "early claim taken back",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(4), TAKEN_BACK, claimed(2), finished(2), Released(index=9, run_id=f"4-{JOB}"), claimed(4, 2)),
+    ),
     ("requested overlap", exclusive_runs_do_not_overlap, manual_history(None, manual_run(), run(6), truth=OVERLAPPING)),
     ("no quota", teams_stay_within_quota, team_history(*claims(2, 4, 6))),
     ("exactly at the quota", teams_stay_within_quota, team_history(quota(2), *claims(2, 4))),

@@ -342,9 +342,9 @@ def test_a_skipped_range_starts_after_existing_records(owned: Driver) -> None:
 
 
 def test_a_scheduled_run_of_an_older_version_is_superseded_at_release(owned: Driver) -> None:
-    owned.put("A", overlap_policy="skip")
+    owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
-    owned.put("A", version=2, overlap_policy="skip", first_due_ms=NOW_MS + SECOND)
+    owned.put("A", version=2, misfire_policy="catch_up", first_due_ms=NOW_MS + SECOND)
     first = run_id_of("A", NOW_MS + SECOND)
     owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=first, token=0))
     assert owned.run(first).reason == "superseded"

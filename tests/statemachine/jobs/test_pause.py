@@ -39,7 +39,7 @@ def test_a_claim_withdrawn_after_a_pause_is_skipped(owned: Driver) -> None:
 
 
 def test_a_scheduled_run_is_skipped_as_paused_at_release(owned: Driver) -> None:
-    owned.put("A", overlap_policy="skip")
+    owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     pause(owned)
     run_id = run_id_of("A", NOW_MS + SECOND)
@@ -48,7 +48,7 @@ def test_a_scheduled_run_is_skipped_as_paused_at_release(owned: Driver) -> None:
 
 
 def test_the_skip_reason_stays_paused_while_the_paused_version_is_kept(owned: Driver) -> None:
-    owned.put("A", overlap_policy="skip")
+    owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(NOW_MS + SECOND, None, runs=(*tick(NOW_MS + SECOND).runs, *tick(NOW_MS + 2 * SECOND).runs))))
     pause(owned)
     owned.apply(ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=None))

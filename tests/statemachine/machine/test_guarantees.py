@@ -119,7 +119,7 @@ def test_a_run_is_attempted_until_its_retries_are_exhausted(owned: Driver) -> No
 
 def test_an_unfinished_run_is_indexed_in_every_state(owned: Driver) -> None:
     """No run may get stuck in an intermediate state (quartz#145)."""
-    owned.put("A", overlap_policy="skip")
+    owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(DUE_MS)))
     with owned.read_view() as view:
         assert [run_id for _, _, run_id, _ in view.timers_until(DUE_MS)] == [RUN_ID]

@@ -214,7 +214,7 @@ def test_due_ticks_are_paged_in_time_order(driver: Driver) -> None:
 
 
 def test_timers_are_paged_in_time_order(owned: Driver) -> None:
-    owned.put("A", overlap_policy="skip")
+    owned.put("A", misfire_policy="catch_up")
     ticks = tuple(tick(NOW_MS + place * SECOND).runs[0] for place in (1, 2, 3))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=ticks)))
     with owned.read_view() as view:

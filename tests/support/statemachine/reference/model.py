@@ -672,7 +672,7 @@ class Model:
             item = self.limited(job, item)
         else:
             for tick in item.runs:
-                self.fire_run(job, tick)
+                self.fire_run(job, tick, item.expected_ms)
         for ticks in item.skips:
             self.fire_skip(job, ticks)
         if not item.runs and all(ticks.recorded == ticks.count for ticks in item.skips):
@@ -692,7 +692,7 @@ class Model:
             if others >= (job.max_runs or 0):
                 end_ms = tick.due_ms
                 break
-            self.fire_run(job, tick)
+            self.fire_run(job, tick, item.expected_ms)
             if self.runs[run_id].state not in FINAL:
                 self.set(self.runs[run_id], budget_id=budget_id)
                 self.made[job.job_id] = others + 1
@@ -705,10 +705,12 @@ class Model:
         skips = tuple(ticks for ticks in item.skips if ticks.until_ms < end_ms)
         return replace(item, runs=runs, skips=skips, next_ms=None)
 
-    def fire_run(self, job: Job, tick: c.FireRun) -> None:
+    def fire_run(self, job: Job, tick: c.FireRun, first_ms: int) -> None:
         run_id = f"{tick.due_ms:012x}-{job.job_id}"
         before = self.runs.get(run_id)
         self.fired_by[run_id] = job.version
+        is_first = before is None and tick.due_ms == first_ms
+        is_early = is_first and not tick.catch_up and self.may_release_early(job, tick.release_ms)
         if before is None:
             before = self.runs[run_id] = self.new_run(job, run_id, RunKind.SCHEDULED, tick.due_ms)
         elif not self.can_rearm(before, job):
@@ -718,6 +720,35 @@ class Model:
         self.rearm(before, job, tick.release_ms, catch_up=tick.catch_up)
         if not self.has_concurrency_limit(job) and not tick.catch_up:
             self.set(self.runs[run_id], state=RunState.QUEUED)
+        elif is_early:
+            self.set(self.runs[run_id], state=RunState.QUEUED, exclusive=True)
+
+    def may_release_early(self, job: Job, release_ms: int) -> bool:
+        ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
+        newest = sorted(ticks, key=lambda run: -run.due_ms)[:8]
+        waits = next(
+            (run.state is RunState.SCHEDULED for run in newest if run.token or run.state is RunState.SCHEDULED), False
+        )
+        is_soon = self.now_ms < release_ms <= self.now_ms + 90 * SECOND
+        return is_soon and job.misfire_policy != "catch_up" and not self.active(job) and not waits
+
+    def is_early(self, run: Run) -> bool:
+        is_unused = run.started_ms is None and not run.attempts and not run.retries
+        return run.kind is RunKind.SCHEDULED and run.exclusive and is_unused and run.release_ms > self.now_ms
+
+    def reschedule(self, run: Run, **fields: Any) -> None:
+        self.set(run, state=RunState.SCHEDULED, exclusive=False, end_by_ms=None, **FREE, **fields)
+        self.notify_bucket_owner(run.job_id, run.release_ms)
+
+    def take_back(self, job: Job, other: Run) -> Run | None:
+        """Take back the job's early release. Return the run if its holder has yet to withdraw it."""
+        for run in [run for run in self.active(job) if run.kind is RunKind.SCHEDULED][-1:]:
+            if self.is_early(run) and other.release_ms < run.release_ms:
+                if run.node is not None:
+                    self.events.append((run.node, ev.WithdrawRequested(run_id=run.run_id, token=run.token)))
+                    return run
+                self.reschedule(run)
+        return None
 
     def run_now(self, command: c.RunNow) -> c.Reply:
         job = self.jobs.get(command.job_id)
@@ -888,6 +919,9 @@ class Model:
         return late and not run.has_started and not self.is_clock_skewed(command.now_ms)
 
     def requeue(self, run: Run, **fields: Any) -> None:
+        if self.is_early(run):
+            self.reschedule(run, **fields)
+            return
         self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.has_started else None, **FREE, **fields)
 
     def abandon(self, command: c.Abandon) -> c.Reply:
@@ -1229,22 +1263,24 @@ class Model:
             return
         if not self.has_concurrency_limit(job):
             self.mark_active(job, until_ms=self.now_ms)
-        active, parked = self.active(job), self.parked(job)
+        early = self.take_back(job, run)
+        active, parked = self.active(job, early), self.parked(job)
         before = active + parked if job.misfire_policy == "catch_up" else active
         in_a_row = run.catch_up or (any(r.catch_up for r in before) and run.overlap_policy != "allow")
-        if self.fits(run, job) and (not parked or (self.limit(job, policy) is None and not in_a_row)):
+        is_next = self.fits(run, job, early) and (not parked or (self.limit(job, policy) is None and not in_a_row))
+        if is_next and self.fits(run, job):
             self.set(self.begin_backfill_deadline(run, job), state=RunState.QUEUED, exclusive=True)
-        elif in_a_row or policy in ("allow", "queue_all") or (policy == "queue_one" and not parked):
+        elif is_next or in_a_row or policy in ("allow", "queue_all") or (policy == "queue_one" and not parked):
             self.set(run, state=RunState.QUEUED, parked=True)
         elif policy == "replace":
-            self.replace(run, job)
+            self.replace(run, job, early)
         else:
-            self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active)[0].run_id}")
+            self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active + parked)[0].run_id}")
 
-    def replace(self, run: Run, job: Job) -> None:
+    def replace(self, run: Run, job: Job, early: Run | None) -> None:
         for other in self.parked(job):
             self.skip(other, f"overlap: {run.run_id}")
-        lasting = [other for other in self.active(job) if other.stop is None]
+        lasting = [other for other in self.active(job, early) if other.stop is None]
         limit = self.limit(job, "replace")
         assert limit is not None
         while len(lasting) >= limit:
@@ -1278,8 +1314,8 @@ class Model:
             return False
         return True
 
-    def fits(self, run: Run, job: Job) -> bool:
-        active = self.active(job)
+    def fits(self, run: Run, job: Job, early: Run | None = None) -> bool:
+        active = self.active(job, early)
         limit = self.limit(job, run.overlap_policy or job.overlap_policy)
         if run.catch_up:
             return not active
@@ -1290,9 +1326,9 @@ class Model:
     def limit(self, job: Job, policy: str) -> int | None:
         return job.max_concurrent or (None if policy == "allow" else 1)
 
-    def active(self, job: Job) -> list[Run]:
+    def active(self, job: Job, without: Run | None = None) -> list[Run]:
         active = [run for run in self.runs_of(job.job_id) if run.exclusive and run.state not in FINAL]
-        return sorted(active, key=lambda run: run.run_id)
+        return sorted([run for run in active if run is not without], key=lambda run: run.run_id)
 
     def parked(self, job: Job) -> list[Run]:
         parked = [run for run in self.runs_of(job.job_id) if run.parked and run.state is RunState.QUEUED]

@@ -1,0 +1,48 @@
+"""Release the ticks of idle jobs with a concurrency limit ahead of time, so that they start without a Release.
+
+Such a run is active, and is claimed like any other run. If another run of the job becomes due first, the early release
+is taken back: the run is `scheduled` again, and its overlap policy applies at its release time. A claim cannot be taken
+back safely without its holder, so until the holder has withdrawn it, it still counts against the job's limit.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX, FIRE_AHEAD_MAX_MS
+from statemachine.model.records import Job, Run, RunState
+from statemachine.protocol.events import WithdrawRequested
+from statemachine.runs.lifecycle import is_released_early, reschedule
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import parked_prefix, row_prefix, row_run_id
+from statemachine.store.schedule_cursor import rows_before
+
+
+def may_release_early(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the run of the job's next tick, which is not stored yet, may be released now."""
+    is_in_order = run.catch_up or job.misfire_policy == "catch_up"
+    if ctx.version < 2 or is_in_order or not 0 < run.release_ms - ctx.now_ms <= FIRE_AHEAD_MAX_MS:
+        return False
+    prefix, active = parked_prefix(job.job_id), ctx.transaction.cursor(db=ctx.tables.active_by_job)
+    return not (active.set_range(prefix) and active.key().startswith(prefix)) and not _has_scheduled_tick(ctx, job)
+
+
+def _has_scheduled_tick(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether a tick waits for its release. Ticks are released in order, so none precedes a claimed one."""
+    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job.job_id, scheduled=True), None)
+    for key, _ in islice(rows, EARLY_RELEASE_SCAN_MAX):
+        run = ctx.run(row_run_id(job.job_id, key))
+        if run is None or run.token or run.state is RunState.SCHEDULED:
+            return run is not None and run.state is RunState.SCHEDULED
+    return False
+
+
+def take_back(ctx: ApplyContext, run: Run, *, other: Run) -> bool:
+    """Take back the early release of the active `run` if `other` is due before it. Return whether it was early."""
+    if not is_released_early(ctx, run) or run.release_ms <= other.release_ms:
+        return False
+    if run.node is None:
+        reschedule(ctx, run)
+    else:
+        ctx.emit(run.node, WithdrawRequested(run_id=run.run_id, token=run.token))
+    return True
