@@ -109,6 +109,19 @@ groups:
         annotations:
           summary: The last scheduled backup failed
           description: horae cluster status shows the error.
+      - alert: HoraeArchivingBehind
+        expr: horae_archive_lag_seconds{job="horae"} > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Finished runs are not leaving the database fast enough
+          description: horae doctor shows the leader's last error.
+      - alert: HoraeArchiveFilesMissing
+        expr: horae_archive_files_missing{job="horae"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks history files, so they have too few copies"
       - alert: HoraeCertificateExpires
         expr: horae_certificate_expiry_timestamp_seconds{job="horae"} - time() < 14 * 86400 > 0
         labels: {severity: warning}

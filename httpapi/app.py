@@ -14,6 +14,7 @@ from httpapi.middleware.rate_limit import failures_rate_limited, rate_limited
 from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
 from httpapi.middleware.revocation import until_revoked
 from httpapi.routes import (
+    archive,
     audit,
     backfills,
     calendars,
@@ -53,6 +54,7 @@ ROUTE_MODULES = (
     audit,
     logs,
     cluster,
+    archive,
     pause,
     diagnostics,
     events,

@@ -7,6 +7,10 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from executor.base.interface import Executor
+from node.archive.bucket import ArchiveBucket
+from node.archive.folder import ArchiveFolder
+from node.archive.peers import ArchivePeers, Transport
+from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
@@ -16,6 +20,7 @@ from node.leader.notifier import Sender
 from node.policy.validation import make_plan
 from node.runlogs.store import RunLogs
 from node.runtime import Runtime
+from node.service.archive import Archive
 from node.service.audit import Audit
 from node.service.backfills import Backfills
 from node.service.calendars import Calendars
@@ -60,6 +65,10 @@ class NodeDependencies:
     sender: Sender
     """Sends notifications."""
     logs: RunLogs
+    archive_folder: ArchiveFolder
+    archive_bucket: ArchiveBucket | None = None
+    archive_transport: Transport | None = None
+    """None if the node has no peers."""
     clock: Clock
     random: Random
     tracer: AttemptTracer | None = None
@@ -94,6 +103,7 @@ def compose(
         stale_s=lambda: runtime.probe.stale_s,
         loop_lag_s=lambda: runtime.loop_lag.worst_s,
         run_log_stats=lambda: deps.logs.stats,
+        archive_status=lambda: archive.status(),
     )
     runtime = Runtime(
         config=config,
@@ -113,7 +123,9 @@ def compose(
         tzdata=identity.tzdata,
         tracer=deps.tracer,
     )
+    peers = ArchivePeers(deps.archive_transport, config.keys, deps.reader)
     shared = Dependencies(
+        archive=ArchiveStore(config.node, deps.archive_folder, deps.archive_bucket, peers),
         identity=identity,
         keys=config.keys,
         log=deps.log,
@@ -126,12 +138,15 @@ def compose(
         allow_link_local=allow_link_local,
         backup_interval_s=backup_interval_s,
     )
+    archive = Archive(shared, config)
+    for loop in (archive.archiver.archive_forever, archive.archiver.maintain_forever, archive.replica.run):
+        runtime.add_loop("archive", loop)
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
-    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics))
+    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive))
 
 
-def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics) -> Scheduler:
+def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics, archive: Archive) -> Scheduler:
     cipher = SecretCipher(deps.keys)
     return Scheduler(
         jobs=Jobs(deps),
@@ -145,8 +160,10 @@ def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metr
         secrets=Secrets(deps, cipher=cipher),
         tokens=Tokens(deps),
         audit=Audit(deps),
+        archive=archive,
         cluster=Cluster(
             deps,
+            archive=archive,
             skews=runtime.skews,
             set_draining=runtime.worker.set_draining,
             not_ready=runtime.not_ready,

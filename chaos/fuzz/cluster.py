@@ -18,6 +18,7 @@ from chaos.sim.network import NO_PROCESS
 from chaos.sim.node import SimulatedClock
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from executor.base.interface import Executor
+from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
 from node.composition import Node, NodeDependencies, compose
@@ -180,6 +181,7 @@ class MemoryNode(Proposer):
     def _boot(self) -> None:
         cluster = self._cluster
         dependencies = NodeDependencies(
+            archive_folder=ArchiveFolder(cluster.root / f"{self.name}-history"),
             log=self,
             reader=cluster.reader,
             executors=cluster.executors(self.name),

@@ -22,6 +22,7 @@ from chaos.sim.supervisor import ScriptedCommands, Supervisor
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.truth.recorder import TruthLog
 from chaos.workload.requests import Call, NodeUnreachable
+from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
 from node.interface.access import CALLER, Caller
@@ -237,6 +238,7 @@ class SimulatedNode:
         plan, rng = self._sim.plan, self._rng("targets")
         http = ScriptedHttp(self, self._sim.recorder, rng, failing=plan.failing)
         dependencies = NodeDependencies(
+            archive_folder=ArchiveFolder(self.machine.directory / "history"),
             log=log,
             reader=reader,
             executors={

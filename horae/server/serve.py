@@ -39,6 +39,9 @@ from httpapi.app import build_app, build_rebuilding_app
 from httpapi.middleware.authorization import Access
 from httpapi.server.listener import BACKLOG
 from httpapi.server.server import serving
+from httpapi.web.forwarding import Peers
+from node.archive.bucket import ArchiveBucket
+from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import SystemClock
 from node.base.config import ConfigError, split_address
 from node.base.keyring import KeyFile, KeyringError
@@ -94,6 +97,7 @@ def run_node(settings: ServeSettings) -> int:
     """
     settings.validate()
     _log_store(settings)
+    _archive_bucket(settings)
     _backup_schedule(settings)
     keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
@@ -142,7 +146,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         stack.push_async_callback(sender.close)
         if tracer is not None:
             stack.push_async_callback(asyncio.to_thread, tracer.close)
-        node = _compose(settings, keys, log, reader, executors, sender, tracer)
+        node = _compose(settings, keys, log, reader, executors, sender, tracer, tls)
         app = build_app(
             node.service,
             node=settings.node_id,
@@ -284,12 +288,16 @@ def _compose(
     executors: dict[str, Executor],
     sender: WebhookSender,
     tracer: AttemptTracer | None,
+    tls: NodeTls,
 ) -> Node:
     dependencies = NodeDependencies(
         log=log,
         reader=reader,
         executors=executors,
         logs=_logs(settings),
+        archive_folder=ArchiveFolder(settings.data_dir / FOLDER_NAME),
+        archive_bucket=_archive_bucket(settings),
+        archive_transport=Peers(settings.node_id, tls.peers).archive_request,
         sender=sender,
         clock=SystemClock(),
         random=random.SystemRandom(),
@@ -327,6 +335,12 @@ def _logs(settings: ServeSettings) -> RunLogs:
 def _log_store(settings: ServeSettings) -> LogStore | None:
     """Open the remote log store, if configured. Raises ConfigError."""
     return None if settings.log_store is None else open_store(settings.log_store, settings.log_store_endpoint)
+
+
+def _archive_bucket(settings: ServeSettings) -> ArchiveBucket | None:
+    """Open the S3 location of the history archive, if configured. Raises ConfigError."""
+    address = settings.archive_store
+    return None if address is None else ArchiveBucket(address, settings.archive_store_endpoint)
 
 
 def _backup_schedule(settings: ServeSettings) -> BackupSchedule | None:

@@ -24,11 +24,14 @@ from horae.server.bind_policy import (
 from httpapi.web.proxy import LOOPBACK, ReverseProxy
 from node.base.config import (
     AHEAD_DEFAULT,
+    ARCHIVE_AFTER_S_DEFAULT,
+    ARCHIVE_WAIT_S_DEFAULT,
     NODE_ID,
     REQUESTS_PER_S_DEFAULT,
     RUNS_KEEP_DAYS_DEFAULT,
     SHUTDOWN_TIMEOUT_S_DEFAULT,
     SLOTS_DEFAULT,
+    ArchiveSettings,
     ConfigError,
     NodeConfig,
     check_otel_endpoint,
@@ -97,6 +100,10 @@ class ServeSettings:
     callback_url: str | None = None
     keep_days: float = RUNS_KEEP_DAYS_DEFAULT
     """Days to keep run history. Should match on all nodes, because only the current leader's value is used."""
+    archive_after_s: int = ARCHIVE_AFTER_S_DEFAULT
+    archive_wait_s: int = ARCHIVE_WAIT_S_DEFAULT
+    archive_store: str | None = None
+    archive_store_endpoint: str | None = None
     raft_log_mib: int = RAFT_LOG_MIB_DEFAULT
     log_mib: int = LOG_MIB_DEFAULT
     log_store: str | None = None
@@ -136,6 +143,7 @@ class ServeSettings:
             tags=self.tags,
             takes_buckets=not self.worker,
             runs_keep_days=self.keep_days,
+            archive=ArchiveSettings(after_s=self.archive_after_s, wait_s=self.archive_wait_s),
             shutdown_timeout_s=self.shutdown_timeout,
             stop_attempts_on_exit=self.stop_attempts_on_exit,
         )
@@ -194,6 +202,7 @@ class ServeSettings:
         if self.docker_socket is not None:
             socket_path(self.docker_socket)
         check_s3_store(self.log_store, self.log_store_endpoint, "log-store")
+        check_s3_store(self.archive_store, self.archive_store_endpoint, "archive-store")
         in_s3 = self.backup_store is not None and "://" in self.backup_store
         check_s3_store(self.backup_store if in_s3 else None, self.backup_store_endpoint, "backup-store")
         check_otel_endpoint(self.otel_endpoint)

@@ -532,6 +532,14 @@ class Client:
         """Stream a backup of the cluster's state, as `horae cluster backup` does."""
         return self._transport.stream("/v1/cluster/snapshot")
 
+    def history_file(self, name: str) -> AsyncIterator[bytes]:
+        """Stream a file of the history archive, given its name in a backup's header."""
+        return self._transport.stream(f"/v1/cluster/history/{name}")
+
+    async def forget_history(self, *, dry_run: bool = False) -> Json:
+        """Remove the history files of which no copy is reachable. Return `files`, `runs` and `unreachable`."""
+        return await self._json("POST", "/v1/cluster/history:forget", body={"dry_run": dry_run})
+
     async def ready(self) -> None:
         """Check that a node is ready. Raises NoQuorum with the node's reason if none is, or Unreachable."""
         await self._transport.send("GET", "/readyz")

@@ -54,6 +54,7 @@ HEADER_DESCRIPTIONS: Mapping[str, str] = {
     "Retry-After": "Seconds to wait before retrying.",
 }
 PATH_DESCRIPTIONS: Mapping[str, str] = {
+    "file_name": "The name of a history file.",
     "job_id": "Job ID.",
     "run_id": "Run ID.",
     "backfill_id": "Backfill ID.",

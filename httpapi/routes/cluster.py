@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import replace
 from typing import Annotated
 
@@ -22,7 +21,7 @@ from httpapi.web.respond import (
     READ_HEADERS,
     json_response,
     page_response,
-    write_chunk,
+    stream_bytes,
 )
 from httpapi.web.routing import Routes
 from httpapi.wire import render
@@ -246,21 +245,9 @@ async def snapshot(api: Scheduler, request: web.Request) -> web.StreamResponse:
     """Download a backup.
 
     A consistent snapshot of all jobs, runs, teams, calendars and secrets, including every write acknowledged before
-    the request. Run logs are not included. Use `horae cluster restore` to create a new cluster from it.
+    the request. Run logs and history files are not included. `horae cluster restore` creates a new cluster from it.
     """
-    async with contextlib.aclosing(api.cluster.backup()) as chunks:
-        first = await anext(chunks)  # before the headers are sent, so that an early failure is a normal error response
-        # Without this header, nginx would copy the backup to a temporary file.
-        response = web.StreamResponse(headers={"Content-Type": BINARY, "X-Accel-Buffering": "no"})
-        await response.prepare(request)
-        try:
-            await write_chunk(request, response, first)
-            async for chunk in chunks:
-                await write_chunk(request, response, chunk)
-        except (ConnectionError, TimeoutError):
-            if request.transport is not None:
-                request.transport.abort()
-    return response
+    return await stream_bytes(request, api.cluster.backup())
 
 
 async def _leader(api: Scheduler, request: web.Request, consistency: Consistency = "linearizable") -> str | None:

@@ -6,7 +6,7 @@ A forwarded request carries FORWARDED_HEADER and is never forwarded again, so lo
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 
 import aiohttp
 import msgspec
@@ -16,9 +16,14 @@ from httpapi.wire.problem import PeerResponseLost, PeerUnreachable
 from node.interface import CALLER, NotFound
 
 FORWARDED_HEADER = "Horae-Forwarded-By"
+ARCHIVE_PEER_PATH = "/internal/archive"
+ARCHIVE_REQUEST_HEADER = "Horae-Archive-Request"
+"""The request is in a header, because an unauthenticated client could hold request slots by sending bodies slowly."""
 PEER_TIMEOUT_S = 10.0
 PEER_SILENCE_S = 45.0
 """Idle timeout for a forwarded stream: three missed heartbeats."""
+ARCHIVE_SILENCE_S = 120.0
+"""Idle timeout for an archive request. A node responds to a copy request only when it has the whole file."""
 PROBLEM_BYTES_MAX = 16 * 1024
 """Bytes read from another node's error response."""
 PEER_BYTES_MAX = 16 * 1024 * 1024
@@ -86,6 +91,22 @@ class Peers:
                     yield chunk
         except (TimeoutError, aiohttp.ClientError) as error:
             raise PeerUnreachable(_message(unreachable, error)) from error
+
+    async def archive_request(self, address: str, signed: bytes) -> AsyncGenerator[bytes]:
+        """Send a request of node/archive/peers.py and yield the response. Raise OSError."""
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=PEER_TIMEOUT_S, sock_read=ARCHIVE_SILENCE_S)
+        sent = {ARCHIVE_REQUEST_HEADER: signed.hex()}
+        try:
+            async with (
+                self._session(timeout) as session,
+                session.get(self._url(address, ARCHIVE_PEER_PATH), headers=sent, allow_redirects=False) as response,
+            ):
+                if response.status != 200:
+                    raise OSError(await _problem_detail(response) or f"HTTP status {response.status}")
+                async for chunk in response.content.iter_any():
+                    yield chunk
+        except (TimeoutError, aiohttp.ClientError) as error:
+            raise OSError(_message(f"no response from {address}", error)) from error
 
     def _url(self, address: str, path: str) -> str:
         return f"{'http' if self._tls is None else 'https'}://{address}{path}"

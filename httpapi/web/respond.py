@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
+from contextlib import aclosing
 from typing import Any, TypeVar
 
 import msgspec
 from aiohttp import web
 
-from node.interface import Page, Read
+from httpapi.wire.operations import BINARY
+from node.interface import HoraeError, Page, Read
 
 Item = TypeVar("Item")
 
@@ -54,3 +56,20 @@ async def write_chunk(request: web.Request, response: web.StreamResponse, data: 
         if request.transport is not None:
             request.transport.abort()
         raise ConnectionResetError("the client stopped reading") from None
+
+
+async def stream_bytes(request: web.Request, chunks: AsyncGenerator[bytes]) -> web.StreamResponse:
+    """Send a binary response. A failure after the first chunk aborts the connection."""
+    async with aclosing(chunks):
+        first = await anext(chunks, b"")  # before the headers, so that an early failure is a normal error response
+        # Without this header, nginx would copy the response to a temporary file.
+        response = web.StreamResponse(headers={"Content-Type": BINARY, "X-Accel-Buffering": "no"})
+        try:
+            await response.prepare(request)
+            await write_chunk(request, response, first)
+            async for chunk in chunks:
+                await write_chunk(request, response, chunk)
+        except (ConnectionError, TimeoutError, HoraeError):
+            if request.transport is not None:
+                request.transport.abort()
+    return response

@@ -206,6 +206,7 @@ def cluster(view: ClusterView) -> Json:
         responses.ClusterResponse,
         view,
         database=_fill(responses.DatabaseResponse, view.database),
+        archive=_fill(responses.ArchiveResponse, view.archive),
         backups=_fill(responses.BackupsResponse, view.backups, interval_s=view.backup_interval_s),
         keys=_fill(responses.KeyUseResponse, view.keys),
         alarms=[_fill(responses.AlarmResponse, alarm) for alarm in view.alarms],

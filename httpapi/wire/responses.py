@@ -550,6 +550,25 @@ class BackupsResponse(ResponseBody, frozen=True, kw_only=True):
     last_error_at: Annotated[Instant | None, doc("Time of that failure.")]
 
 
+class ArchiveResponse(ResponseBody, frozen=True, kw_only=True):
+    """The history archive, as of the responding node's last check."""
+
+    files: Annotated[int, doc("Number of files.")]
+    runs: Annotated[int, doc("Number of runs.")]
+    size_bytes: Annotated[int, doc("Size of one copy of all files.")]
+    files_missing: Annotated[int, doc("Files that the node lacks or found corrupt, or that the leader misses in S3.")]
+    lag_s: Annotated[float, doc("On the leader, the time since archiving last caught up.")]
+    last_error: Annotated[str | None, doc("Why the leader's last pass failed, or null.")]
+
+
+class LostHistoryResponse(ResponseBody, frozen=True, kw_only=True):
+    """History files of which no copy was found."""
+
+    files: Annotated[list[str], doc("Their paths.")]
+    runs: Annotated[int, doc("Number of runs in them.")]
+    unreachable: Annotated[list[str], doc("Members that did not respond, and may have copies.")]
+
+
 class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     """The cluster, as seen by the responding node."""
 
@@ -568,6 +587,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     keys: Annotated[KeyUseResponse | None, doc("The encryption keys that stored secrets need. Null for a team token.")]
     alarms: Annotated[list[AlarmResponse], doc("The corruption alarms that have not been cleared.")]
     database: Annotated[DatabaseResponse | None, doc("The responding node's database. Null for a team token.")]
+    archive: Annotated[ArchiveResponse | None, doc("The history archive. Null for a team token.")]
     backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]
     workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")] = NO_WORKERS
     nodes: Annotated[list[NodeResponse], doc("The nodes that have a replica of the state.")]

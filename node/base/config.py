@@ -23,7 +23,9 @@ AHEAD_MAX = 1_000_000
 AHEAD_DEFAULT = 50_000
 """Claims that a node may hold before they are due: a third of a 150,000-run burst, about 50 MB."""
 RUNS_KEEP_DAYS_DEFAULT = 90.0
-"""Days of run history. That is 50 GB per day at maximum throughput, so large clusters should keep less."""
+"""Days of run history."""
+ARCHIVE_AFTER_S_DEFAULT = 180
+ARCHIVE_WAIT_S_DEFAULT = 6 * 3600
 REQUESTS_PER_S_DEFAULT = 500
 """API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
 REQUESTS_PER_S_MAX = 1_000_000
@@ -126,6 +128,26 @@ class ClusterSettings:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class ArchiveSettings:
+    """When runs move to the history archive. The leader's values apply."""
+
+    after_s: float = ARCHIVE_AFTER_S_DEFAULT
+    """Time for which a finished run stays in the database."""
+    wait_s: float = ARCHIVE_WAIT_S_DEFAULT
+    """Further time after which fewer than `file_runs_min` runs are written to a file."""
+    file_runs_min: int = 2_000
+    merge_files: int = 8
+    """Number of files of similar size that are merged into one."""
+    grace_s: float = 600.0
+    """Time for which a file is kept after it left the manifest, for queries and backups in progress."""
+
+    @property
+    def every_s(self) -> float:
+        """Interval between passes."""
+        return min(self.wait_s, 20.0)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class NodeConfig:
     """Settings of one node."""
 
@@ -187,6 +209,7 @@ class NodeConfig:
     """Identifies the machine and data directory across restarts (see `AttemptLease.host`)."""
     runs_keep_days: float = RUNS_KEEP_DAYS_DEFAULT
     """Days of run history, unless the job or team overrides it. The leader's value applies."""
+    archive: ArchiveSettings = field(default_factory=ArchiveSettings)
     logs_keep_days: int = 7
     """Days that run logs are kept."""
 

@@ -12,7 +12,17 @@ from typing import Literal, get_args
 from statemachine.store.errors import is_local_error
 
 Component = Literal[
-    "apply", "schedule", "backfill", "attempt", "notification", "retention", "run_logs", "reaper", "backup", "keys"
+    "apply",
+    "schedule",
+    "backfill",
+    "attempt",
+    "notification",
+    "retention",
+    "run_logs",
+    "reaper",
+    "backup",
+    "keys",
+    "archive",
 ]
 
 RESTART_DELAY_S = 5.0

@@ -41,7 +41,11 @@ _ENCODINGS = {
 
 def write_runs(path: Path, runs: Sequence[Run]) -> None:
     """Write finished runs, given in any order, to a new file."""
-    parts = (table_of(runs[start : start + 1024]) for start in range(0, max(len(runs), 1), 1024))
+    write_tables(path, [table_of(runs[start : start + 1024]) for start in range(0, max(len(runs), 1), 1024)])
+
+
+def write_tables(path: Path, parts: Sequence[pa.Table]) -> None:
+    """Write the results of `table_of`, given in any order, to a new file."""
     write_sorted(path, [_sorted(pa.concat_tables(parts))])
 
 

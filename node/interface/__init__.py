@@ -20,7 +20,15 @@ from node.interface.access import (
 )
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
-from node.interface.cluster import ClusterView, NodeView, ResumePreview, ResumePreviewJob, UnrunnableJob, UnrunnableJobs
+from node.interface.cluster import (
+    ArchiveStatus,
+    ClusterView,
+    NodeView,
+    ResumePreview,
+    ResumePreviewJob,
+    UnrunnableJob,
+    UnrunnableJobs,
+)
 from node.interface.errors import (
     Conflict,
     DiskFull,
@@ -87,6 +95,7 @@ from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Te
 from node.interface.teams import TeamRequest, TeamView
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.fields import doc, field_doc
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import (
     DEFINITION_FIELDS,
     DeliveryMode,

@@ -64,7 +64,9 @@ class TokenCreated:
     text: str = field(repr=False)
 
 
-AuditAction = Literal["backup", "drain", "undrain", "purge", "transfer_leadership", "add_member", "remove_member"]
+AuditAction = Literal[
+    "backup", "drain", "undrain", "purge", "transfer_leadership", "add_member", "remove_member", "forget_history"
+]
 """Audited operations that are not state machine commands."""
 AUDIT_VERBS: tuple[str, ...] = (
     *(kind.__struct_config__.tag for kind in get_args(AuditedCommand)),

@@ -58,6 +58,18 @@ class KeyUse:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class ArchiveStatus:
+    """The history archive, as one node sees it. See ArchiveResponse for the fields."""
+
+    files: int = 0
+    runs: int = 0
+    size_bytes: int = 0
+    files_missing: int = 0
+    lag_s: float = 0.0
+    last_error: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class ClusterView:
     cluster_id: str
     node: str
@@ -76,6 +88,7 @@ class ClusterView:
     pause: ClusterPause | None = None
     database: DiskUsage = field(default=DiskUsage(0, 0, 0))
     backups: BackupStatus = field(default_factory=BackupStatus)
+    archive: ArchiveStatus = field(default_factory=ArchiveStatus)
     backup_interval_s: int | None = None
     keys: KeyUse
     alarms: Sequence[Alarm] = ()

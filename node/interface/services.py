@@ -43,6 +43,7 @@ from node.interface.runs import (
 )
 from node.interface.secrets import SecretRequest, SecretView
 from node.interface.teams import TeamRequest, TeamView
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.records import AuditEntry, Calendar, Run, RunState, Token
 from statemachine.model.workers import WorkerSession
@@ -358,6 +359,19 @@ class ClusterService(Protocol):
         """Return the HTTP address of each node with a live session."""
 
 
+class ArchiveService(Protocol):
+    """The files of the history archive."""
+
+    def download(self, name: str) -> AsyncGenerator[bytes]:
+        """Stream the file with this `HistoryFile.name`. Raise NotFound or Unavailable."""
+
+    async def forget_lost(self, *, dry_run: bool = False) -> tuple[Sequence[HistoryFile], Sequence[str]]:
+        """Remove the files that have no reachable copy. Return them, and the members that did not respond."""
+
+    def serve_peer(self, signed: bytes) -> AsyncGenerator[bytes]:
+        """Stream the response to another node's signed request. Raise Unauthorized or Unavailable."""
+
+
 class PauseService(Protocol):
     """Cluster-wide pause and resume."""
 
@@ -387,3 +401,4 @@ class Scheduler:
     tokens: TokenService
     audit: AuditService
     cluster: ClusterService
+    archive: ArchiveService

@@ -16,8 +16,8 @@ from node.base.isolation import contain
 from node.base.views import RetentionView, StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
-from statemachine.history.retention import ExpiredRecords, RetentionRule
-from statemachine.model.limits import DAY_S, PRUNED_RUNS_MAX
+from statemachine.history.retention import ExpiredRecords, RetentionRule, retention_rule
+from statemachine.model.limits import PRUNED_RUNS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import PruneItem, PruneRuns
@@ -84,13 +84,7 @@ class RetentionScan:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
         if self._disk_low and job.deleted_ms is not None:
             return RetentionRule(after_ms=now_ms, runs=None)  # Otherwise deleting jobs would free nothing for days.
-        team = view.team(job.team)
-        days, runs = job.keep_days, job.keep_runs
-        if team is not None:
-            days = team.keep_days if days is None else days
-            runs = team.keep_runs if runs is None else runs
-        days = self._keep_days if days is None else days
-        return RetentionRule(after_ms=now_ms - round(days * DAY_S * 1000), runs=runs)
+        return retention_rule(job, view.team(job.team), self._keep_days, now_ms)
 
 
 class RetentionLoop:

@@ -30,6 +30,7 @@ from node.interface import (
     UnrunnableJobs,
 )
 from node.interface.cluster import KeyUse
+from node.service.archive import Archive
 from node.service.backup import Backups
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
@@ -62,6 +63,7 @@ class Cluster(BaseService):
         deps: Dependencies,
         *,
         skews: ClockSkews,
+        archive: Archive,
         set_draining: Callable[[bool, float | None], None],
         not_ready: Callable[[], str | None],
         metrics_text: Callable[[], tuple[bytes, str]],
@@ -70,6 +72,7 @@ class Cluster(BaseService):
         self._node = deps.identity.node
         self._log = deps.log
         self._skews = skews
+        self._archive = archive
         self._set_draining = set_draining
         self._backups = Backups(clock=deps.clock)
         self.ready = not_ready
@@ -105,6 +108,7 @@ class Cluster(BaseService):
             alarms=alarms,
             database=self._reads.reader.space(),
             backups=backups,
+            archive=self._archive.status(),
             backup_interval_s=self._deps.backup_interval_s,
             cluster_version=cluster_version,
             tzdata=self._deps.identity.tzdata,
@@ -231,6 +235,8 @@ class Cluster(BaseService):
         session, members = await self._session_of(node), self._log.status.members
         if session is None and node not in members:
             raise NotFound(f"There is no node {node!r}; the members are {', '.join(members)}.")
+        if node in members:
+            await self._archive.check_removal(node)
         await self._proposer.audit("remove_member", node)
         return await self._change_member(node, None)
 

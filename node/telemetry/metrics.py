@@ -13,6 +13,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, His
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from node.base.isolation import error_counts
+from node.interface import ArchiveStatus
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
@@ -78,6 +79,7 @@ class Metrics:
         loop_lag_s: Callable[[], float],
         stale_s: Callable[[], float],
         run_log_stats: Callable[[], RunLogStats],
+        archive_status: Callable[[], ArchiveStatus] = ArchiveStatus,
     ) -> None:
         self._state_gauges = state_gauges
         self._log_status = log_status
@@ -88,6 +90,7 @@ class Metrics:
         self._stale_s = stale_s
         self._loop_lag_s = loop_lag_s
         self._run_log_stats = run_log_stats
+        self._archive_status = archive_status
         self._registry = CollectorRegistry()
         self._delays = Histogram(
             "horae_run_start_delay_seconds",
@@ -128,6 +131,7 @@ class Metrics:
         yield GaugeMetricFamily(*REBUILDING, value=0)
         yield from _raft(self._log_status())
         yield from _logs(self._run_log_stats())
+        yield from _archive(self._archive_status())
         gauges = self._state_gauges()
         if gauges is not None:
             yield from _counters(gauges.counters)
@@ -154,6 +158,17 @@ def _logs(stats: RunLogStats) -> Iterable[Metric]:
     text = "Run log uploads from this node to the log store. Failed uploads are retried; dropped ones are not."
     yield _labelled(CounterMetricFamily, "horae_run_log_uploads", text, "outcome", outcomes)
     yield GaugeMetricFamily("horae_run_log_uploads_waiting", "Run logs waiting for upload.", value=archive.waiting)
+
+
+def _archive(status: ArchiveStatus) -> Iterable[Metric]:
+    for name, text, value in (
+        ("horae_archive_files", "Files in the history archive.", status.files),
+        ("horae_archive_runs", "Runs in the history archive.", status.runs),
+        ("horae_archive_bytes", "Size of one copy of the history archive.", status.size_bytes),
+        ("horae_archive_files_missing", "History files that this node lacks or found corrupt.", status.files_missing),
+        ("horae_archive_lag_seconds", "On the leader, the time since archiving last caught up.", status.lag_s),
+    ):
+        yield GaugeMetricFamily(name, text, value=value)
 
 
 def _counters(counters: Counters) -> Iterable[Metric]:

@@ -28,7 +28,6 @@ from statemachine.store.keys import (
     row_key,
     row_prefix,
     row_run_id,
-    team_prefix,
     tick_row_key,
 )
 from statemachine.store.manifest import file_key, read_history_status
@@ -37,10 +36,11 @@ from statemachine.store.tables import HISTORY_KEY, Tables
 
 
 class StoredRun(NamedTuple):
-    """A run and the CRC-32 of its stored bytes, which ArchiveRuns compares."""
+    """A run, and the CRC-32 and size of its stored bytes. ArchiveRuns compares the CRC-32."""
 
     run: Run
     checksum: int
+    size_bytes: int
 
 
 # Scanning, outside apply
@@ -52,22 +52,7 @@ def stored_runs(transaction: Any, tables: Tables, after_id: str, before_ms: int)
     for key, value in cursor if cursor.set_range(after_id.encode() + b"\0") else ():
         if key >= end:
             return
-        yield StoredRun(decode_run(value), crc32(value))
-
-
-def nth_newest_dead(transaction: Any, tables: Tables, team: str, count: int) -> str | None:
-    """Return the id of the team's `count`-th newest dead run, or None if it has fewer."""
-    if transaction.stat(tables.dead_runs)["entries"] < count:
-        return None
-    prefix = team_prefix(team)
-    cursor = transaction.cursor(db=tables.dead_runs)
-    found = cursor.prev() if cursor.set_range(prefix + b"\xff") else cursor.last()
-    while found and cursor.key().startswith(prefix):
-        count -= 1
-        if count == 0:
-            return str(cursor.key()[len(prefix) :].decode())
-        found = cursor.prev()
-    return None
+        yield StoredRun(decode_run(value), crc32(value), len(value))
 
 
 def is_archivable(transaction: Any, tables: Tables, job: Job, run: Run, ended_before_ms: int) -> bool:

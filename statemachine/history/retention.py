@@ -18,13 +18,14 @@ from statemachine.model.limits import (
     BACKFILLS_KEPT_MS,
     BACKFILLS_SCAN_MAX,
     CLOCK_SKEW_MAX_MS,
+    DAY_S,
     FIRE_AHEAD_MAX_MS,
     PRUNE_AFTER_MS,
     PRUNE_SCAN_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
 )
-from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, Team
 from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
 from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
 from statemachine.protocol.events import RunsPruned
@@ -57,6 +58,22 @@ class ExpiredRecords(NamedTuple):
 
     item: PruneItem | None
     scanned: int
+
+
+def retention_of(job: Job, team: Team | None) -> tuple[float | None, int | None]:
+    """Return the `keep_days` and `keep_runs` of a job, or else of its team."""
+    if team is None:
+        return job.keep_days, job.keep_runs
+    return (
+        team.keep_days if job.keep_days is None else job.keep_days,
+        team.keep_runs if job.keep_runs is None else job.keep_runs,
+    )
+
+
+def retention_rule(job: Job, team: Team | None, keep_days: float, now_ms: int) -> RetentionRule:
+    """Return the history that a job keeps at `now_ms`. `keep_days` is the cluster's setting."""
+    days, runs = retention_of(job, team)
+    return RetentionRule(after_ms=now_ms - round((keep_days if days is None else days) * DAY_S * 1000), runs=runs)
 
 
 # Scanning, outside apply

@@ -41,10 +41,14 @@ class HistoryFile(Record, frozen=True, kw_only=True):
         return self.from_ms // DAY_MS
 
     @property
+    def name(self) -> str:
+        return f"{self.sequence:012d}-{self.sha256[:8].hex()}.parquet"
+
+    @property
     def path(self) -> str:
         """The path within the archive, with Hive-style partitioning."""
         day = date(1970, 1, 1) + timedelta(days=self.day)
-        return f"day={day.isoformat()}/{self.sequence:012d}-{self.sha256[:8].hex()}.parquet"
+        return f"day={day.isoformat()}/{self.name}"
 
 
 @since(2)

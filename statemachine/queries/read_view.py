@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
-from statemachine.history.archive import StoredRun, is_archivable, nth_newest_dead, stored_runs
+from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
 from statemachine.history.rollup import read_stats
@@ -575,10 +575,6 @@ class ReadView:
     def is_archivable(self, job: Job, run: Run, ended_before_ms: int) -> bool:
         """Return whether the job's run ended before `ended_before_ms` and the state machine no longer needs it."""
         return is_archivable(self._transaction, self._tables, job, run, ended_before_ms)
-
-    def nth_newest_dead(self, team: str, count: int) -> str | None:
-        """Return the id of the team's `count`-th newest dead run, or None if it has fewer. Reads `count` rows."""
-        return nth_newest_dead(self._transaction, self._tables, team, count)
 
     def find_stuck(
         self, table: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None

@@ -7,6 +7,7 @@ import click
 from horae.cli.cluster.alarm import alarm
 from horae.cli.cluster.backup import backup, restore, verify_backup
 from horae.cli.cluster.drain import drain, purge
+from horae.cli.cluster.history import forget_history
 from horae.cli.cluster.init import init, init_node, renew_certs
 from horae.cli.cluster.keys import keys
 from horae.cli.cluster.members import add, remove, transfer
@@ -31,6 +32,7 @@ cluster.add_command(alarm)
 cluster.add_command(backup)
 cluster.add_command(defrag)
 cluster.add_command(drain)
+cluster.add_command(forget_history)
 cluster.add_command(pause)
 cluster.add_command(init)
 cluster.add_command(init_node)

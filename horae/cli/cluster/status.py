@@ -77,6 +77,12 @@ def _database(size: Json) -> str:
     return f"{mib(size['live_bytes'])} of data in a file of {mib(size['file_bytes'])} (limit {mib(size['max_bytes'])})"
 
 
+def _archive(archive: Json) -> str:
+    text = f"{archive['runs']:,} runs in {archive['files']:,} files ({mib(archive['size_bytes'])})"
+    missing = f"; {archive['files_missing']:,} files MISSING on this node" if archive["files_missing"] else ""
+    return text + missing + (f"; {archive['last_error']}" if archive["last_error"] else "")
+
+
 def _backups(backups: Json) -> str:
     text = "none yet" if backups["interval_s"] else "not scheduled on this node"
     if backups["last_success_at"]:
@@ -90,6 +96,8 @@ def _cluster(view: Json) -> str:
         view["workers"] = describe_workers(view["workers"])
     if view["database"] is not None:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
+    if view.get("archive"):
+        view["archive"] = _archive(view["archive"])
     head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms")])
     columns = (
         *(

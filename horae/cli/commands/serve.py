@@ -29,6 +29,8 @@ from horae.server.settings import (
 from node.base.config import (
     AHEAD_DEFAULT,
     AHEAD_MAX,
+    ARCHIVE_AFTER_S_DEFAULT,
+    ARCHIVE_WAIT_S_DEFAULT,
     NODE_SLOTS_MAX,
     REQUESTS_PER_S_DEFAULT,
     REQUESTS_PER_S_MAX,
@@ -38,6 +40,7 @@ from node.base.config import (
     SLOTS_DEFAULT,
     ConfigError,
 )
+from statemachine.model.limits import ARCHIVE_AFTER_MS
 
 FILE = click.Path(dir_okay=False, path_type=Path)
 
@@ -222,6 +225,24 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     default=RUNS_KEEP_DAYS_DEFAULT,
     help="Days to keep run history unless the job or team overrides it. Use the same value on every node.",
 )
+@setting(
+    "--archive-after-s",
+    type=click.IntRange(ARCHIVE_AFTER_MS // 1000, 3650 * 86_400),
+    default=ARCHIVE_AFTER_S_DEFAULT,
+    help="Seconds for which a finished run stays in the database before it may move to the history archive.",
+)
+@setting(
+    "--archive-wait-s",
+    type=click.IntRange(1, 366 * 86_400),
+    default=ARCHIVE_WAIT_S_DEFAULT,
+    help="Further seconds after which runs are archived even if there are too few for a file of normal size.",
+)
+@setting(
+    "--archive-store",
+    metavar="s3://BUCKET/PREFIX",
+    help="S3 location for the history archive, instead of the members' disks. Use the same value on every node.",
+)
+@setting("--archive-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --archive-store.")
 @setting(
     "--raft-log-mib",
     type=click.IntRange(1, RAFT_LOG_MIB_MAX),

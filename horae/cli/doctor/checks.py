@@ -26,6 +26,7 @@ DISK_WARNING_BYTES = GIB
 CERTIFICATE_WARNING_S = 14 * 86_400
 PROBLEMS_SHOWN_MAX = 5
 RUNBOOKS = "docs/runbooks"
+ARCHIVE_LAG_S_MAX = 600
 
 
 @dataclass
@@ -244,6 +245,19 @@ def check_database(facts: Facts) -> Iterator[Note]:
     yield Note("ok", f"The largest database holds {max(size['live_bytes'] for size in sizes.values()) // MIB:,} MiB")
 
 
+def check_archive(facts: Facts) -> Iterator[Note]:
+    remedy = "See docs/runbooks/archive.md."
+    archives = {node: status["archive"] for node, status in facts.statuses.items() if status.get("archive")}
+    for node, archive in archives.items():
+        if archive["files_missing"]:
+            yield Note("warning", f"{node} lacks {archive['files_missing']:,} of the history files", remedy)
+        if archive["last_error"]:
+            yield Note("warning", f"{node} {archive['last_error']}", remedy)
+        if archive["lag_s"] > ARCHIVE_LAG_S_MAX:
+            yield Note("error", f"Archiving on {node} has been behind for {archive['lag_s']:,.0f} s", remedy)
+    yield Note("ok", f"The archive holds {max((item['runs'] for item in archives.values()), default=0):,} runs")
+
+
 def check_backups(facts: Facts) -> Iterator[Note]:
     intervals_s = [item["backups"]["interval_s"] for item in facts.statuses.values() if item["backups"]["interval_s"]]
     if not intervals_s:
@@ -314,6 +328,7 @@ CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
     "certificates": check_certificates,
     "digests": check_digests,
     "alarms": check_alarms,
+    "archive": check_archive,
     "backups": check_backups,
     "keys": check_keys,
     "pause": check_pause,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.keyring import KeyStore
 from node.service.core.proposer import Proposer
@@ -31,6 +32,7 @@ class Dependencies:
     log: Log
     reads: Reads
     proposer: Proposer
+    archive: ArchiveStore
     clock: Clock
     new_id: Callable[[], str]
     random: Callable[[], float]

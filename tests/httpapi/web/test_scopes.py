@@ -94,6 +94,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/cluster/members", "", None, 403),
     ("DELETE /v1/cluster/members", "node=n1", None, 403),
     ("GET /v1/cluster/snapshot", "", None, 403),
+    ("GET /v1/cluster/history/{file_name}", "", None, 403),
+    ("POST /v1/cluster/history:forget", "", {}, 403),
     ("GET /metrics", "", None, 403),
     ("GET /healthz", "", None, 200),
     ("GET /readyz", "", None, 200),
@@ -138,7 +140,7 @@ async def send(
     api: TestClient, headers: dict[str, str], names: dict[str, str], route: str, query: str, body: Any
 ) -> tuple[int, str]:
     """Send a request and return its status and text. An event stream is read from the start until it is idle."""
-    method, path = route.format(**names).split(" ")
+    method, path = route.format(file_name="x", **names).split(" ")
     operation = operation_of(HANDLERS[route])
     body = operation.example if body is None else body
     if body is not None:

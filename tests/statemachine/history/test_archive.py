@@ -41,7 +41,7 @@ def archive_all(driver: Driver, now_ms: int = LATER_MS) -> c.ArchiveRuns:
     """Return a command that archives every stored run, after listing its file."""
     change(driver, 0, added=FILE)
     with driver.read_view() as view:
-        runs = sorted((run.job_id, run.run_id, checksum) for run, checksum in view.stored_runs("", 2 * LATER_MS))
+        runs = sorted((run.job_id, run.run_id, checksum) for run, checksum, _ in view.stored_runs("", 2 * LATER_MS))
     return c.ArchiveRuns(now_ms=now_ms, file=FILE, runs=tuple(run[1:] for run in runs))
 
 
@@ -201,10 +201,7 @@ def test_restore_is_validated(owned: Driver, fields: dict[str, Any], code: str) 
     assert owned.apply(c.RestoreRun(now_ms=NOW_MS, run=replace(DEAD_RUN, **fields), sequence=0)).reply.code == code
 
 
-def test_nth_newest_dead_run_is_counted_per_team(owned: Driver) -> None:
-    for job_id, team in (("A", "t"), ("B", "t"), ("C", "u")):
-        die(owned, job_id, team=team)
+def test_scan_is_limited_by_id_and_due_time(owned: Driver) -> None:
+    die(owned, "A")
     with owned.read_view() as view:
-        assert view.nth_newest_dead("t", 2) == run_id_of("A", DUES[0])
-        assert view.nth_newest_dead("u", 2) is view.nth_newest_dead("t", 4) is None
         assert list(view.stored_runs("", DUES[0])) == list(view.stored_runs("g", LATER_MS)) == []

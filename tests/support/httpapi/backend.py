@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from executor import WebhookSender
 from httpapi.app import build_app
 from httpapi.wire.decode import build
+from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
@@ -115,6 +116,7 @@ class Backend:
         self._live_logs: dict[str, LiveLog] = {}
         self._incarnation = self._renewal = 0
         dependencies = NodeDependencies(
+            archive_folder=ArchiveFolder(directory / f"{name}-history"),
             log=self.log,
             reader=self.reader,
             executors={},

@@ -14,6 +14,7 @@ import pytest
 
 from executor import WebhookSender, build_executors
 from executor.base.interface import Executor
+from node.archive.folder import ArchiveFolder
 from node.base.clock import SystemClock
 from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
@@ -141,6 +142,7 @@ async def open_node(
     executors = build_executors() if executors is None else executors
     sender = WebhookSender()
     around = NodeDependencies(
+        archive_folder=ArchiveFolder(directory / "history"),
         log=log,
         reader=reader,
         executors=executors,

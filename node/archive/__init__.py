@@ -1,0 +1,1 @@
+"""The life cycle of the history archive: archiving, replication, compaction and expiry."""

@@ -1,0 +1,169 @@
+"""The leader's loops: move old runs to new files, merge small files, and remove expired ones.
+
+Every step is safe to interrupt. A run is deleted only after its file is durable and listed, so a crash at worst writes
+the run to a second file, and readers and merges drop the duplicate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from node.archive.compaction import expired_files, merges
+from node.archive.manifest import ArchiveError, Manifest
+from node.archive.selection import Batch, Selection
+from node.archive.store import ArchiveStore
+from node.base.clock import Clock
+from node.base.config import NodeConfig
+from node.interface import Unavailable
+from raftlog.base.interface import Log, Role
+from statemachine.model.history_files import HistoryFile
+from statemachine.model.limits import ARCHIVED_RUNS_MAX, HISTORY_FILES_REMOVED_MAX
+from statemachine.protocol.commands import ArchiveRuns
+from statemachine.reader import StateReader
+
+logger = logging.getLogger(__name__)
+
+
+class Archiver:
+    """Idle on followers, before cluster version 2, and in a restored cluster until it is resumed."""
+
+    def __init__(self, config: NodeConfig, store: ArchiveStore, log: Log, reader: StateReader, clock: Clock) -> None:
+        self._config = config
+        self._store = store
+        self._log = log
+        self._reader = reader
+        self._clock = clock
+        self._manifest = Manifest(store, log, reader, clock)
+        self._selection = Selection(reader, config.archive)
+        self._changing = asyncio.Lock()
+        """Held while the manifest changes, and until a new file's runs are deleted, so that no merge replaces it."""
+        self._caught_up_s = clock.monotonic()
+        self.last_error: str | None = None
+
+    @property
+    def lag_s(self) -> float:
+        """Seconds since archiving last had nothing left to do. Small on a node that is not archiving."""
+        return self._clock.monotonic() - self._caught_up_s
+
+    async def archive_forever(self) -> None:
+        await self._repeat("archive runs", self.archive)
+
+    async def maintain_forever(self) -> None:
+        await self._repeat("compact the archive", self.maintain)
+
+    async def _repeat(self, action: str, step: Callable[[], Awaitable[bool]]) -> None:
+        while True:
+            await asyncio.sleep(self._config.archive.every_s)
+            try:
+                while await step():
+                    pass
+            except (ArchiveError, OSError, Unavailable) as error:
+                self.last_error = f"failed to {action}: {error}"
+                logger.warning("%s", self.last_error)
+
+    def _now_ms(self) -> int | None:
+        """Return the cluster clock, or None if this node must leave the archive alone."""
+        if self._log.status.role is not Role.LEADER:
+            return None
+        with self._reader.read_view() as view:
+            return view.clock_ms() if view.cluster_version() >= 2 and not view.scheduling().is_restored else None
+
+    # Archiving
+
+    async def archive(self) -> bool:
+        """Run one pass. Return whether more runs are waiting. Raise ArchiveError or OSError."""
+        now_ms = self._now_ms()
+        batches = [] if now_ms is None else await self._selection.next_pass(now_ms)
+        for batch in batches:
+            await self._archive(batch)
+        if batches and self._selection.is_full:
+            return True
+        self._caught_up_s, self.last_error = self._clock.monotonic(), None
+        return False
+
+    async def _archive(self, batch: Batch) -> None:
+        draft = _draft(batch.partition.keep_hours, batch.due_ms, batch.ended_ms, len(batch.items))
+        async with self._incoming(0) as incoming:
+            await asyncio.to_thread(_write, incoming, batch)
+            async with self._changing:
+                file = await self._manifest.add(incoming, draft)
+                await self._delete_runs(file, batch.items)
+        logger.info("archived %d runs in %s (%d bytes)", file.runs, file.path, file.size_bytes)
+
+    async def _delete_runs(self, file: HistoryFile, items: list[tuple[str, int]]) -> None:
+        """Delete the runs in batches, one at a time, so that other commands are applied in between."""
+        by_job: dict[str, list[tuple[str, int]]] = {}
+        for start in range(0, len(items), ARCHIVED_RUNS_MAX):
+            for item in items[start : start + ARCHIVED_RUNS_MAX]:
+                by_job.setdefault(item[0][13:], []).append(item)
+            await asyncio.sleep(0)
+        items = [item for runs in by_job.values() for item in runs]
+        for start in range(0, len(items), ARCHIVED_RUNS_MAX):
+            runs = tuple(items[start : start + ARCHIVED_RUNS_MAX])
+            await self._manifest.propose(ArchiveRuns(now_ms=self._clock.wall_ms(), file=file, runs=runs))
+
+    # Expiry and compaction
+
+    async def maintain(self) -> bool:
+        """Remove expired files, or else do one merge. Return whether the manifest changed."""
+        now_ms = self._now_ms()
+        if now_ms is None:
+            return False
+        files = await self._manifest.files()
+        if expired := expired_files(files, now_ms, self._config.runs_keep_days)[:HISTORY_FILES_REMOVED_MAX]:
+            async with self._changing:
+                await self._manifest.remove(expired)
+            logger.info("removed %d expired history files", len(expired))
+            return True
+        if self._log.status.low_disks:
+            return False  # A merge needs room for two copies.
+        for sources in merges(files, now_ms, self._config.archive.merge_files):
+            try:
+                await self._merge(sources)
+                return True
+            except (Unavailable, ValueError) as error:  # One lost or damaged file must not stop all compaction.
+                logger.warning("failed to merge history files: %s", error)
+        return False
+
+    async def _merge(self, sources: Sequence[HistoryFile]) -> None:
+        for file in sources:
+            if file.store is None:
+                await self._store.verify(file)
+        await self._store.fetch(sources)
+        async with self._incoming(sum(file.size_bytes for file in sources)) as incoming:
+            runs = await asyncio.to_thread(_merge, self._store, sources, incoming)
+            due_ms = [at_ms for file in sources for at_ms in (file.from_ms, file.until_ms)]
+            draft = _draft(sources[0].keep_hours, due_ms, [file.ended_ms for file in sources], runs)
+            async with self._changing:
+                file = await self._manifest.add(incoming, draft, sources)
+        logger.info("merged %d history files into %s (%d runs)", len(sources), file.path, runs)
+
+    @asynccontextmanager
+    async def _incoming(self, size_bytes: int) -> AsyncIterator[Path]:
+        path = await asyncio.to_thread(self._store.folder.incoming, size_bytes)
+        try:
+            yield path
+        finally:
+            path.unlink(missing_ok=True)
+
+
+def _write(path: Path, batch: Batch) -> None:
+    from node.history.parquet import write_tables  # pyarrow is large, and a small cluster rarely needs it
+
+    write_tables(path, batch.tables())
+
+
+def _merge(store: ArchiveStore, sources: Sequence[HistoryFile], path: Path) -> int:
+    from node.history.parquet import merge_files
+
+    return merge_files([store.source(file) for file in sources], path)
+
+
+def _draft(keep_hours: int | None, due_ms: Sequence[int], ended_ms: Sequence[int], runs: int) -> HistoryFile:
+    """Describe a file that is not stored yet."""
+    times = {"from_ms": min(due_ms), "until_ms": max(due_ms), "ended_ms": max(ended_ms)}
+    return HistoryFile(sequence=0, keep_hours=keep_hours, runs=runs, size_bytes=0, sha256=b"", store=None, **times)

@@ -1,0 +1,126 @@
+"""Make a new file durable, and change the replicated manifest."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from node.archive.folder import sha256_of
+from node.archive.peers import COPIED, Copy
+from node.archive.store import ArchiveStore
+from node.base.clock import Clock
+from raftlog.base.errors import LogError
+from raftlog.base.interface import Lane, Log
+from statemachine.model.history_files import HistoryFile
+from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.protocol.commands import ChangeHistoryFiles, Command
+from statemachine.reader import StateReader
+
+PROPOSE_S = 10.0
+COPY_S_MIN = 10.0
+COPY_BYTES_PER_S_MIN = 1024 * 1024
+
+
+class ArchiveError(Exception):
+    """A step failed, and will be tried again. The message is one line for the operator."""
+
+
+class Manifest:
+    """The writer of the manifest. Its methods raise ArchiveError or OSError.
+
+    A file is named after the manifest's sequence number, and can only be added at that number. So any node, however
+    stale, may delete a file with a lower number than its own manifest that the manifest does not list.
+    """
+
+    def __init__(self, store: ArchiveStore, log: Log, reader: StateReader, clock: Clock) -> None:
+        self._store = store
+        self._log = log
+        self._reader = reader
+        self._clock = clock
+
+    async def files(self) -> list[HistoryFile]:
+        return (await read_manifest(self._reader))[1]
+
+    async def add(self, incoming: Path, draft: HistoryFile, replaced: Sequence[HistoryFile] = ()) -> HistoryFile:
+        """Store the temporary file `incoming`, which `draft` describes, and list it in place of `replaced`."""
+        size_bytes, sha256 = await asyncio.to_thread(lambda: (incoming.stat().st_size, sha256_of(incoming)))
+        store = None if self._store.bucket is None else self._log.status.cluster_id
+        file = replace(draft, sequence=self._sequence(), size_bytes=size_bytes, sha256=sha256, store=store)
+        try:
+            await self._make_durable(incoming, file)
+        except (ArchiveError, OSError):
+            with suppress(ArchiveError):  # Use up the number, so that the nodes delete their copies.
+                await self._change(file.sequence)
+            raise
+        await self._change(file.sequence, file, replaced)
+        return file
+
+    async def remove(self, files: Sequence[HistoryFile]) -> None:
+        await self._change(self._sequence(), None, files)
+
+    async def propose(self, command: Command) -> None:
+        try:
+            reply = decode_reply(await self._log.propose(encode_command(command), lane=Lane.WORK, timeout_s=PROPOSE_S))
+        except LogError as error:
+            raise ArchiveError(str(error)) from None
+        if reply.code != "ok":
+            raise ArchiveError(f"the cluster rejected the change: {reply.code}")
+
+    def _sequence(self) -> int:
+        with self._reader.read_view() as view:
+            return view.history_status().sequence
+
+    async def _change(
+        self, sequence: int, added: HistoryFile | None = None, removed: Sequence[HistoryFile] = ()
+    ) -> None:
+        now_ms = self._clock.wall_ms()
+        await self.propose(ChangeHistoryFiles(now_ms=now_ms, sequence=sequence, added=added, removed=tuple(removed)))
+
+    async def _make_durable(self, incoming: Path, file: HistoryFile) -> None:
+        if self._store.bucket is not None:
+            await asyncio.to_thread(self._store.bucket.put, file, incoming)
+            return
+        await asyncio.to_thread(self._store.folder.publish, incoming, file)
+        await self._copy_to_majority(file)
+
+    async def _copy_to_majority(self, file: HistoryFile) -> None:
+        """Return once a majority of the members has the file. The others fetch it when they see it in the manifest."""
+        own, members = self._log.status.node, self._log.status.members
+        holders, errors, progress = {own}, list[str](), asyncio.Queue[None]()
+
+        async def copy_to(node: str) -> None:
+            try:
+                async with asyncio.timeout(COPY_S_MIN + file.size_bytes / COPY_BYTES_PER_S_MIN):
+                    if await self._store.peers.call(node, Copy(file, own)) == COPIED:
+                        holders.add(node)
+            except OSError as error:
+                errors.append(f"{node}: {str(error) or 'timed out'}")
+            progress.put_nowait(None)
+
+        async with asyncio.TaskGroup() as group:
+            copies = [group.create_task(copy_to(node)) for node in members if node != own]
+            for _ in copies:
+                if not self._is_majority(holders):
+                    await progress.get()
+            for copy in copies:
+                copy.cancel()
+        if not self._is_majority(holders):
+            raise ArchiveError(f"cannot copy a file to a majority of the members: {'; '.join(errors)}")
+
+    def _is_majority(self, nodes: set[str]) -> bool:
+        members = self._log.status.members
+        return len(nodes.intersection(members)) > len(members) // 2
+
+
+async def read_manifest(reader: StateReader) -> tuple[int, list[HistoryFile]]:
+    """Return the manifest's sequence number and its files, as of one moment."""
+
+    def read() -> tuple[int, list[HistoryFile]]:
+        with reader.read_view() as view:
+            return view.history_status().sequence, list(view.history_files())
+
+    return await asyncio.to_thread(read)

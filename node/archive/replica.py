@@ -1,0 +1,129 @@
+"""Keep this node's files equal to the manifest: fetch missing ones, verify the rest, and delete unlisted ones."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+
+from node.archive.folder import sequence_of
+from node.archive.manifest import read_manifest
+from node.archive.store import ArchiveStore
+from node.base.clock import Clock
+from node.base.config import ArchiveSettings
+from node.interface import ArchiveStatus, Unavailable
+from raftlog.base.interface import Log, Role
+from statemachine.model.history_files import HistoryFile
+from statemachine.reader import StateReader
+
+POLL_S = 2.0
+SCRUB_BYTES_PER_S = 2 * 1024 * 1024
+"""The rate at which local files are verified: 170 GB a day."""
+SCRUB_EVERY_S = 3600.0
+"""Minimum time for one round, so that a small archive is not read all the time."""
+FETCH_FAILURES_MAX = 8
+"""Failures after which a step gives up. The next step starts with the other files."""
+LIST_BUCKET_EVERY_S = 600.0
+
+logger = logging.getLogger(__name__)
+
+
+class Replica:
+    """The loop that runs on every node with a copy of the state."""
+
+    def __init__(
+        self, settings: ArchiveSettings, store: ArchiveStore, log: Log, reader: StateReader, clock: Clock
+    ) -> None:
+        self._settings = settings
+        self._store = store
+        self._log = log
+        self._reader = reader
+        self._clock = clock
+        self._unlisted_since_s: dict[str, dict[str, float]] = {}
+        self._failed: dict[str, float] = {}
+        self._unverified: list[HistoryFile] = []
+        self._scrub_round_s = self._scrub_at_s = self._list_bucket_at_s = 0.0
+        self._missing_in_bucket = 0
+        self.status = ArchiveStatus()
+        """As of the last step."""
+
+    async def run(self) -> None:
+        await asyncio.to_thread(self._store.folder.clear_incoming)
+        seen, due_s = 0, 0.0
+        while True:
+            await asyncio.sleep(POLL_S)
+            with self._reader.read_view() as view:
+                sequence = view.history_status().sequence
+            if sequence != seen or (sequence and self._clock.monotonic() >= due_s):
+                try:
+                    await self.step()
+                except OSError as error:
+                    logger.warning("failed to check the history files: %s", error)
+                seen, due_s = sequence, self._clock.monotonic() + self._settings.every_s
+
+    async def step(self) -> None:
+        """Compare the files with the manifest once. Raise OSError."""
+        sequence, files = await read_manifest(self._reader)
+        local = [file for file in files if file.store is None or self._store.bucket is None]
+        await self._scrub(local)
+        sizes = await self._store.inventory()
+        paths = await asyncio.to_thread(self._store.folder.sizes)
+        await asyncio.to_thread(self._store.folder.delete, self._obsolete("", paths, sequence, files))
+        missing = [file for file in local if sizes.get(file.path) != file.size_bytes]
+        self._report(files, len(missing))
+        self._report(files, len(missing) - await self._fetch(missing))
+        await self._check_bucket(sequence, files)
+
+    def _report(self, files: Sequence[HistoryFile], missing: int) -> None:
+        self.status = ArchiveStatus(
+            files=len(files),
+            runs=sum(file.runs for file in files),
+            size_bytes=sum(file.size_bytes for file in files),
+            files_missing=missing + self._missing_in_bucket,
+        )
+
+    async def _fetch(self, missing: list[HistoryFile]) -> int:
+        """Fetch files, newest first, and return how many arrived."""
+        self._failed = {file.path: self._failed[file.path] for file in missing if file.path in self._failed}
+        fetched = failures = 0
+        for file in sorted(missing, key=lambda file: self._failed.get(file.path, 0.0)):
+            if failures == FETCH_FAILURES_MAX or self._log.status.node in self._log.status.low_disks:
+                break
+            self._failed[file.path] = self._clock.monotonic()
+            failures += 1
+            with suppress(Unavailable):
+                await self._store.fetch([file])
+                fetched, failures = fetched + 1, failures - 1
+        return fetched
+
+    async def _scrub(self, files: Sequence[HistoryFile]) -> None:
+        now_s = self._clock.monotonic()
+        if not self._unverified and now_s >= self._scrub_round_s:
+            self._unverified, self._scrub_round_s = list(files), now_s + SCRUB_EVERY_S
+        self._scrub_at_s = max(self._scrub_at_s, now_s - self._settings.every_s)
+        while self._unverified and self._scrub_at_s <= now_s:
+            file = self._unverified.pop()
+            await self._store.verify(file)
+            self._scrub_at_s += file.size_bytes / SCRUB_BYTES_PER_S
+
+    async def _check_bucket(self, sequence: int, files: Sequence[HistoryFile]) -> None:
+        """On the leader, count the missing objects and delete the obsolete ones in this cluster's folder."""
+        bucket, status = self._store.bucket, self._log.status
+        if bucket is None or status.role is not Role.LEADER:
+            self._missing_in_bucket = 0
+        elif self._clock.monotonic() >= self._list_bucket_at_s:
+            self._list_bucket_at_s = self._clock.monotonic() + min(LIST_BUCKET_EVERY_S, self._settings.grace_s)
+            sizes: Mapping[str, int] = await asyncio.to_thread(bucket.sizes, status.cluster_id)
+            own = [file for file in files if file.store == status.cluster_id]
+            self._missing_in_bucket = sum(sizes.get(file.path) != file.size_bytes for file in own)
+            if obsolete := self._obsolete(status.cluster_id, sizes, sequence, files):
+                await asyncio.to_thread(bucket.delete, status.cluster_id, obsolete)
+
+    def _obsolete(self, store: str, paths: Iterable[str], sequence: int, files: Sequence[HistoryFile]) -> list[str]:
+        """Return the paths that the manifest can never list, once queries in progress have had time to finish."""
+        now_s, listed, since_s = self._clock.monotonic(), {file.path for file in files}, self._unlisted_since_s
+        numbered = ((path, sequence_of(path)) for path in paths if path not in listed)
+        unlisted = [path for path, number in numbered if number is not None and number < sequence]
+        since_s[store] = {path: since_s.get(store, {}).get(path, now_s) for path in unlisted}
+        return [path for path in unlisted if now_s - since_s[store][path] >= self._settings.grace_s]

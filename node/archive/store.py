@@ -1,0 +1,171 @@
+"""Access to the archive's files, wherever they are: on this node, on other members or in S3."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from contextlib import aclosing
+from pathlib import Path
+from typing import BinaryIO
+
+from node.archive.bucket import ArchiveBucket
+from node.archive.folder import ArchiveFolder
+from node.archive.peers import COPIED, ArchivePeers, Copy, Download, Inventory
+from node.interface import Unavailable
+from statemachine.model.history_files import HistoryFile
+
+PART_BYTES = 1024 * 1024
+INVENTORY_S = 5.0
+
+logger = logging.getLogger(__name__)
+
+
+class ArchiveStore:
+    """One node's view of the archive's files."""
+
+    def __init__(self, node: str, folder: ArchiveFolder, bucket: ArchiveBucket | None, peers: ArchivePeers) -> None:
+        self.folder = folder
+        self.bucket = bucket
+        self.peers = peers
+        self._node = node
+        self._damaged: set[str] = set()
+        """Local files with a wrong checksum. They are replaced, never deleted, because each may be the last copy."""
+        self._fetching: dict[str, asyncio.Future[None]] = {}
+
+    # Reading
+
+    def source(self, file: HistoryFile) -> Path | BinaryIO:
+        """Return a local path or a seekable file, to read in a thread. Raise Unavailable."""
+        if self._has(file):  # After a restore, that includes files from the original cluster's bucket.
+            return self.folder.path_of(file)
+        if file.store is None or self.bucket is None:
+            raise _unavailable(file)
+        return self.bucket.open(file)
+
+    def parts(self, file: HistoryFile) -> Iterator[bytes]:
+        """Yield the content of a file. Blocks. Raise Unavailable or OSError."""
+        source = self.source(file)
+        with source.open("rb") if isinstance(source, Path) else source as opened:
+            yield from iter(lambda: opened.read(PART_BYTES), b"")
+
+    async def stream(self, file: HistoryFile) -> AsyncGenerator[bytes]:
+        """Yield the same as `parts`, without blocking."""
+        parts = self.parts(file)
+        while part := await asyncio.to_thread(next, parts, b""):
+            yield part
+
+    async def fetch(self, files: Iterable[HistoryFile], source: str | None = None) -> None:
+        """Copy the files that this node lacks from the node `source`, or from any node. Raise Unavailable."""
+        wanted = [file for file in files if file.store is None or self.bucket is None]
+        for file in await asyncio.to_thread(lambda: [one for one in wanted if not self._has(one)]):
+            while (other := self._fetching.get(file.path)) is not None:
+                await asyncio.shield(other)
+            done = self._fetching[file.path] = asyncio.get_running_loop().create_future()
+            try:
+                if not await asyncio.to_thread(self._has, file):
+                    await self._download_from_any(file, [source] if source else list(self.peers.addresses()))
+            finally:
+                del self._fetching[file.path]
+                done.set_result(None)
+
+    async def verify(self, file: HistoryFile) -> bool:
+        """Return whether the local copy is intact. If it is damaged, the next `fetch` replaces it."""
+        if await asyncio.to_thread(self.folder.is_intact, file):
+            self._damaged.discard(file.path)
+            return True
+        if await asyncio.to_thread(self._has, file):
+            logger.error("the history file %s is corrupt; check this machine's disk", self.folder.path_of(file))
+            self._damaged.add(file.path)
+        return False
+
+    def _has(self, file: HistoryFile) -> bool:
+        try:
+            return file.path not in self._damaged and self.folder.path_of(file).stat().st_size == file.size_bytes
+        except OSError:
+            return False
+
+    async def _download_from_any(self, file: HistoryFile, nodes: Sequence[str]) -> None:
+        errors = []
+        for node in nodes:
+            if node != self._node:
+                try:
+                    return await self._download(file, node)
+                except OSError as error:
+                    errors.append(f"{node}: {error.strerror or error}")
+        logger.warning("failed to fetch the history file %s: %s", file.path, "; ".join(errors) or "no other node")
+        raise _unavailable(file)
+
+    async def _download(self, file: HistoryFile, node: str) -> None:
+        incoming = await asyncio.to_thread(self.folder.incoming, file.size_bytes)
+        try:
+            with await asyncio.to_thread(incoming.open, "wb") as output:
+                async with aclosing(self.peers.stream(node, Download(file))) as parts:
+                    async for part in parts:
+                        await asyncio.to_thread(output.write, part)
+                        if output.tell() > file.size_bytes:
+                            break
+            await asyncio.to_thread(self.folder.publish, incoming, file)
+            self._damaged.discard(file.path)
+        finally:
+            incoming.unlink(missing_ok=True)
+
+    # Other nodes
+
+    async def inventory(self) -> dict[str, int]:
+        """Return the size of each local file that is not known to be damaged, by path."""
+        sizes = await asyncio.to_thread(self.folder.sizes)
+        return {path: size for path, size in sizes.items() if path not in self._damaged}
+
+    async def holders(self, files: Sequence[HistoryFile], nodes: Sequence[str]) -> dict[str, set[str]]:
+        """Return, for each of the nodes that responds, the paths of those `files` that it holds."""
+
+        async def held_by(node: str) -> set[str] | None:
+            try:
+                async with asyncio.timeout(INVENTORY_S):
+                    is_own = node == self._node
+                    data = await (self._encoded_inventory() if is_own else self.peers.call(node, Inventory()))
+            except OSError:
+                return None
+            lines = set(data.decode().splitlines())
+            return {file.path for file in files if f"{file.path} {file.size_bytes}" in lines}
+
+        found = await asyncio.gather(*map(held_by, nodes))
+        return {node: paths for node, paths in zip(nodes, found, strict=True) if paths is not None}
+
+    async def in_bucket(self, files: Sequence[HistoryFile]) -> set[str]:
+        """Return the paths of those `files` that are in S3. Raise Unavailable."""
+        found: set[str] = set()
+        for store in sorted({file.store for file in files if file.store is not None}):
+            if self.bucket is None:
+                raise Unavailable("Some history files are in S3, and this node has no --archive-store.")
+            try:
+                sizes = await asyncio.to_thread(self.bucket.sizes, store)
+            except OSError as error:
+                raise Unavailable(f"Cannot list the history files: {error}.") from None
+            found.update(file.path for file in files if sizes.get(file.path) == file.size_bytes)
+        return found
+
+    async def _encoded_inventory(self) -> bytes:
+        return "".join(f"{path} {size}\n" for path, size in (await self.inventory()).items()).encode()
+
+    async def serve(self, signed: bytes) -> AsyncGenerator[bytes]:
+        """Yield the response to another node's request. Raise Unauthorized or Unavailable."""
+        try:
+            match self.peers.verify(signed):
+                case Download(file):
+                    async for part in self.stream(file):
+                        yield part
+                case Copy(file, source):
+                    await self.verify(file)
+                    await self.fetch([file], source)
+                    yield COPIED
+                case Inventory():
+                    yield await self._encoded_inventory()
+        except OSError as error:
+            raise Unavailable(f"Cannot read the archive: {error.strerror or error}.") from None
+
+
+def _unavailable(file: HistoryFile) -> Unavailable:
+    cause = "no reachable node has it" if file.store is None else "it is in S3, and this node has no --archive-store"
+    return Unavailable(f"The history file {file.path} is not available: {cause}. See `horae doctor`.")
