@@ -32,6 +32,7 @@ from httpapi.routes import (
     teams,
     tokens,
     ui,
+    workers,
 )
 from httpapi.web.connections import CONNECTIONS, Connections
 from httpapi.web.event_stream import STREAMS, EventStreams
@@ -55,6 +56,7 @@ ROUTE_MODULES = (
     logs,
     cluster,
     archive,
+    workers,
     pause,
     diagnostics,
     events,

@@ -161,11 +161,13 @@ def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metr
         tokens=Tokens(deps),
         audit=Audit(deps),
         archive=archive,
+        workers=runtime.gateway,
         cluster=Cluster(
             deps,
             archive=archive,
             skews=runtime.skews,
             set_draining=runtime.worker.set_draining,
+            drain_worker=runtime.gateway.drain,
             not_ready=runtime.not_ready,
             metrics_text=metrics.text,
         ),

@@ -12,6 +12,7 @@ from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.isolation import Component, supervise
 from node.base.views import StateSource
+from node.gateway.gateway import Gateway
 from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier, Sender
 from node.leader.reencryption import ReencryptionLoop
@@ -134,6 +135,7 @@ class Runtime:
             callbacks=MemberCallbacks(config.api_url, config.keys),
             tracer=tracer,
         )
+        self.gateway = Gateway(config=config, log=log, source=source, logs=logs, clock=clock)
         plans = PlanCache(make_plan)
         self._ticks = TickLoop(
             config=config,
@@ -172,6 +174,7 @@ class Runtime:
         await self._exit()
 
     async def _exit(self) -> None:
+        self.gateway.stop()
         await self.worker.leave_attempts()
         await self._logs.stop()
 
@@ -194,6 +197,7 @@ class Runtime:
                     supervise("retention", self._retention.run),
                     supervise("keys", self._reencryption.run),
                     supervise("keys", lambda: self._key_check.run(lambda: self.probe.stale_s < QUORUM_LOST_S)),
+                    supervise("gateway", self.gateway.run),
                     self.probe.run(),
                     self.loop_lag.run(),
                     supervise("reaper", self.reaper.run),
@@ -206,6 +210,7 @@ class Runtime:
             logger.info("shutting down: draining the node")
             await self.worker.drain()
             await self._transfer_leadership()
+            self.gateway.stop()
             await self._logs.shutdown(UPLOAD_GRACE_S)
             for loop in loops:
                 loop.cancel()
@@ -254,6 +259,7 @@ class Runtime:
         self._ticks.on_event(BucketsReassigned())
         self._leader.on_buckets_moved()
         self.worker.on_snapshot_installed()
+        self.gateway.on_snapshot_installed()
 
     def _on_events(self, index: int, bodies: Sequence[bytes]) -> None:
         claims: list[RunClaimed] = []
@@ -272,6 +278,7 @@ class Runtime:
             self.worker.on_claimed(index, claims)
 
     def _on_event(self, event: AnyEvent) -> None:
+        self.gateway.on_event(event)
         match event:
             case StopRequested():
                 self.worker.on_stop_requested(ClaimKey(event.run_id, event.token))

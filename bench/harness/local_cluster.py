@@ -84,6 +84,7 @@ class LocalCluster:
         self._clock = clock or SystemClock()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._started: set[str] = set()
+        self._workers: dict[str, tuple[NodePlace, PortBlock]] = {}
 
     async def __aenter__(self) -> LocalCluster:
         try:
@@ -114,19 +115,37 @@ class LocalCluster:
         """Start nodes with extra `flags`, without waiting for them. Only a node's first start has --bootstrap."""
         self._write_secret()
         for name in names:
-            place = self.places[name]
-            place.data_dir.mkdir(parents=True, exist_ok=True)
-            with place.log.open("ab") as log:
-                self._processes[name] = subprocess.Popen(
-                    [sys.executable, "-c", ENTRY, *self._arguments(place), *flags],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    start_new_session=True,  # signals to the group also reach the Raft process
-                    env=_environment({**self._environment, **self.node_environments.get(name, {})}),
-                    preexec_fn=death_signal(),
-                )
-            self._started.add(name)
+            self.places[name].data_dir.mkdir(parents=True, exist_ok=True)
+            self._spawn(name, [*self._arguments(self.places[name]), *flags])
+
+    def start_worker(self, name: str, token_file: Path, *, join: Sequence[str] = (), flags: Sequence[str] = ()) -> None:
+        """Start or restart a stateless worker, which joins the members `join` (by default, all) and may call loopback.
+
+        It is then controlled by name like a node, but is not in `places`.
+        """
+        if name not in self._workers:
+            block = PortBlock(2)
+            self._workers[name] = _places(self.secret_file.parent, [name], block.ports, "http")[name], block
+        urls = ",".join(self.places[member].url for member in join or self._members)
+        arguments = ["worker", "--join", urls, "--token-file", str(token_file), "--node-id", name]
+        self._spawn(name, [*arguments, "--http", self.place(name).http, "--allow-egress", "127.0.0.0/8", *flags])
+
+    def place(self, name: str) -> NodePlace:
+        """Return the addresses and paths of a node or a worker."""
+        return self.places.get(name) or self._workers[name][0]
+
+    def _spawn(self, name: str, arguments: Sequence[str]) -> None:
+        with self.place(name).log.open("ab") as log:
+            self._processes[name] = subprocess.Popen(
+                [sys.executable, "-c", ENTRY, *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,  # signals to the group also reach the Raft process
+                env=_environment({**self._environment, **self.node_environments.get(name, {})}),
+                preexec_fn=death_signal(),
+            )
+        self._started.add(name)
 
     async def wait_ready(self, *names: str, timeout_s: float = START_TIMEOUT_S) -> None:
         """Wait until each node's /readyz returns 200. Raises TimeoutError, or NodeDied if a node exits."""
@@ -135,7 +154,7 @@ class LocalCluster:
             await asyncio.gather(*(self._wait_ready(session, name) for name in names))
 
     async def _wait_ready(self, session: aiohttp.ClientSession, name: str) -> None:
-        while not await _responds(session, f"{self.places[name].url}/readyz"):
+        while not await _responds(session, f"{self.place(name).url}/readyz"):
             self.check_alive(name)
             await asyncio.sleep(POLL_EVERY_S)
 
@@ -152,7 +171,7 @@ class LocalCluster:
         return self._processes[name].returncode
 
     def log_tail(self, name: str, lines: int = 30) -> str:
-        text = self.places[name].log.read_text(errors="replace")
+        text = self.place(name).log.read_text(errors="replace")
         return "\n".join(text.splitlines()[-lines:])
 
     async def stop(self, name: str, *, timeout_s: float = STOP_TIMEOUT_S) -> float:
@@ -185,6 +204,9 @@ class LocalCluster:
         for place in self.places.values():
             stop_supervisors(place.data_dir)
         self._ports.release()
+        for place, block in self._workers.values():
+            stop_supervisors(place.data_dir)
+            block.release()
 
     def _arguments(self, place: NodePlace) -> Iterable[str]:
         named = [*self._members, place.name] if place.name in self._learners else self._members

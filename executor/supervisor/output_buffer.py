@@ -1,4 +1,4 @@
-"""The output of an attempt, kept in the supervisor's memory so that it can be replayed to a restarted node."""
+"""The output of an attempt, kept in memory so that it can be replayed to a restarted node or to another member."""
 
 from __future__ import annotations
 
@@ -28,7 +28,12 @@ class OutputBuffer:
         self._on_write()
 
     def skip(self, size: int) -> None:
-        raise NotImplementedError("runners read all output")
+        self.total_bytes += size
+        self._tail.clear()
+
+    @property
+    def retained_bytes(self) -> int:
+        return len(self._head) + len(self._tail)
 
     def read(self, offset: int) -> tuple[int, bytes]:
         """Return the first offset from `offset` on that is still kept, and up to READ_BYTES from there."""

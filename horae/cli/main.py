@@ -33,6 +33,7 @@ COMMANDS = {
     "dev": LazyCommand("horae.cli.commands.dev", "Run a single local node for development."),
     "demo": LazyCommand("horae.cli.tools.demo", "Run a local three-node cluster with sample jobs."),
     "serve": LazyCommand("horae.cli.commands.serve", "Run a cluster node."),
+    "worker": LazyCommand("horae.cli.commands.worker", "Run a stateless worker that executes jobs for a cluster."),
     "job": LazyCommand("horae.cli.commands.job", "Manage jobs."),
     "run": LazyCommand("horae.cli.commands.run", "Inspect and manage runs (to start one, use `horae job run`)."),
     "backfill": LazyCommand("horae.cli.commands.backfill", "List and cancel backfills (runs for a past time range)."),

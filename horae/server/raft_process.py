@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import msgspec
 
+from horae.server.execution import GC_THRESHOLDS
 from horae.server.settings import ServeSettings
 from node.base.clock import SystemClock
 from node.base.isolation import contain
@@ -27,13 +28,6 @@ from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 from statemachine.store.errors import CorruptState
-
-GC_THRESHOLDS = (50_000, 20, 100)
-"""Garbage collector thresholds for the node process and the Raft process.
-
-They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
-collection would traverse in the middle of a burst.
-"""
 
 IGNORE_SIGINT = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
 """Command prefix that ignores SIGINT.

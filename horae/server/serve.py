@@ -20,20 +20,27 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
-from hashlib import blake2b
 from importlib.metadata import version
 from pathlib import Path
 
 import uvloop
 
-from executor import WebhookSender, build_executors
+from executor import WebhookSender
 from executor.base.interface import Executor
-from executor.base.owner import Owner
 from horae.server.bind_policy import open_probes
-from horae.server.raft_process import GC_THRESHOLDS, command_line
+from horae.server.execution import (
+    GC_THRESHOLDS,
+    StartError,
+    bind_http,
+    host_id,
+    on_unhandled_exception,
+    open_executors,
+    open_tracer,
+)
+from horae.server.raft_process import command_line
 from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
 from horae.server.sd_notify import Notifier
-from horae.server.settings import ServeSettings, socket_path
+from horae.server.settings import ServeSettings
 from horae.server.tls import NodeTls
 from httpapi.app import build_app, build_rebuilding_app
 from httpapi.middleware.authorization import Access
@@ -43,7 +50,7 @@ from httpapi.web.forwarding import Peers
 from node.archive.bucket import ArchiveBucket
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import SystemClock
-from node.base.config import ConfigError, split_address
+from node.base.config import ConfigError
 from node.base.keyring import KeyFile, KeyringError
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
@@ -57,7 +64,7 @@ from node.service.scheduled_backups.loop import BackupSchedule
 from node.service.scheduled_backups.stores import open_backup_store
 from node.telemetry.log_format import set_up_logging
 from node.telemetry.metrics import rebuilding_metrics
-from node.worker.tracing import AttemptTracer, open_tracer
+from node.worker.tracing import AttemptTracer
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogError, LogHalted
 from raftlog.child import check_halted, start_raft_process
@@ -71,10 +78,6 @@ API_CLOSE_S = 2.0
 """Grace period for requests in progress at shutdown."""
 
 logger = logging.getLogger(__name__)
-
-
-class StartError(Exception):
-    """The node cannot start. The message is a one-line reason."""
 
 
 class StoppedEarly(Exception):
@@ -102,7 +105,7 @@ def run_node(settings: ServeSettings) -> int:
     keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     set_up_logging(node=settings.node_id, level=settings.log_level, log_format=settings.log_format)
-    tracer = _tracer(settings)
+    tracer = open_tracer(settings, settings.node_id)
     gc.set_threshold(*GC_THRESHOLDS)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
@@ -131,7 +134,9 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop_requested.set)
     async with AsyncExitStack() as stack:
-        listening = stack.enter_context(_bind_api_port(settings.http))
+        listening = stack.enter_context(
+            bind_http(settings.http, "the API", BACKLOG)
+        )  # first, to report a conflict early
         stack.enter_context(damage.watching())
         if damage.pending is not None:
             await _rebuild(settings, damage, listening, tls, notifier, stop_requested)
@@ -140,8 +145,9 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         reader = StateReader(str(database_path(settings.data_dir)), map_bytes=settings.db_max_mib * MIB)
         stack.callback(reader.close)
         stack.callback(reader.raise_if_damaged)  # Damage found in a callback stops the node with another error.
-        executors = _executors(settings)
-        stack.push_async_callback(_close_all, list(executors.values()))
+        executors = await stack.enter_async_context(
+            open_executors(settings, settings.egress_rules(), settings.data_dir, settings.node_id)
+        )
         sender = WebhookSender(rules=settings.egress_rules())
         stack.push_async_callback(sender.close)
         if tracer is not None:
@@ -221,7 +227,7 @@ async def _run_runtime(node: Node, log: LogClient, stop_requested: asyncio.Event
     """Run the node's runtime until it has drained. Raises if a component fails."""
     work = asyncio.create_task(node.runtime.run())
     draining = asyncio.create_task(_drain_on_stop(node, stop_requested, notifier))
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: _on_unhandled_exception(work, context))
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: on_unhandled_exception(work, context))
     try:
         await asyncio.wait((work, log.closed), return_when=asyncio.FIRST_COMPLETED)
         if not work.done():
@@ -242,34 +248,6 @@ async def _drain_on_stop(node: Node, stop_requested: asyncio.Event, notifier: No
     await stop_requested.wait()
     notifier.notify_stopping()
     node.runtime.stop()
-
-
-def _on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object]) -> None:
-    """Stop the node on an unhandled exception, because its state can no longer be trusted.
-
-    OS errors are only logged: a client must not be able to stop a node by disconnecting at the wrong moment.
-    """
-    error = context.get("exception")
-    if not isinstance(error, BaseException) or isinstance(error, OSError):
-        logger.warning("%s: %s", context.get("message"), error or "no exception")
-        return
-    logger.critical("unhandled exception: %s", context.get("message"), exc_info=error)
-    work.cancel()
-
-
-def _executors(settings: ServeSettings) -> dict[str, Executor]:
-    try:
-        needs_owner = settings.allow_commands or settings.docker_socket is not None
-        owner = Owner.of(settings.data_dir, settings.node_id) if needs_owner else None
-    except OSError as error:
-        raise StartError(f"cannot use {error.filename or settings.data_dir}: {error.strerror}") from None
-    return build_executors(
-        rules=settings.egress_rules(),
-        allow_commands=settings.allow_commands,
-        docker_socket=None if settings.docker_socket is None else socket_path(settings.docker_socket),
-        allow_host_network=settings.allow_host_network,
-        owner=owner,
-    )
 
 
 def _key_file(settings: ServeSettings) -> KeyFile:
@@ -310,21 +288,12 @@ def _compose(
         tzdata=pin_tzdata(),
     )
     return compose(
-        replace(settings.node_config(), keys=keys, host=_host_id(settings)),
+        replace(settings.node_config(), keys=keys, host=host_id(settings.data_dir)),
         dependencies,
         identity,
         version=version("horae"),
         allow_link_local=settings.allow_link_local,
     )
-
-
-def _host_id(settings: ServeSettings) -> str:
-    """Return an ID of this machine and data directory that stays the same across restarts and reboots."""
-    machine = b""
-    with contextlib.suppress(OSError):
-        machine = Path("/etc/machine-id").read_bytes()
-    place = os.fsencode(f"{socket.gethostname()}:{settings.data_dir.resolve()}")
-    return blake2b(machine + place, digest_size=8).hexdigest()
 
 
 def _logs(settings: ServeSettings) -> RunLogs:
@@ -351,23 +320,6 @@ def _backup_schedule(settings: ServeSettings) -> BackupSchedule | None:
     return BackupSchedule(store=store, interval_s=settings.backup_interval_s, keep=settings.backup_keep)
 
 
-def _tracer(settings: ServeSettings) -> AttemptTracer | None:
-    """Create the tracer, if configured. Raises ConfigError."""
-    endpoint = settings.otel_endpoint
-    return None if endpoint is None else open_tracer(endpoint, node=settings.node_id, version=version("horae"))
-
-
-def _bind_api_port(address: str) -> socket.socket:
-    """Bind the API port first, so that a conflict is reported before anything starts. Raises StartError."""
-    host, port = split_address("http", address)
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    try:
-        return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
-    except OSError as error:
-        reason = error.strerror or error
-        raise StartError(f"cannot listen for the API on {address}: {reason}; choose another --http") from None
-
-
 @asynccontextmanager
 async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) -> AsyncIterator[LogClient]:
     """Start the Raft process and yield its client. Raises StartError, StoppedEarly or LogHalted.
@@ -389,8 +341,3 @@ async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) 
     finally:
         await log.close()
         check_halted(log.exit_code)
-
-
-async def _close_all(executors: list[Executor]) -> None:
-    for executor in executors:
-        await executor.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -21,20 +21,17 @@ from horae.server.bind_policy import (
     open_probes,
     requires_tokens,
 )
+from horae.server.execution import ExecutionSettings
 from httpapi.web.proxy import LOOPBACK, ReverseProxy
 from node.base.config import (
-    AHEAD_DEFAULT,
     ARCHIVE_AFTER_S_DEFAULT,
     ARCHIVE_WAIT_S_DEFAULT,
     NODE_ID,
     REQUESTS_PER_S_DEFAULT,
     RUNS_KEEP_DAYS_DEFAULT,
-    SHUTDOWN_TIMEOUT_S_DEFAULT,
-    SLOTS_DEFAULT,
     ArchiveSettings,
     ConfigError,
     NodeConfig,
-    check_otel_endpoint,
     check_s3_store,
     is_loopback,
     split_address,
@@ -43,8 +40,6 @@ from raftlog.base.config import MAP_BYTES, MIB, RaftConfig
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.model.records import Token
 
-CONTAINER_SLOTS_DEFAULT = 32
-"""Concurrent containers per node. Each costs memory and Docker start-up time."""
 RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
 RAFT_LOG_MIB_MAX = 4_096
 """Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
@@ -57,12 +52,10 @@ DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
 BACKUP_INTERVAL_S_DEFAULT = 3600
 BACKUP_KEEP_DEFAULT = 48
 BACKUP_KEEP_MAX = 100_000
-LOG_LEVELS = ("debug", "info", "warning", "error")
-LOG_FORMATS = ("text", "json")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ServeSettings:
+class ServeSettings(ExecutionSettings):
     """Settings of one node. Each field is documented by the `horae serve` option of the same name.
 
     `peers` maps member IDs to Raft addresses. It includes this node unless the node is a worker.
@@ -92,12 +85,6 @@ class ServeSettings:
     """One of AUTH_MODES. If unset, tokens are required unless the API listens on loopback."""
     first_token_digest: str | None = None
     open: str = PROBES_OPEN_DEFAULT
-    slots: int = SLOTS_DEFAULT
-    container_slots: int = CONTAINER_SLOTS_DEFAULT
-    command_slots: int | None = None
-    tags: Mapping[str, str] = field(default_factory=dict)
-    ahead: int = AHEAD_DEFAULT
-    callback_url: str | None = None
     keep_days: float = RUNS_KEEP_DAYS_DEFAULT
     """Days to keep run history. Should match on all nodes, because only the current leader's value is used."""
     archive_after_s: int = ARCHIVE_AFTER_S_DEFAULT
@@ -113,39 +100,21 @@ class ServeSettings:
     backup_store_endpoint: str | None = None
     backup_interval_s: int = BACKUP_INTERVAL_S_DEFAULT
     backup_keep: int = BACKUP_KEEP_DEFAULT
-    otel_endpoint: str | None = None
-    allow_link_local: bool = False
-    allow_egress: str = ""
-    deny_egress: str = ""
-    allow_commands: bool = False
-    docker_socket: str | None = None
-    allow_host_network: bool = False
-    shutdown_timeout: float = SHUTDOWN_TIMEOUT_S_DEFAULT
-    stop_attempts_on_exit: bool = False
     requests_per_s: int = REQUESTS_PER_S_DEFAULT
     access_log: bool = False
-    log_level: str = "info"
-    log_format: str = "text"
 
     def node_config(self) -> NodeConfig:
-        return NodeConfig(
-            node=self.node_id,
+        return replace(
+            self.execution_config(self.node_id),
             http=self.advertised_http,
             raft=self.advertised_raft,
             public_url=self.public_url and self.public_url.rstrip("/"),
             requires_tokens=self.requires_tokens,
             first_token=self._first_token(),
             has_tls=self.has_tls,
-            callback_url=self.callback_url,
-            slots=self.slots,
-            ahead=self.ahead,
-            kind_slots=self._kind_slots(),
-            tags=self.tags,
             takes_buckets=not self.worker,
             runs_keep_days=self.keep_days,
             archive=ArchiveSettings(after_s=self.archive_after_s, wait_s=self.archive_wait_s),
-            shutdown_timeout_s=self.shutdown_timeout,
-            stop_attempts_on_exit=self.stop_attempts_on_exit,
         )
 
     @property
@@ -187,25 +156,15 @@ class ServeSettings:
             raise ConfigError("first-token-digest: must be ID:SHA256, as written by `horae cluster init`")
         return Token(token_id=match[1], name="admin", role="admin", digest=bytes.fromhex(match[2]), created_ms=0)
 
-    def _kind_slots(self) -> dict[str, int]:
-        """Return the slot limits by target type. The default container limit is capped at `slots`."""
-        containers = self.container_slots
-        if containers == CONTAINER_SLOTS_DEFAULT:
-            containers = min(containers, self.slots)
-        commands = {} if self.command_slots is None else {"command": self.command_slots}
-        return {"container": containers} | commands
-
     def validate(self) -> None:
         """Raise ConfigError for invalid settings. Reads no files and opens no sockets."""
         self._check_addresses()
         self.node_config().validate()
-        if self.docker_socket is not None:
-            socket_path(self.docker_socket)
+        self.check_execution()
         check_s3_store(self.log_store, self.log_store_endpoint, "log-store")
         check_s3_store(self.archive_store, self.archive_store_endpoint, "archive-store")
         in_s3 = self.backup_store is not None and "://" in self.backup_store
         check_s3_store(self.backup_store if in_s3 else None, self.backup_store_endpoint, "backup-store")
-        check_otel_endpoint(self.otel_endpoint)
         self._check_tls()
         self._check_listeners()
         self._check_membership()
@@ -298,14 +257,3 @@ class ServeSettings:
                 f"address in --peers, {self.peers[self.node_id]}; if the other nodes reach it there through NAT or a "
                 "DNS name, set --advertise-raft to that address"
             )
-
-
-def socket_path(address: str) -> str:
-    """Return the path of a Docker socket given as `unix:///path` or `/path`. Raises ConfigError.
-
-    Remote engines are rejected because containers left there by a dead node could not be cleaned up.
-    """
-    path = address.removeprefix("unix://")
-    if not path.startswith("/"):
-        raise ConfigError(f"docker_socket {address!r}: must be a Unix socket, such as unix:///var/run/docker.sock")
-    return path

@@ -12,7 +12,14 @@ from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from raftlog.transport.tls import RaftTls, RaftTlsFiles
-from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError, WatchedFiles, load_ca_certificates, load_pair
+from raftlog.transport.tls_files import (
+    RELOAD_PERIOD_S,
+    TlsFilesError,
+    WatchedFiles,
+    client_context,
+    load_ca_certificates,
+    load_pair,
+)
 
 
 def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
@@ -20,17 +27,6 @@ def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     load_pair(context, certificate, key)
-    return context
-
-
-def client_context(ca: Path | None) -> ssl.SSLContext:
-    """Create the TLS context for calling other nodes, trusting only `ca` if given. Raises TlsFilesError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    if ca is None:
-        context.load_default_certs()
-    else:
-        load_ca_certificates(context, ca)
     return context
 
 

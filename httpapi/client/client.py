@@ -406,10 +406,17 @@ class Client:
     # Tokens and the audit log
 
     async def create_token(
-        self, name: str, *, role: str, team: str | None = None, expires_at: str | None = None
+        self,
+        name: str,
+        *,
+        role: str,
+        team: str | None = None,
+        expires_at: str | None = None,
+        tags: Mapping[str, str] | None = None,
     ) -> Json:
         """Create an API token and return it. Only this response contains the secret text, as `token`."""
-        body = {"name": name, "role": role, "team": team, "expires_at": expires_at}
+        body: Json = {"name": name, "role": role, "team": team, "expires_at": expires_at}
+        body |= {"tags": dict(tags)} if tags else {}
         return await self._json("POST", "/v1/tokens", body=body)
 
     async def tokens(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:

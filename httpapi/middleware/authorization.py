@@ -16,7 +16,7 @@ from aiohttp.typedefs import Handler, Middleware
 from httpapi.web.proxy import client_address
 from httpapi.web.routing import RouteRole, endpoint_of
 from httpapi.wire.problem import Forbidden
-from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Role, Scheduler, Unauthorized, Unavailable
+from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Scheduler, TokenRole, Unauthorized, Unavailable
 
 SCHEME = "bearer"
 OPEN_DEFAULT = ("healthz", "readyz")
@@ -69,7 +69,7 @@ async def _authorize(request: web.Request, scheduler: Scheduler, access: Access)
     role, address = _route_role(request), client_address(request)
     if role == "public" or (role == "probe" and request.path.strip("/") in access.open_probes):
         return None
-    if not access.requires_tokens and await _is_anonymous(request, scheduler):
+    if role != "worker" and not access.requires_tokens and await _is_anonymous(request, scheduler):
         request[_RECHECK] = partial(_check_still_open, scheduler)
         return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=address)
     token = _bearer_token(request)
@@ -77,7 +77,7 @@ async def _authorize(request: web.Request, scheduler: Scheduler, access: Access)
         return _target_caller(scheduler, request.match_info["run_id"], token, address)
     request[_RECHECK] = partial(scheduler.tokens.authenticate, token)
     caller = replace(await scheduler.tokens.authenticate(token), address=address, credential=f"Bearer {token}")
-    minimum: Role = "operator" if role == "attempt" else "viewer" if role == "probe" else role
+    minimum: TokenRole = "operator" if role == "attempt" else "viewer" if role == "probe" else role
     if not caller.may(minimum):
         raise Forbidden(f"This operation needs the role {minimum}; the token {caller.name} has the role {caller.role}.")
     return caller

@@ -13,6 +13,7 @@ from httpapi.web.parsing import BODY_BYTES_MAX
 from httpapi.web.respond import WRITE_S
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.problem import SAFE_METHODS
+from node.base.worker_protocol import CONNECT_PATH
 from node.interface import CALLER, TENANT, UNAUTHENTICATED, NotFound, Overloaded, Scheduler, SharedLimit, Tenant
 
 REQUESTS_MAX = 2_048
@@ -70,6 +71,8 @@ def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middlewar
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.path in UNCOUNTED_PATHS:
             return await (slices.run(handler(request)) if request.path == "/metrics" else handler(request))
+        if request.path == CONNECT_PATH:  # A worker stays connected, so it counts only against the connection limit.
+            return await slices.run(handler(request))
         async with AsyncExitStack() as slots:
             try:
                 slots.enter_context(requests.hold())

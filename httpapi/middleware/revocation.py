@@ -25,7 +25,8 @@ async def until_revoked(request: web.Request, handler: Handler) -> web.StreamRes
     """Cancel the handler once its token is invalid: respond with 401, or drop a response that has already started."""
     caller = CALLER.get()
     # A large backup can outlast a token derived from the cluster secret, and such tokens cannot be revoked anyway.
-    if caller is None or (caller.caller_id == CLUSTER_KEY and request.path == BACKUP_PATH):
+    # The gateway checks each worker token once for all its connections.
+    if caller is None or caller.role == "worker" or (caller.caller_id == CLUSTER_KEY and request.path == BACKUP_PATH):
         return await handler(request)
     try:
         async with asyncio.timeout(None) as scope:

@@ -166,9 +166,13 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
     complete when the node's `claims` is 0. Restarting the node ends the drain.
     """
     peers = request.app[PEERS]
-    if body.node is None or body.node == peers.node or FORWARDED_HEADER in request.headers:
+    if body.node is None or body.node == peers.node:
         return json_response(render.node(await api.cluster.drain(undo=body.undo, deadline_s=body.deadline_s)))
-    address = api.cluster.node_addresses().get(body.node)
+    addresses, gateway = api.cluster.node_addresses(), api.cluster.worker_gateway(body.node)
+    if FORWARDED_HEADER in request.headers or (gateway is not None and gateway == addresses.get(peers.node)):
+        drained = await api.cluster.drain_worker(body.node, undo=body.undo, deadline_s=body.deadline_s)
+        return json_response(render.node(drained))
+    address = gateway or addresses.get(body.node)
     if address is None:
         raise NotFound(
             f"There is no live node {shorten(body.node)!r}. See `horae cluster status`. If the node holds runs and its "

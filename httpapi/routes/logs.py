@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from typing import Annotated
 
 from aiohttp import web
@@ -20,6 +22,7 @@ from httpapi.wire.sse import START, Position, parse_position
 from node.interface import (
     HoraeError,
     LogElsewhere,
+    LogOnMembers,
     LogStoreUnavailable,
     Malformed,
     NotFound,
@@ -79,7 +82,12 @@ async def show(
         return await _follow(api, request, run_id, attempt, _start_position(last_id, attempt))
     try:
         async with request.app[LOCAL_READS].wait_and_hold():
-            return _text_response(await api.logs.read(run_id, attempt=attempt))
+            return _text_response(
+                await api.logs.read(run_id, attempt=attempt, local=FORWARDED_HEADER in request.headers)
+            )
+    except LogOnMembers as found:
+        async with request.app[REMOTE_READS].wait_and_hold():
+            return await _read_longest(api, request.app[PEERS], found.members, run_id, attempt)
     except LogElsewhere as elsewhere:
         peers = request.app[PEERS]
         if FORWARDED_HEADER in request.headers or elsewhere.node == peers.node:
@@ -98,6 +106,33 @@ async def _follow(
     else:
         raise Malformed("A forwarded request to follow a log must specify the attempt.")
     return await request.app[STREAMS].serve(request, events)
+
+
+async def _read_longest(
+    api: Scheduler, peers: Peers, members: Sequence[str], run_id: str, attempt: int | None
+) -> web.Response:
+    """Read the log of a worker's attempt from every member, and return the longest copy."""
+
+    async def read(member: str) -> web.Response | HoraeError:
+        try:
+            if member == peers.node:
+                return _text_response(await api.logs.read(run_id, attempt=attempt, local=True))
+            return await _read_remote(api, peers, member, run_id, attempt)
+        except HoraeError as error:
+            return error
+
+    def rank(result: web.Response | HoraeError) -> tuple[int, bool, bool]:
+        """Rank output first. Without any, a member that cannot be asked may have it."""
+        if isinstance(result, HoraeError):
+            return 0, not isinstance(result, NotFound), False
+        if result.status != 200:
+            return 0, result.status != 404, False
+        return (result.content_length or 0) + int(result.headers.get(CUT_HEADER, 0)), False, True
+
+    best = max(await asyncio.gather(*map(read, members)), key=rank)
+    if isinstance(best, HoraeError):
+        raise best
+    return best
 
 
 async def _read_remote(api: Scheduler, peers: Peers, node: str, run_id: str, attempt: int | None) -> web.Response:

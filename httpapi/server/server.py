@@ -61,6 +61,9 @@ class ProblemHandler(web.RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         """Parse `data`. Close the connection if it exceeds HEAD_BYTES_MAX or PIPELINED_MAX."""
+        if self._payload_parser is not None:  # A WebSocket, which limits its own frames.
+            super().data_received(data)
+            return
         requests, body_bytes = self._request_count, _received_bytes(self._last_body)
         super().data_received(data)
         body_bytes = _received_bytes(self._last_body) - body_bytes

@@ -8,7 +8,7 @@ node is retried until the cluster records the attempt's outcome.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from httpapi.web.forwarding import Peers
 from httpapi.wire.problem import PeerUnreachable
@@ -17,6 +17,7 @@ from node.interface import (
     FINAL_STATES,
     HoraeError,
     LogElsewhere,
+    LogOnMembers,
     LogPiece,
     LogStoreUnavailable,
     NotFound,
@@ -141,11 +142,33 @@ class LogFollower:
         try:
             async for piece in self._scheduler.logs.follow(self._run_id, attempt=number, offset=offset):
                 yield piece
+        except LogOnMembers as found:
+            async for piece in self._pieces_of_members(found.members, number, offset, finished):
+                yield piece
         except LogElsewhere as elsewhere:
             if elsewhere.node == self._peers.node:
                 raise NotFound(str(elsewhere)) from None
             async for piece in self._remote_pieces(elsewhere.node, number, offset, finished):
                 yield piece
+
+    async def _pieces_of_members(
+        self, members: Sequence[str], number: int, offset: int, finished: bool
+    ) -> AsyncIterator[LogPiece]:
+        """Stream a worker's output from each member in turn, continuing where the previous one's copy ends."""
+        errors: list[HoraeError] = []
+        for member in members:
+            if member == self._peers.node:
+                pieces = self._scheduler.logs.follow(self._run_id, attempt=number, offset=offset, local=True)
+            else:
+                pieces = self._remote_pieces(member, number, offset, finished)
+            try:
+                async for piece in pieces:
+                    offset = piece.offset + len(piece.data)
+                    yield piece
+            except (PeerUnreachable, LogStoreUnavailable, NotFound) as error:
+                errors.append(error)
+        if len(errors) == len(members):
+            raise min(errors, key=lambda error: isinstance(error, NotFound))
 
     async def _remote_pieces(self, holder: str, number: int, offset: int, finished: bool) -> AsyncIterator[LogPiece]:
         """Stream from the node that has the log, falling back to the log store once the attempt has finished."""
@@ -192,7 +215,7 @@ def log_node_address(scheduler: Scheduler, node: str) -> str:
 async def local_events(scheduler: Scheduler, run_id: str, *, attempt: int, offset: int) -> AsyncIterator[Event]:
     """Yield this node's output of one attempt, for a forwarded request."""
     encoder = PieceEncoder(attempt, offset)
-    async for piece in scheduler.logs.follow(run_id, attempt=attempt, offset=offset):
+    async for piece in scheduler.logs.follow(run_id, attempt=attempt, offset=offset, local=True):
         for event in encoder.events(piece):
             yield event
     for event in encoder.flush():

@@ -31,9 +31,10 @@ from httpapi.web.scopes import Scope, caller_team
 from httpapi.wire.operations import Operation, Parameter
 from node.interface import ROLES, Role, Scheduler
 
-RouteRole = Role | Literal["public", "probe", "attempt"]
+RouteRole = Role | Literal["public", "probe", "attempt", "worker"]
 """The minimum role, or one of these. `public`: no token needed. `probe`: public if the node is configured so, otherwise
-viewer. `attempt`: the completion token of one of the run's attempts, otherwise operator."""
+viewer. `attempt`: the completion token of one of the run's attempts, otherwise operator. `worker` is outside the
+order of roles, and always needs a token."""
 
 SCHEDULER: web.AppKey[Scheduler] = web.AppKey("scheduler")
 
@@ -56,7 +57,7 @@ class Routes(list[web.RouteDef]):
         Unknown query parameters are rejected unless `ignore_query` is set. Other keywords are fields of `Operation`;
         a route without `responses` is left out of the OpenAPI document.
         """
-        if role not in (*ROLES, "public", "probe", "attempt") or not callable(scope):
+        if role not in (*ROLES, "public", "probe", "attempt", "worker") or not callable(scope):
             raise TypeError(f"{method} {path} needs a valid role and scope")
 
         def register(handler: Handler) -> Handler:

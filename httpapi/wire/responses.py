@@ -14,11 +14,11 @@ from node.interface import (
     JobSpec,
     JobState,
     OverlapPolicy,
-    Role,
     RunKind,
     RunState,
     TeamRequest,
     TokenRequest,
+    TokenRole,
     doc,
     field_doc,
 )
@@ -329,8 +329,9 @@ class TokenResponse(ResponseBody, frozen=True, kw_only=True):
 
     token_id: Annotated[str, doc("Token ID: the middle part of the token.")]
     name: Annotated[str, field_doc(TokenRequest, "name")]
-    role: Annotated[Role, field_doc(TokenRequest, "role")]
+    role: Annotated[TokenRole, field_doc(TokenRequest, "role")]
     team: Annotated[str | None, field_doc(TokenRequest, "team")]
+    tags: Annotated[dict[str, str], field_doc(TokenRequest, "tags")]
     created_at: CreatedAt
     expires_at: Annotated[Instant | None, field_doc(TokenRequest, "expires_at")]
 

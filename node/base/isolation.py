@@ -23,6 +23,7 @@ Component = Literal[
     "backup",
     "keys",
     "archive",
+    "gateway",
 ]
 
 RESTART_DELAY_S = 5.0

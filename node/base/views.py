@@ -21,6 +21,7 @@ from statemachine.model.records import (
     Secret,
     Session,
     Team,
+    Token,
 )
 from statemachine.model.workers import WorkerSession, WorkerTotals
 from statemachine.protocol.commands import RepairTable
@@ -241,32 +242,13 @@ class OutboxView(Protocol):
         ...
 
 
-class StateView(
-    TickerView,
-    BackfillView,
-    DeadlinesView,
-    CoordinatorView,
-    RepairView,
-    ClaimsView,
-    DefinitionView,
-    OutboxView,
-    RetentionView,
-    SecretsView,
-    KeysView,
-    Protocol,
-):
-    """A consistent view of the state at one applied index."""
+class WorkerView(ClaimsView, DefinitionView, Protocol):
+    """State read by the worker loop. A stateless worker implements it from its own claims."""
+
+    def sessions(self) -> Sequence[Session]: ...
 
     def scheduling(self) -> Scheduling:
         """Return the cluster-wide pause state."""
-        ...
-
-    def cluster_version(self) -> int:
-        """Return the cluster version. A node must check it before it proposes anything that is marked `since`."""
-        ...
-
-    def requires_tokens(self) -> bool:
-        """Return whether the cluster requires token authentication."""
         ...
 
     def missing_grant(self, job: Job) -> str | None:
@@ -277,15 +259,45 @@ class StateView(
         """Return the node's latest session, live or not."""
         ...
 
+    def owned_buckets(self, node: str) -> Mapping[int, int]:
+        """Return the epoch of each bucket that the node owns."""
+        ...
+
+
+class WorkerSource(Protocol):
+    def view(self) -> AbstractContextManager[WorkerView]: ...
+
+
+class StateView(
+    TickerView,
+    BackfillView,
+    DeadlinesView,
+    CoordinatorView,
+    RepairView,
+    WorkerView,
+    OutboxView,
+    RetentionView,
+    SecretsView,
+    KeysView,
+    Protocol,
+):
+    """A consistent view of the state at one applied index."""
+
+    def cluster_version(self) -> int:
+        """Return the cluster version. A node must check it before it proposes anything that is marked `since`."""
+        ...
+
+    def requires_tokens(self) -> bool:
+        """Return whether the cluster requires token authentication."""
+        ...
+
+    def token(self, token_id: str) -> Token | None: ...
+
     def counters(self) -> Counters: ...
 
     def digest_report(self) -> DigestReport: ...
 
     def replica_checks(self) -> Mapping[str, ReplicaCheck]: ...
-
-    def owned_buckets(self, node: str) -> Mapping[int, int]:
-        """Return the epoch of each bucket that the node owns."""
-        ...
 
 
 class StateSource(Protocol):

@@ -38,6 +38,7 @@ from node.interface.errors import (
     Invalid,
     LogElsewhere,
     LogLost,
+    LogOnMembers,
     LogStoreUnavailable,
     Malformed,
     NotFound,
@@ -134,6 +135,7 @@ from statemachine.model.records import (
     SkipReason,
     Team,
     Token,
+    TokenRole,
 )
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, Target, TargetType
 from statemachine.model.workers import WorkerSession

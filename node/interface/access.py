@@ -9,7 +9,7 @@ from typing import Annotated, Literal, get_args
 import msgspec
 
 from statemachine.model.fields import doc
-from statemachine.model.records import ROLES, AuditEntry, Role, Token
+from statemachine.model.records import ROLES, AuditEntry, Token, TokenRole
 from statemachine.protocol.commands import AuditedCommand
 
 CLUSTER_KEY = "cluster-key"
@@ -22,7 +22,7 @@ class Caller:
 
     caller_id: str
     name: str
-    role: Role
+    role: TokenRole
     team: str | None = None
     address: str = ""
     """The client's IP address, or the forwarding node's."""
@@ -31,8 +31,10 @@ class Caller:
     fence_token: int | None = None
     """For a completion token, the one attempt that the caller may report on."""
 
-    def may(self, role: Role) -> bool:
-        """Return whether the caller has at least this role."""
+    def may(self, role: TokenRole) -> bool:
+        """Return whether the caller has at least this role. The role `worker` is outside that order."""
+        if role == "worker" or self.role == "worker":
+            return role == self.role
         return ROLES.index(self.role) >= ROLES.index(role)
 
 
@@ -45,15 +47,20 @@ class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     name: Annotated[str, doc("Unique name that identifies the token's holder.")]
     role: Annotated[
-        Role,
+        TokenRole,
         doc(
             "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, "
             "redrives and backfills. `editor` changes jobs, calendars and secrets. "
-            "`admin` manages teams, tokens and the cluster."
+            "`admin` manages teams, tokens and the cluster. "
+            "`worker` is separate: it only lets `horae worker` join."
         ),
     ]
     team: Annotated[str | None, doc("The only team that the token can access, or null for cluster-wide access.")] = None
     expires_at: Annotated[str | None, doc("Token expiry time, or null if it never expires.")] = None
+    tags: Annotated[
+        dict[str, str],
+        doc("For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."),
+    ] = {}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -75,6 +75,14 @@ class LogElsewhere(NotFound):
         self.node = node
 
 
+class LogOnMembers(NotFound):
+    """A worker ran the attempt. Each member that it was connected to has the log, or the start of it."""
+
+    def __init__(self, detail: str, *, members: Sequence[str]) -> None:
+        super().__init__(detail)
+        self.members = members
+
+
 class LogLost(NotFound):
     """The log no longer exists on the node that ran the attempt."""
 

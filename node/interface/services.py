@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, Unpack
 
+from node.base.worker_protocol import Channel
 from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated, TokenRequest
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
@@ -173,13 +174,18 @@ class LogService(Protocol):
     """The run logs on this node or, with `archived`, in the log store.
 
     Both methods raise LogElsewhere if another node has the log, NotFound for an unknown attempt or an expired log,
-    and LogStoreUnavailable if the log store is needed and fails.
+    and LogStoreUnavailable if the log store is needed and fails. For a worker's attempt they raise LogOnMembers,
+    unless this node has the whole log or `local` asks for whatever it has.
     """
 
-    async def read(self, run_id: str, *, attempt: int | None = None, archived: bool = False) -> RunLog:
+    async def read(
+        self, run_id: str, *, attempt: int | None = None, archived: bool = False, local: bool = False
+    ) -> RunLog:
         """Return an attempt's output. The default is the running attempt, or else the latest."""
 
-    def follow(self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False) -> AsyncIterator[LogPiece]:
+    def follow(
+        self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False, local: bool = False
+    ) -> AsyncIterator[LogPiece]:
         """Yield an attempt's output from byte `offset` until it ends. Errors are raised before the first piece."""
 
 
@@ -303,6 +309,13 @@ class AuditService(Protocol):
         """List entries, newest first. A short or empty page can still have a next cursor."""
 
 
+class WorkerService(Protocol):
+    """The gateway for stateless workers."""
+
+    async def serve(self, channel: Channel, token_id: str) -> None:
+        """Serve a worker that has authenticated with this token, until it disconnects. Closes the channel."""
+
+
 class ClusterService(Protocol):
     """Cluster status and administration, and this node's health."""
 
@@ -321,6 +334,12 @@ class ClusterService(Protocol):
         After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
         Raise Conflict if no other node can take the buckets. A restart ends the drain.
         """
+
+    async def drain_worker(self, node: str, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
+        """Like `drain`, for a worker that is connected to this node. Raise Unavailable if it is not."""
+
+    def worker_gateway(self, node: str) -> str | None:
+        """Return the API address of the member that a worker is connected to, or None if it is not a live worker."""
 
     async def purge(self, node: str) -> int:
         """Revoke the claims of a node whose machine is off, without waiting for their leases. Return their number.
@@ -400,5 +419,6 @@ class Scheduler:
     secrets: SecretService
     tokens: TokenService
     audit: AuditService
+    workers: WorkerService
     cluster: ClusterService
     archive: ArchiveService

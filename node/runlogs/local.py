@@ -117,11 +117,15 @@ class LogFolder:
             return self._segments.read(run_id[:FOLDER_DIGITS], _name(run_id, attempt))
         return None
 
+    def remove_file(self, run_id: str, attempt: int) -> None:
+        """Delete a log if it has its own file, ignoring disk errors."""
+        with contextlib.suppress(OSError):
+            self._remove_file(self._file(run_id, attempt))
+
     def remove(self, run_id: str, attempts: int) -> None:
         """Delete the logs of a run's attempts 1 to `attempts`, ignoring disk errors."""
         for attempt in range(1, attempts + 1):
-            with contextlib.suppress(OSError):
-                self._remove_file(self._file(run_id, attempt))
+            self.remove_file(run_id, attempt)
         folder = run_id[:FOLDER_DIGITS]
         with contextlib.suppress(OSError):
             names = [_name(run_id, attempt) for attempt in range(1, attempts + 1)]

@@ -20,6 +20,9 @@ from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
 from node.runlogs.remote import LogStore, StoreError
 from node.runlogs.truncated import CorruptLog, TruncatedLog
 
+DISCARD_WAIT_S = 1.0
+"""Time allowed for a log to be stored before it is deleted again."""
+
 logger = logging.getLogger(__name__)
 
 
@@ -62,8 +65,8 @@ class RunLogs:
         self._live[run_id, attempt] = live
         return live
 
-    def close(self, live: LiveLog) -> int | None:
-        """Finish a live log and store it in the background.
+    def close(self, live: LiveLog, *, upload: bool = True) -> int | None:
+        """Finish a live log and store it in the background. Without `upload`, it is not copied to the log store.
 
         Returns the retained size in bytes, or None if the log is empty. Disk errors are logged and not
         raised, so that a full disk cannot lose the run's result.
@@ -74,8 +77,8 @@ class RunLogs:
             return None
         if self._is_stopped:
             self._save(live)
-        elif not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
-            self._do_in_background(self._write_file(live))
+        elif not upload or not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
+            self._do_in_background(self._write_file(live, upload))
         elif not self._batcher.add(live):
             self._discard_live(live)
             self._on_lost([live.run_id], "the write queue is full")
@@ -83,13 +86,21 @@ class RunLogs:
             self._do_in_background(self._batcher.write_all())
         return live.retained_bytes
 
+    async def discard_unfinished(self, run_id: str, attempt: int) -> None:
+        """Delete a log that was closed without `upload`, because it is about to be written again from the start."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(DISCARD_WAIT_S):
+                while (run_id, attempt) in self._live:  # noqa: ASYNC110  (too rare to need an event per log)
+                    await asyncio.sleep(DISCARD_WAIT_S / 50)
+        await asyncio.to_thread(self._folder.remove_file, run_id, attempt)
+
     def _save(self, live: LiveLog) -> None:
         try:
             live.save()
         except OSError as error:
             self._on_lost([live.run_id], error)
 
-    async def _write_file(self, live: LiveLog) -> None:
+    async def _write_file(self, live: LiveLog, upload: bool) -> None:
         try:
             log = await live.contents()
             await asyncio.to_thread(self._folder.write, live.run_id, live.attempt, log, live.team)
@@ -97,7 +108,7 @@ class RunLogs:
             self._on_lost([live.run_id], error)
         else:
             live.files.remove()
-            self._on_stored(live.run_id, live.attempt)
+            self._on_stored(live.run_id, live.attempt, upload)
         self._discard_live(live)
 
     async def _write_small(self, batch: Sequence[LiveLog]) -> None:
@@ -125,12 +136,17 @@ class RunLogs:
         if self._live.get((live.run_id, live.attempt)) is live:
             del self._live[live.run_id, live.attempt]
 
-    def _on_stored(self, run_id: str, attempt: int) -> None:
-        if self._archive is not None:
+    def _on_stored(self, run_id: str, attempt: int, upload: bool = True) -> None:
+        if upload and self._archive is not None:
             self._archive.add(run_id, attempt)
         self._maybe_evict()
 
     # --- reading
+
+    def is_live(self, run_id: str, attempt: int) -> bool:
+        """Return whether the log is still being written."""
+        live = self._live.get((run_id, attempt))
+        return live is not None and not live.ended
 
     async def read(self, run_id: str, attempt: int) -> TruncatedLog | None:
         """Return an attempt's log so far, or None if it is empty, deleted or on another node.

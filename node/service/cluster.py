@@ -65,6 +65,7 @@ class Cluster(BaseService):
         skews: ClockSkews,
         archive: Archive,
         set_draining: Callable[[bool, float | None], None],
+        drain_worker: Callable[[str, bool, float | None], bool],
         not_ready: Callable[[], str | None],
         metrics_text: Callable[[], tuple[bytes, str]],
     ) -> None:
@@ -74,6 +75,7 @@ class Cluster(BaseService):
         self._skews = skews
         self._archive = archive
         self._set_draining = set_draining
+        self._drain_worker = drain_worker
         self._backups = Backups(clock=deps.clock)
         self.ready = not_ready
         self.metrics_text = metrics_text
@@ -173,6 +175,23 @@ class Cluster(BaseService):
                 REBALANCE_TIMEOUT_S, lambda view: all(owner.node != self._node for owner in view.buckets())
             )
         return next(member for member in (await self.status()).nodes if member.node == self._node)
+
+    async def drain_worker(self, node: str, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
+        await self._proposer.audit("undrain" if undo else "drain", node)
+        if not self._drain_worker(node, not undo, deadline_s):
+            raise Unavailable(f"Worker {node} is not connected to node {self._node}; it may be moving. Retry shortly.")
+        if not await self._wait(ANNOUNCE_TIMEOUT_S, lambda view: _is_draining(view.session(node)) != undo):
+            raise OutcomeUnknown("The change was not recorded in time and may still apply. Check the cluster status.")
+        with await self._reads.open() as (view, _):
+            views = self._describe_nodes(
+                {node: view.session(node) or _placeholder_session(node, "")}, self._log.status, view, is_current=True
+            )
+        return views[0]
+
+    def worker_gateway(self, node: str) -> str | None:
+        with self._reads.open_at(0) as (view, _):
+            session = view.session(node)
+        return session.http if isinstance(session, WorkerSession) and session.live else None
 
     async def purge(self, node: str) -> int:
         session = await self._session_of(node)
@@ -284,6 +303,11 @@ class Cluster(BaseService):
         }
         for node in set(status.members) - set(sessions):
             sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))
+        return self._describe_nodes(sessions, status, view, is_current=is_current)
+
+    def _describe_nodes(
+        self, sessions: Mapping[str, Session], status: LogStatus, view: ReadView, *, is_current: bool
+    ) -> list[NodeView]:
         buckets = Counter(owner.node for owner in view.buckets())
         checks = view.replica_checks()
         skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live and is_current])

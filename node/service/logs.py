@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from node.interface import (
     LogElsewhere,
     LogLost,
+    LogOnMembers,
     LogPiece,
     LogStoreUnavailable,
     NotFound,
@@ -22,6 +23,7 @@ from statemachine.model.records import (
     Run,
     RunState,
 )
+from statemachine.model.workers import WorkerSession
 
 
 class Logs(BaseService):
@@ -31,25 +33,27 @@ class Logs(BaseService):
         super().__init__(deps)
         self._logs = logs
 
-    async def read(self, run_id: str, *, attempt: int | None = None, archived: bool = False) -> RunLog:
+    async def read(
+        self, run_id: str, *, attempt: int | None = None, archived: bool = False, local: bool = False
+    ) -> RunLog:
         run = await self._run(run_id)
         latest = run.attempts[-1].attempt if run.attempts and run.state is not RunState.RUNNING else run.attempt
         attempt = attempt or latest
-        log = await self._stored_log(run, attempt, archived=archived)
+        log = await self._stored_log(run, attempt, archived=archived, local=local)
         if log is None:
             return RunLog(attempt=attempt, output=b"")
         return RunLog(attempt=attempt, output=log.text(), cut_bytes=log.cut_bytes)
 
     async def follow(
-        self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False
+        self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False, local: bool = False
     ) -> AsyncIterator[LogPiece]:
         run = await self._run(run_id)
         is_live = False
-        if not archived:
+        if not archived and (self._logs.is_live(run_id, attempt) or not self._ran_on_worker(run, attempt)):
             async for piece in self._logs.follow(run_id, attempt, offset):
                 is_live = True
                 yield piece
-        log = None if is_live else await self._stored_log(run, attempt, archived=archived)
+        log = None if is_live else await self._stored_log(run, attempt, archived=archived, local=local)
         for piece in iter_pieces(log, offset) if log is not None else ():
             yield piece
 
@@ -60,17 +64,22 @@ class Logs(BaseService):
         except Unavailable:
             return (await read_run(self._reads, run_id, "local"))[0]
 
-    async def _stored_log(self, run: Run, attempt: int, *, archived: bool) -> TruncatedLog | None:
+    async def _stored_log(self, run: Run, attempt: int, *, archived: bool, local: bool) -> TruncatedLog | None:
         """Return the log from the local disk or else the log store, or None if there was no output.
 
         Raise LogElsewhere if another node has it, NotFound or LogLost if it is missing, and LogStoreUnavailable.
         """
+        ended = next((item for item in run.attempts if item.attempt == attempt), None)
         if not archived:
             log = await self._logs.read(run.run_id, attempt)
+            if self._ran_on_worker(run, attempt):
+                log = self._checked_worker_log(
+                    log, run.run_id, attempt, None if ended is None else ended.log_bytes, local=local
+                )
+            elif log is None:
+                self._check_is_local(run, attempt)
             if log is not None:
                 return log
-            self._check_is_local(run, attempt)
-        ended = next((item for item in run.attempts if item.attempt == attempt), None)
         try:
             log = await self._logs.read_archived(run.run_id, attempt)
         except LogStoreUnavailable:
@@ -95,11 +104,34 @@ class Logs(BaseService):
             )
         return None
 
+    def _ran_on_worker(self, run: Run, attempt: int) -> bool:
+        node = _log_node(run, attempt)
+        if node is None or node == self._deps.identity.node:
+            return False
+        with self._reads.open_at(0) as (view, _):
+            session = view.session(node)
+        return session is None or isinstance(session, WorkerSession)  # Only workers are ever forgotten.
+
+    def _checked_worker_log(
+        self, log: TruncatedLog | None, run_id: str, attempt: int, size: int | None, *, local: bool
+    ) -> TruncatedLog | None:
+        """Return `log` unless it is known to be only the start of one of `size` bytes. Raise LogOnMembers."""
+        if log is not None and (size == len(log.head) + len(log.tail) or self._logs.is_live(run_id, attempt)):
+            return log
+        if not local and size != 0:
+            detail = f"The log of attempt {attempt} of run {run_id} is on the members that its worker was connected to."
+            raise LogOnMembers(detail, members=self._deps.log.status.members)
+        return log if size is None else None
+
     def _check_is_local(self, run: Run, attempt: int) -> None:
         """Raise unless this node ran the attempt or received its output in a completion."""
-        finished_on = next((item.log_node or item.node for item in run.attempts if item.attempt == attempt), None)
-        node = finished_on or (run.node if attempt == run.attempt else None)
+        node = _log_node(run, attempt)
         if node is None:
             raise NotFound(f"Run {run.run_id} has no attempt {attempt}.")
         if node != self._deps.identity.node:
             raise LogElsewhere(f"The log of attempt {attempt} of run {run.run_id} is on node {node}.", node=node)
+
+
+def _log_node(run: Run, attempt: int) -> str | None:
+    finished_on = next((item.log_node or item.node for item in run.attempts if item.attempt == attempt), None)
+    return finished_on or (run.node if attempt == run.attempt else None)

@@ -15,7 +15,7 @@ from node.base.access_keys import (
     token_matches,
     verify_completion_token,
 )
-from node.base.names import identifier_error, name_error
+from node.base.names import identifier_error, label_error, name_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
 from node.interface import (
@@ -34,7 +34,7 @@ from node.interface import (
 from node.interface.access import TokenCreated
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok
-from statemachine.model.limits import TIME_MS_MAX, TOKENS_MAX
+from statemachine.model.limits import RUN_ON_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
     Token,
 )
@@ -56,6 +56,7 @@ class Tokens(BaseService):
             name=request.name,
             role=request.role,
             team=request.team,
+            tags=request.tags,
             digest=token_digest(text),
             created_ms=now_ms,
             expires_ms=_validated_expiry_ms(request, now_ms),
@@ -102,8 +103,6 @@ class Tokens(BaseService):
             raise Unauthorized("The token is invalid or has been revoked.")
         if token.expires_ms is not None and token.expires_ms <= now_ms:
             raise Unauthorized(f"The token {token.name} has expired.")
-        if token.role == "worker":
-            raise Unauthorized(f"The token {token.name} is a worker token, which has no access to the API.")
         return Caller(caller_id=token.token_id, name=token.name, role=token.role, team=token.team)
 
     def verify_completion_token(self, run_id: str, text: str) -> int | None:
@@ -136,6 +135,12 @@ def _validated_expiry_ms(request: TokenRequest, now_ms: int) -> int | None:
         "name": name_error(request.name, TOKEN_NAME_LENGTH_MAX),
         "team": None if request.team is None else identifier_error(request.team, TEAM_LENGTH_MAX),
     }
+    if request.tags and request.role != "worker":
+        messages["tags"] = "applies only to the role worker"
+    elif len(request.tags) > RUN_ON_MAX:
+        messages["tags"] = f"has more than {RUN_ON_MAX} tags"
+    else:
+        messages["tags"] = next(filter(None, (label_error(*tag) for tag in request.tags.items())), None)
     expires_ms = None
     if request.expires_at is not None:
         try:

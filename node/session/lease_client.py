@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Coroutine
-from typing import Any
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Collection
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
@@ -24,7 +24,76 @@ logger = logging.getLogger(__name__)
 Notify = Callable[[SessionEvent], None]
 
 
-class SessionClient:
+class BaseSessionClient(ABC):
+    """The part of a session client that members and stateless workers share."""
+
+    def __init__(self, config: NodeConfig, clock: Clock) -> None:
+        self._config = config
+        self._clock = clock
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._draining = asyncio.Event()
+
+    @abstractmethod
+    async def _open(self, action: Open, notify: Notify) -> None: ...
+
+    @abstractmethod
+    async def _request_renewal(self, action: Renew) -> AnyReply: ...
+
+    @abstractmethod
+    async def _propose(self, command: Command) -> AnyReply: ...
+
+    def call(self, action: Open | Renew, notify: Notify) -> None:
+        """Start the action in the background and pass its result to the callback."""
+        call = self._open(action, notify) if isinstance(action, Open) else self._renew(action, notify)
+        task = asyncio.get_running_loop().create_task(call)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _renew(self, action: Renew, notify: Notify) -> None:
+        try:
+            reply = await self._request_renewal(action)
+        except LogError as error:
+            logger.warning("failed to renew the session (renewal %d): %s", action.renewal, error)
+            notify(RenewFailed(incarnation=action.incarnation, renewal=action.renewal))
+        else:
+            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=reply.code))
+            if action.draining:
+                self._draining.set()
+
+    async def wait_draining(self, *, timeout_s: float) -> bool:
+        """Wait for a draining renewal to be acknowledged. Return False on timeout."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._draining.wait()
+        except TimeoutError:
+            return False
+        return True
+
+    async def leave(self, incarnation: int, renewal: int, *, timeout_s: float) -> None:
+        """End this node's session and requeue its claims. On failure, the leader does so after the TTL."""
+        command = ExpireSession(
+            now_ms=self._clock.wall_ms(), node=self._config.node, incarnation=incarnation, renewal=renewal
+        )
+        try:
+            async with asyncio.timeout(timeout_s):
+                reply = await self._propose(command)
+                while isinstance(reply, SessionReply) and reply.remaining:
+                    reply = await self._propose(command)
+        except (LogError, TimeoutError) as error:
+            logger.warning("failed to end the session: %s", str(error) or "timed out")
+
+    def stop(self) -> None:
+        """Abandon the actions in progress."""
+        for task in self._tasks:
+            task.cancel()
+
+
+def offered_kind_slots(config: NodeConfig, kinds: Collection[str]) -> dict[str, int]:
+    """Offer no slots for unsupported target types, so that such runs wait for another node."""
+    return dict(config.kind_slots) | {kind: 0 for kind in TARGET_TYPES if kind not in kinds}
+
+
+class SessionClient(BaseSessionClient):
     """Client that executes the session keeper's actions.
 
     `version`, `tzdata` and the number of `running` attempts are published to the cluster. `kinds` are the target types
@@ -48,31 +117,17 @@ class SessionClient:
         down: Callable[[], Collection[str]],
         flush_reports: Callable[[], Awaitable[object]],
     ) -> None:
-        self._config = config
+        super().__init__(config, clock)
         self._log = log
         self._source = source
-        self._clock = clock
         self._skews = skews
         self._version = version
         self._tzdata = tzdata
         self._running = running
         self._down = down
         self._flush_reports = flush_reports
-        # Offer no slots for unsupported target types, so that such runs wait for another node.
-        self._kind_slots = dict(config.kind_slots) | {kind: 0 for kind in TARGET_TYPES if kind not in kinds}
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._draining = asyncio.Event()
+        self._kind_slots = offered_kind_slots(config, kinds)
         self._tokens_logged = False
-
-    def call(self, action: Open | Renew, notify: Notify) -> None:
-        """Start the action in the background and pass its result to the callback."""
-        call = self._open(action, notify) if isinstance(action, Open) else self._renew(action, notify)
-        self._spawn(call)
-
-    def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(call)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     async def _open(self, action: Open, notify: Notify) -> None:
         try:
@@ -122,7 +177,7 @@ class SessionClient:
     def _down_now(self) -> tuple[str, ...]:
         return tuple(sorted(self._down()))
 
-    async def _renew(self, action: Renew, notify: Notify) -> None:
+    async def _request_renewal(self, action: Renew) -> AnyReply:
         with self._source.view() as view:
             applied_index = view.applied_index()
             commands_failed, digest = view.counters().commands_failed, view.digest_report()
@@ -142,38 +197,9 @@ class SessionClient:
             down=self._down_now(),
             keys=self._config.keys.report(),
         )
-        try:
-            reply = await self._propose(command)
-        except LogError as error:
-            logger.warning("failed to renew the session (renewal %d): %s", action.renewal, error)
-            notify(RenewFailed(incarnation=action.incarnation, renewal=action.renewal))
-        else:
-            self._observe_cluster_clock()
-            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=reply.code))
-            if action.draining:
-                self._draining.set()
-
-    async def wait_draining(self, *, timeout_s: float) -> bool:
-        """Wait for a draining renewal to be acknowledged. Return False on timeout."""
-        try:
-            async with asyncio.timeout(timeout_s):
-                await self._draining.wait()
-        except TimeoutError:
-            return False
-        return True
-
-    async def leave(self, incarnation: int, renewal: int, *, timeout_s: float) -> None:
-        """End this node's session and requeue its claims. On failure, the leader does so after the TTL."""
-        command = ExpireSession(
-            now_ms=self._clock.wall_ms(), node=self._config.node, incarnation=incarnation, renewal=renewal
-        )
-        try:
-            async with asyncio.timeout(timeout_s):
-                reply = await self._propose(command)
-                while isinstance(reply, SessionReply) and reply.remaining:
-                    reply = await self._propose(command)
-        except (LogError, TimeoutError) as error:
-            logger.warning("failed to end the session: %s", str(error) or "timed out")
+        reply = await self._propose(command)
+        self._observe_cluster_clock()
+        return reply
 
     async def _propose(self, command: Command) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s

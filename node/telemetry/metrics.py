@@ -64,33 +64,19 @@ class StateGauges:
     secrets_without_key: int = 0
 
 
-class Metrics:
-    """One node's metrics registry. The callbacks run at each scrape; `state_gauges` returns None until it has data."""
+class AttemptMetrics:
+    """The metrics registry of a process that runs attempts. The callbacks run at each scrape."""
 
     def __init__(
         self,
         *,
-        state_gauges: Callable[[], StateGauges | None],
-        log_status: Callable[[], LogStatus],
         running: Callable[[], Mapping[str, int]],
         waiting: Callable[[], int],
         executors_up: Callable[[], Mapping[str, bool]],
-        skew_s: Callable[[Collection[str]], float | None],
-        loop_lag_s: Callable[[], float],
-        stale_s: Callable[[], float],
-        run_log_stats: Callable[[], RunLogStats],
-        archive_status: Callable[[], ArchiveStatus] = ArchiveStatus,
     ) -> None:
-        self._state_gauges = state_gauges
-        self._log_status = log_status
         self._running = running
         self._waiting = waiting
         self._executors_up = executors_up
-        self._skew_s = skew_s
-        self._stale_s = stale_s
-        self._loop_lag_s = loop_lag_s
-        self._run_log_stats = run_log_stats
-        self._archive_status = archive_status
         self._registry = CollectorRegistry()
         self._delays = Histogram(
             "horae_run_start_delay_seconds",
@@ -124,6 +110,36 @@ class Metrics:
         yield GaugeMetricFamily("horae_claims_waiting", text, value=self._waiting())
         up = {kind: float(is_up) for kind, is_up in self._executors_up().items()}
         yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the target type.", "kind", up)
+
+
+class Metrics(AttemptMetrics):
+    """A member's metrics. `state_gauges` returns None until it has data."""
+
+    def __init__(
+        self,
+        *,
+        state_gauges: Callable[[], StateGauges | None],
+        log_status: Callable[[], LogStatus],
+        running: Callable[[], Mapping[str, int]],
+        waiting: Callable[[], int],
+        executors_up: Callable[[], Mapping[str, bool]],
+        skew_s: Callable[[Collection[str]], float | None],
+        loop_lag_s: Callable[[], float],
+        stale_s: Callable[[], float],
+        run_log_stats: Callable[[], RunLogStats],
+        archive_status: Callable[[], ArchiveStatus] = ArchiveStatus,
+    ) -> None:
+        super().__init__(running=running, waiting=waiting, executors_up=executors_up)
+        self._state_gauges = state_gauges
+        self._log_status = log_status
+        self._skew_s = skew_s
+        self._stale_s = stale_s
+        self._loop_lag_s = loop_lag_s
+        self._run_log_stats = run_log_stats
+        self._archive_status = archive_status
+
+    def collect(self) -> Iterable[Metric]:
+        yield from super().collect()
         text = "Maximum event loop lag on this node over the last 15 to 30 seconds."
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
         text = "Maximum age of the replicated state from which this node reports. +Inf until it first reaches a quorum."

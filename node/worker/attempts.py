@@ -20,11 +20,18 @@ from functools import partial
 from typing import Any, Protocol
 
 from executor import describe_missing
-from executor.base.interface import Assignment, DurableExecutor, Executor, InstantExecutor, Outcome, OutcomeKind
+from executor.base.interface import (
+    Assignment,
+    DurableExecutor,
+    Executor,
+    InstantExecutor,
+    Outcome,
+    OutcomeKind,
+    OutputSink,
+)
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
 from node.base.clock import Clock
-from node.runlogs.live_log import LiveLog
 from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.outcomes import INTERNAL_ERROR
@@ -64,11 +71,11 @@ class AttemptSink(Protocol):
         """Report the start of an attempt that is still running after `start_report_after_s`."""
         ...
 
-    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
+    def open_log(self, attempt: ClaimedAttempt) -> OutputSink:
         """Open the run log that receives an attempt's output."""
         ...
 
-    def close_log(self, log: LiveLog) -> int | None:
+    def close_log(self, log: OutputSink) -> int | None:
         """Close a run log and return the number of bytes kept."""
         ...
 
@@ -90,7 +97,7 @@ class Running:
     attempt: ClaimedAttempt
     task: asyncio.Task[Outcome]
     started_ms: int
-    log: LiveLog
+    log: OutputSink
     span: AttemptSpan | None
 
 
@@ -346,7 +353,7 @@ class Attempts:
         self,
         attempt: ClaimedAttempt,
         outcome: Coroutine[Any, Any, Outcome],
-        log: LiveLog,
+        log: OutputSink,
         started_ms: int,
         span: AttemptSpan | None,
     ) -> None:
@@ -389,7 +396,7 @@ class Attempts:
             self._sink.lost(attempt.claim, cause)
 
     async def _outcome(
-        self, attempt: ClaimedAttempt, denial: str | None, started_ms: int, output: LiveLog, traceparent: str | None
+        self, attempt: ClaimedAttempt, denial: str | None, started_ms: int, output: OutputSink, traceparent: str | None
     ) -> Outcome:
         if denial is not None:
             return Outcome(kind=OutcomeKind.FAILED, detail=denial)
@@ -399,7 +406,7 @@ class Attempts:
             return await self._run_with_secrets(attempt, assignment, output)
         return await self._executors[attempt.kind].run(assignment, output)
 
-    async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: LiveLog) -> Outcome:
+    async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
             resolved = self._secrets.resolve(attempt.team, attempt.definition.target)
         except (SecretMissing, ValueError) as error:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import ClaimsView, StateSource
+from node.base.views import ClaimsView, WorkerSource
 from node.base.wakeup import Wakeup
 from node.worker.timers import ClaimKey, Reconciled, ReleaseTimers
 from statemachine.dispatch.dispatcher import claim_event
@@ -29,7 +29,7 @@ class Reconciliation:
         self,
         *,
         config: NodeConfig,
-        source: StateSource,
+        source: WorkerSource,
         clock: Clock,
         timers: ReleaseTimers,
         notify: Callable[[Reconciled], None],

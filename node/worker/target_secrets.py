@@ -6,7 +6,7 @@ applied after every write that was acknowledged before it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
@@ -62,6 +62,18 @@ class SecretResolver(Protocol):
         ...
 
 
+def resolve_target(target: Mapping[str, Any], value_of: Callable[[str], str]) -> ResolvedTarget:
+    """Substitute secrets into a target. Raises what `value_of` raises, or ValueError if the result is invalid."""
+    values: dict[str, str] = {}
+
+    def cached(name: str) -> str:
+        if name not in values:
+            values[name] = value_of(name)
+        return values[name]
+
+    return ResolvedTarget(target=expand(target, cached), values=tuple(values.values()))
+
+
 class TargetSecrets:
     """Resolver of secret references."""
 
@@ -73,29 +85,31 @@ class TargetSecrets:
         """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
         if not needs_expansion(target):
             return ResolvedTarget(target=target)
-        values: dict[str, str] = {}
         with self._source.view() as view:
+            return resolve_target(target, lambda name: self._decrypt(view.secret(team, name), team, name))
 
-            def value_of(name: str) -> str:
-                if name not in values:
-                    values[name] = self._decrypt(view.secret(team, name), team, name)
-                return values[name]
+    def referenced(
+        self, view: SecretsView, team: str, target: Mapping[str, Any]
+    ) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the values of the secrets that a target refers to, and the errors of the others, both by name."""
+        values: dict[str, str] = {}
+        errors: dict[str, str] = {}
 
-            expanded = expand(target, value_of)
-        return ResolvedTarget(target=expanded, values=tuple(values.values()))
+        def value_of(name: str) -> str:
+            try:
+                values[name] = self._decrypt(view.secret(team, name), team, name)
+            except SecretMissing as error:
+                errors[name] = str(error)
+            return values.get(name, "")
+
+        with suppress(ValueError):  # too large to fill, so it is never sent
+            expand(target, value_of)
+        return values, errors
 
     def values(self, team: str, target: Mapping[str, Any]) -> tuple[str, ...]:
         """Return the current values of the secrets that the target refers to, without those that are missing."""
-        values: dict[str, str] = {}
-        with self._source.view() as view, suppress(ValueError):  # too large to fill, so it was never sent
-
-            def value_of(name: str) -> str:
-                with suppress(SecretMissing):
-                    values[name] = self._decrypt(view.secret(team, name), team, name)
-                return values.get(name, "")
-
-            expand(target, value_of)
-        return tuple(values.values())
+        with self._source.view() as view:
+            return tuple(self.referenced(view, team, target)[0].values())
 
     def _decrypt(self, secret: Secret | None, team: str, name: str) -> str:
         if secret is None:

@@ -12,19 +12,17 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Any, Protocol, TypeVar
 
-from executor.base.interface import Executor, Outcome, OutcomeKind
+from executor.base.interface import Executor, Outcome, OutcomeKind, OutputSink
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.views import StateSource
+from node.base.views import WorkerSource
 from node.base.wakeup import Wakeup
-from node.runlogs.live_log import LiveLog
-from node.runlogs.store import RunLogs
 from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, SetDraining, Shutdown
-from node.session.lease_client import SessionClient
-from node.telemetry.metrics import Metrics
+from node.session.lease_client import BaseSessionClient
+from node.telemetry.metrics import AttemptMetrics
 from node.worker.assignment import DEFINITIONS_KEPT_MAX, AttemptBuilder, Callbacks, ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.leases import AttemptLeases
@@ -46,7 +44,7 @@ from node.worker.timers import (
     TimerEvent,
 )
 from node.worker.tracing import AttemptTracer
-from raftlog.base.interface import Log
+from raftlog.base.interface import Proposer
 from statemachine.model.records import Job, Session, SkipReason
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
@@ -77,6 +75,16 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
+class AttemptLogs(Protocol):
+    """The destination of attempts' output: a member's RunLogs, or the link of a stateless worker."""
+
+    def open(self, run_id: str, attempt: int, team: str) -> OutputSink: ...
+
+    def close(self, log: Any, /) -> int | None:
+        """Finish a log that `open` returned. Return its retained size in bytes, or None if it is empty."""
+        ...
+
+
 class Worker:
     """The execution side of a node. `run` continues until cancelled; call `drain` first for a graceful shutdown."""
 
@@ -84,14 +92,14 @@ class Worker:
         self,
         *,
         config: NodeConfig,
-        log: Log,
-        source: StateSource,
+        log: Proposer,
+        source: WorkerSource,
         executors: Mapping[str, Executor],
-        logs: RunLogs,
+        logs: AttemptLogs,
         clock: Clock,
         random: Callable[[], float],
-        metrics: Metrics,
-        session_client: SessionClient,
+        metrics: AttemptMetrics,
+        session_client: BaseSessionClient,
         secrets: SecretResolver,
         callbacks: Callbacks,
         tracer: AttemptTracer | None = None,
@@ -366,7 +374,9 @@ class Worker:
             self._reporter.report(command, self._on_response, claim.team)
 
     def _sleep_s(self, now_s: float) -> float:
-        waits = [self._config.step_every_s, self._keeper.next_step_s(now_s) - now_s]
+        is_idle = not self._timers and not self.attempts and self._drain_by_s is None
+        longest_s = self._config.cluster.renew_every_s if is_idle else self._config.step_every_s
+        waits = [longest_s, self._keeper.next_step_s(now_s) - now_s]
         release_ms = self._timers.next_release_ms()
         if release_ms is not None and self._may_start_and_report():
             waits.append((release_ms - self._clock.wall_ms()) / 1000)
@@ -420,10 +430,10 @@ class Worker:
         self._reporter.report(report, self._on_response, claim.team)
         self._wakeup.wake()
 
-    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
+    def open_log(self, attempt: ClaimedAttempt) -> OutputSink:
         return self._logs.open(attempt.claim.run_id, attempt.claim.attempt, attempt.team)
 
-    def close_log(self, log: LiveLog) -> int | None:
+    def close_log(self, log: OutputSink) -> int | None:
         return self._logs.close(log)
 
     def ended(

@@ -107,3 +107,14 @@ def _reason(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
         return f"the certificate or key is not valid PEM ({reason or error})"
     return str(error)
+
+
+def client_context(ca: Path | None) -> ssl.SSLContext:
+    """Create the TLS context for calling other nodes, trusting only `ca` if given. Raises TlsFilesError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    if ca is None:
+        context.load_default_certs()
+    else:
+        load_ca_certificates(context, ca)
+    return context

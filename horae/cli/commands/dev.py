@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from horae.cli.support.options import setting, target_options
-from horae.server.settings import LOG_LEVELS
+from horae.server.execution import LOG_LEVELS
 
 SECRET_BYTES = 32
 HTTP_PORT = 8101

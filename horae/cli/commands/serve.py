@@ -7,19 +7,17 @@ from typing import Any
 
 import click
 
-from horae.cli.support.config_file import load_settings, print_settings
-from horae.cli.support.options import NumberRange, parse_tags, setting, target_options
+from horae.cli.support.config_file import config_options, print_settings
+from horae.cli.support.execution_options import FILE, execution_options
+from horae.cli.support.options import NumberRange, setting
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
     BACKUP_KEEP_DEFAULT,
     BACKUP_KEEP_MAX,
-    CONTAINER_SLOTS_DEFAULT,
     DB_MAX_MIB_DEFAULT,
     DB_MAX_MIB_MAX,
     DB_MAX_MIB_MIN,
-    LOG_FORMATS,
-    LOG_LEVELS,
     LOG_MIB_DEFAULT,
     LOG_MIB_MAX,
     RAFT_LOG_MIB_DEFAULT,
@@ -27,22 +25,14 @@ from horae.server.settings import (
     ServeSettings,
 )
 from node.base.config import (
-    AHEAD_DEFAULT,
-    AHEAD_MAX,
     ARCHIVE_AFTER_S_DEFAULT,
     ARCHIVE_WAIT_S_DEFAULT,
-    NODE_SLOTS_MAX,
     REQUESTS_PER_S_DEFAULT,
     REQUESTS_PER_S_MAX,
     RUNS_KEEP_DAYS_DEFAULT,
-    SHUTDOWN_TIMEOUT_S_DEFAULT,
-    SHUTDOWN_TIMEOUT_S_MAX,
-    SLOTS_DEFAULT,
     ConfigError,
 )
 from statemachine.model.limits import ARCHIVE_AFTER_MS
-
-FILE = click.Path(dir_okay=False, path_type=Path)
 
 
 def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -> dict[str, str]:
@@ -61,15 +51,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 
 
 @click.command()
-@setting(
-    "--config",
-    is_eager=True,
-    expose_value=False,
-    type=FILE,
-    callback=load_settings,
-    help="TOML file with any of these settings. Flags and environment variables take precedence.",
-)
-@click.option("--print-config", is_flag=True, help="Validate the settings, print them as TOML and exit.")
+@config_options
 @setting(
     "--data-dir",
     required=True,
@@ -159,66 +141,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     default=PROBES_OPEN_DEFAULT,
     help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.",
 )
-@setting(
-    "--allow-link-local",
-    is_flag=True,
-    help="Allow jobs to call link-local addresses, such as a cloud metadata service. Use the same value on every node.",
-)
-@setting(
-    "--allow-egress",
-    default="",
-    metavar="CIDR,…",
-    help="Networks that jobs may call even if they match --deny-egress or belong to this machine.",
-)
-@setting("--deny-egress", default="", metavar="CIDR,…", help="Networks that jobs must not call.")
-@target_options
-@setting(
-    "--callback-url",
-    help="API URL that asynchronous targets use to report results. [default: --public-url, or --advertise-http]",
-)
-@setting(
-    "--slots",
-    type=click.IntRange(1, NODE_SLOTS_MAX),
-    default=SLOTS_DEFAULT,
-    help="Maximum concurrent attempts on this node.",
-)
-@setting(
-    "--container-slots",
-    type=click.IntRange(0, NODE_SLOTS_MAX),
-    default=CONTAINER_SLOTS_DEFAULT,
-    help="Maximum concurrent container attempts on this node. They count towards --slots.",
-)
-@setting(
-    "--command-slots",
-    type=click.IntRange(0, NODE_SLOTS_MAX),
-    help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots]",
-)
-@setting(
-    "--tag",
-    "tags",
-    multiple=True,
-    metavar="NAME=VALUE",
-    callback=lambda context, parameter, texts: parse_tags("--tag", texts),
-    help="Node tag that jobs can select with run_on. Can be repeated.",
-)
-@setting(
-    "--ahead",
-    type=click.IntRange(0, AHEAD_MAX),
-    default=AHEAD_DEFAULT,
-    help="Maximum number of upcoming runs that this node may reserve (claim) before they are due.",
-)
-@setting(
-    "--shutdown-timeout",
-    type=NumberRange(0, SHUTDOWN_TIMEOUT_S_MAX),
-    default=SHUTDOWN_TIMEOUT_S_DEFAULT,
-    help="Seconds that HTTP calls in progress get to finish at shutdown. The rest are redelivered.",
-)
-@setting(
-    "--stop-attempts-on-exit",
-    is_flag=True,
-    help="Stop commands and containers after --shutdown-timeout, instead of leaving them running for the next start. "
-    "They then get their kill_grace_s, up to another --shutdown-timeout.",
-)
+@execution_options
 @setting(
     "--keep-days",
     type=NumberRange(0, 3650),
@@ -284,13 +207,6 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     type=click.IntRange(1, BACKUP_KEEP_MAX),
     default=BACKUP_KEEP_DEFAULT,
     help="Number of scheduled backups to keep. Older ones are deleted after a successful backup.",
-)
-@setting("--log-level", type=click.Choice(LOG_LEVELS), default="info", help="Minimum level of log messages.")
-@setting("--log-format", type=click.Choice(LOG_FORMATS), default="text", help="Format of log messages.")
-@setting(
-    "--otel-endpoint",
-    metavar="URL",
-    help="OTLP/HTTP endpoint that receives one trace span per attempt, such as http://collector:4318.",
 )
 @setting(
     "--requests-per-s",

@@ -9,7 +9,7 @@ import click
 
 from horae.cli.support.api import call
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import setting
+from horae.cli.support.options import parse_tags, setting
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from statemachine.model.records import ROLES
@@ -29,15 +29,24 @@ def token() -> None:
 @click.argument("name")
 @click.option(
     "--role",
-    type=click.Choice(ROLES),
+    type=click.Choice((*ROLES, "worker")),
     required=True,
-    help="Role of the token. Each role includes the permissions of those listed before it.",
+    help="Role of the token. Up to admin, each role includes the permissions of those listed before it. A worker token "
+    "only lets `horae worker` join.",
 )
 @click.option("--team", help="Restrict the token to this team. [default: all teams]")
+@click.option(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=lambda context, parameter, texts: parse_tags("--tag", texts),
+    help="Restrict a worker token to jobs that have this tag in run_on. Can be repeated.",
+)
 @click.option("--expires-at", metavar="TIME", help="Token expiry time (RFC 3339). [default: never]")
 @server_option
 @output_option
-def create(server: str, output: str | None, name: str, role: str, team: str | None, expires_at: str | None) -> None:
+def create(server: str, output: str | None, name: str, **request: Any) -> None:
     """Create a token and print it.
 
     The token is shown only once and cannot be retrieved later.
@@ -46,8 +55,9 @@ def create(server: str, output: str | None, name: str, role: str, team: str | No
     Examples:
       horae token create billing-ci --role editor --team billing
       horae token create visitor --role viewer --expires-at 2030-01-31T09:00:00Z
+      horae token create gpu-pool --role worker --tag pool=gpu
     """
-    created = call(server, lambda client: client.create_token(name, role=role, team=team, expires_at=expires_at))
+    created = call(server, lambda client: client.create_token(name, **request))
     show(created, output, lambda item: fields(list(item.items())))
 
 

@@ -1,4 +1,4 @@
-"""The TOML configuration file of `horae serve`. Flags and environment variables override it."""
+"""The TOML configuration file of `horae serve` and `horae worker`. Flags and environment variables override it."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from typing import Any
 
 import click
 from click.core import ParameterSource
+
+from horae.cli.support.options import Command, setting
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
 TABLES = {"peers": 'such as n1 = "10.0.0.1:7101"', "tags": 'such as zone = "eu"'}
@@ -47,7 +49,11 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
         key = name.replace("-", "_")
         if key not in options:
             near = get_close_matches(key, [str(known) for known in options], n=1)
-            hint = f"did you mean {near[0]!r}?" if near else "`horae serve --print-config` lists all settings"
+            hint = (
+                f"did you mean {near[0]!r}?"
+                if near
+                else f"`horae {context.command.name} --print-config` lists all settings"
+            )
             raise click.UsageError(f"--config {path}: unknown setting {name}; {hint}")
         if key in found:
             raise click.UsageError(f"--config {path}: duplicate setting {name}")
@@ -64,6 +70,19 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
             found[key] = str(path.absolute().parent / found[key])
     context.default_map = found
     return path
+
+
+def config_options(command: Command) -> Command:
+    """Add --config and --print-config."""
+    text = "Validate the settings, print them as TOML and exit."
+    return setting(
+        "--config",
+        is_eager=True,
+        expose_value=False,
+        type=click.Path(dir_okay=False, path_type=Path),
+        callback=load_settings,
+        help="TOML file with any of these settings. Flags and environment variables take precedence.",
+    )(click.option("--print-config", is_flag=True, help=text)(command))
 
 
 def settings_of(command: click.Command) -> list[click.Option]:
@@ -100,7 +119,7 @@ def describe_range(limits: click.IntRange | click.FloatRange) -> str:
 
 def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
     """Print the effective settings as TOML, with the source of each value."""
-    click.echo("# Effective settings of `horae serve`. This output is a valid --config file.")
+    click.echo(f"# Effective settings of `horae {context.command.name}`. This output is a valid --config file.")
     tables = []
     for option in settings_of(context.command):
         name = str(option.name)

@@ -1,85 +1,70 @@
-"""Worker nodes join, execute runs and leave without affecting the quorum."""
+"""A real `horae worker` process joins, runs commands and callbacks, survives failures, and is locked out again."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from pathlib import Path
-
-import pytest
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
+from horae.server.worker import EXIT_REJECTED
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
-from tests.support.cluster.sink import RecordedRequest, Sink
+from tests.support.cluster.sink import Sink
 
-SLOTS = 2
-RUNS = 12
-
-
-@pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
-    async with LocalCluster(tmp_path, workers=1, flags=("--slots", str(SLOTS))) as started:
-        yield started
+ON_WORKER = {"schedule": RARE_SCHEDULE, "run_on": {"pool": "test"}}
 
 
-async def test_worker_executes_runs_and_its_failure_causes_no_election(
-    cluster: LocalCluster, api: Api, sink: Sink
+async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
+    cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path
 ) -> None:
-    """Start more runs than the members have slots, so that the worker must execute some."""
-    [worker] = [name for name in cluster.places if name.startswith("w")]
-    status = await until("the buckets are assigned", lambda: assigned(api), 20)
-    nodes = {node["node"]: node for node in status["nodes"]}
-    assert (nodes[worker]["role"], nodes[worker]["live"], nodes[worker]["buckets"]) == ("worker", True, 0)
+    token = await until("the cluster supports workers", lambda: create_token(api), 30)
+    (token_file := tmp_path / "token").write_text(token["token"])
+    flags = ("--allow-commands", "--data-dir", str(cluster.secret_file.parent / "w1"))
+    leader = (await api.call("GET", "/v1/cluster"))["leader"]
+    first, other = (name for name in cluster.places if name != leader)
+    cluster.start_worker("w1", token_file, join=[first], flags=flags)
+    await cluster.wait_ready("w1")
 
-    killed = False
+    await api.call("PUT", "/v1/secrets/key", json={"value": "hunter2-hunter2"})
+    callback = await create(api, "callback", target=http_target(sink.url + "/${secret:key}"), **ON_WORKER)
+    await api.call("POST", f"/v1/jobs/{callback['job_id']}:run")
+    [run] = await final_runs_of(api, callback["job_id"])
+    assert (run["state"], run["attempts"][0]["node"], sink.requests[0].path) == ("succeeded", "w1", "hunter2-hunter2")
 
-    async def hang_until_killed(request: RecordedRequest) -> int:
-        await until("the worker is killed", worker_is_killed, 60)
-        return 200
+    script = f"echo before $KEY; while [ ! -e {tmp_path}/go ]; do sleep 0.1; done; echo after"
+    target = {"type": "command", "argv": ["sh", "-c", script], "env": {"KEY": "${secret:key}"}}
+    command = await create(api, "command", target=target, timeout_s=300, **ON_WORKER)
+    path = f"/v1/runs/{(await api.call('POST', '/v1/jobs/' + command['job_id'] + ':run'))['run_id']}/log"
 
-    async def worker_is_killed() -> bool:
-        return killed
+    async def has_output() -> bool:
+        return "before" in (await api.text(path, node=other))[1]
 
-    sink.respond = hang_until_killed
-    job = await create(
-        api, "parallel", schedule=RARE_SCHEDULE, timeout_s=120, lease_s=10, target=http_target(f"{sink.url}/hang")
-    )
-    for number in range(RUNS):
-        await api.call("POST", f"/v1/jobs/{job['job_id']}:run", node=worker, json={"args": number})
-    await until("all slots are taken", lambda: all_slots_used(api, job, len(cluster.places) * SLOTS), 30)
+    async def has_moved() -> bool:
+        return cluster.log_tail("w1", 100).count("connected to member") >= 2
 
-    before = await api.call("GET", "/v1/cluster")
-    await cluster.kill(worker)
-    killed = True
-    runs = await until("all runs finish", lambda: all_finished(api, job), 60)
-    assert {run["state"] for run in runs} == {"succeeded"}
-    assert worker not in {run["node"] for run in runs if run["attempt"] > 1}
-    assert any(run["attempts"][0]["node"] == worker for run in runs), "the worker ran nothing"
+    await until("the output of the running command is readable", has_output, 30)
+    cluster.pause(first)
+    await until("the worker uses another member", has_moved, 30)
+    cluster.resume(first)
+    await cluster.kill("w1", parent_only=True)
+    cluster.start_worker("w1", token_file, flags=flags)
+    await cluster.wait_ready("w1")
+    drained = await api.call("POST", "/v1/cluster:drain", json={"node": "w1"})
+    assert (drained["draining"], drained["claims"]) == (True, 1)
+    (tmp_path / "go").touch()
+    [run] = await final_runs_of(api, command["job_id"])
+    assert (run["state"], run["attempt"]) == ("succeeded", 1)
 
-    cluster.start(worker)
-    await cluster.wait_ready(worker)
-    assert await cluster.stop(worker) < 10.0
-    after = await api.call("GET", "/v1/cluster", node="n1")
-    assert (after["term"], after["leader"]) == (before["term"], before["leader"])
-    assert {node["node"]: node["live"] for node in after["nodes"]} == {
-        "n1": True,
-        "n2": True,
-        "n3": True,
-        worker: False,
-    }
-
-
-async def assigned(api: Api) -> Json | None:
-    view = await api.call("GET", "/v1/cluster")
-    nodes = view["nodes"]
-    return view if len(nodes) == 4 and sum(node["buckets"] for node in nodes) == 1024 else None
-
-
-async def all_slots_used(api: Api, job: Json, slots: int) -> bool:
-    page = await api.call("GET", f"/v1/jobs/{job['job_id']}/runs?limit=500")
-    return sum(run["state"] == "running" for run in page["items"]) == slots
+    await api.call("DELETE", f"/v1/tokens/{token['token_id']}")
+    assert await cluster.wait_exit("w1") == EXIT_REJECTED
+    assert "Traceback" not in cluster.log_tail("w1", 100)
+    for node in cluster.places:
+        status, text = await api.text(path, node=node)
+        assert (status, text.split()[::2]) == (200, ["before", "after"])
+        assert "hunter2" not in text
+        events = (await api.text(f"{path}?follow=1", node=node))[1]
+        assert (events.count("before"), events.count("after"), "incomplete" in events) == (1, 1, False)
 
 
-async def all_finished(api: Api, job: Json) -> list[Json] | None:
-    runs = await final_runs_of(api, job["job_id"])
-    return runs if len(runs) == RUNS else None
+async def create_token(api: Api) -> Json | None:
+    status, token = await api.once("POST", "/v1/tokens", json={"name": "w", "role": "worker", "tags": {"pool": "test"}})
+    return token if status == 201 else None

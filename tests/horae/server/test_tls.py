@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from horae.server.tls import client_context, server_context
+from horae.server.tls import server_context
 from httpapi.client.client import Client, Unreachable
 from httpapi.server.server import serving
 from httpapi.web.forwarding import Peers
 from httpapi.wire.problem import PeerUnreachable
 from node.base.config import ConfigError
-from raftlog.transport.tls_files import TlsFilesError, WatchedFiles, load_pair
+from raftlog.transport.tls_files import TlsFilesError, WatchedFiles, client_context, load_pair
 from tests.support.certificates import Authority
 from tests.support.horae.tls import tls_of
 

@@ -7,7 +7,7 @@ import ssl
 
 import pytest
 
-from horae.server.serve import _on_unhandled_exception
+from horae.server.execution import on_unhandled_exception
 
 
 @pytest.mark.parametrize(
@@ -21,14 +21,14 @@ from horae.server.serve import _on_unhandled_exception
 )
 async def test_client_and_os_errors_do_not_stop_the_node(context: dict[str, object]) -> None:
     work = asyncio.create_task(asyncio.sleep(0))
-    _on_unhandled_exception(work, context)
+    on_unhandled_exception(work, context)
     await work
     assert not work.cancelled()
 
 
 async def test_broken_invariant_stops_the_node() -> None:
     work = asyncio.create_task(asyncio.sleep(0))
-    _on_unhandled_exception(
+    on_unhandled_exception(
         work, {"message": "Exception in callback", "exception": AssertionError("a waiting run must exist")}
     )
     with pytest.raises(asyncio.CancelledError):

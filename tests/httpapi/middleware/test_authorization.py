@@ -139,7 +139,7 @@ async def test_stream_ends_when_its_token_is_revoked(
 # Roles
 
 
-@pytest.mark.parametrize("role", ROLES)
+@pytest.mark.parametrize("role", [*ROLES, "worker"])
 async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: Backend, role: Any) -> None:
     headers = await backend.auth(role)
     for call, need in ROUTE_ROLES.items():
@@ -148,7 +148,7 @@ async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: B
             continue
         required = "operator" if need == "attempt" else need
         response = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
-        allowed = ROLES.index(role) >= ROLES.index(required)
+        allowed = role == required if "worker" in (role, required) else ROLES.index(role) >= ROLES.index(required)
         assert (response.status != 403) is allowed, (call, response.status)
         if not allowed:
             assert required in (await response.json())["detail"]

@@ -81,6 +81,7 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/tokens", "", {"name": "new", "role": "admin", "team": RED}, 403),
     ("POST /v1/tokens", "", {"name": "new", "role": "admin"}, 403),
     ("DELETE /v1/tokens/{token_id}", "", None, 404),
+    ("GET /v1/workers:connect", "", None, 403),
     ("GET /v1/audit", "", None, 200),
     ("GET /v1/audit", "team={team}", None, 403),
     ("GET /v1/cluster", "", None, 200),

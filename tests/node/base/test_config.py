@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from horae.server.settings import ServeSettings, socket_path
+from horae.server.execution import socket_path
+from horae.server.settings import ServeSettings
 from node.base.config import (
     ConfigError,
     NodeConfig,

@@ -21,6 +21,7 @@ from node.runlogs.truncated import TruncatedLog
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
+from tests.support.node.leader import open_session
 
 
 async def test_log_read_uses_a_read_index(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -58,6 +59,7 @@ async def test_missing_log_is_empty_elsewhere_or_not_found(idle: LiveNode, monke
         return later, read
 
     monkeypatch.setattr("node.service.logs.read_run", known)
+    idle.log.apply([open_session("n2")])
     for attempt in (2, 4):
         assert await idle.service.logs.read(run.run_id, attempt=attempt) == RunLog(attempt=attempt, output=b"")
     for requested in (None, 3):

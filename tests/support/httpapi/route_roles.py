@@ -47,6 +47,7 @@ ROUTE_ROLES = {
     "PUT /v1/teams/{team}": "admin",
     "DELETE /v1/teams/{team}": "admin",
     "POST /v1/jobs/{job_id}:release": "admin",
+    "GET /v1/workers:connect": "worker",
     "GET /v1/audit": "admin",
     "GET /v1/tokens": "admin",
     "POST /v1/tokens": "admin",

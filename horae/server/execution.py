@@ -1,0 +1,176 @@
+"""The settings and start-up steps for running attempts, which `horae serve` and `horae worker` share."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from importlib.metadata import version
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from executor.base.interface import Executor
+from executor.base.owner import Owner
+from executor.http.egress import EgressRules
+from executor.registry import build_executors
+from node.base.config import (
+    AHEAD_DEFAULT,
+    SHUTDOWN_TIMEOUT_S_DEFAULT,
+    SLOTS_DEFAULT,
+    ConfigError,
+    NodeConfig,
+    check_otel_endpoint,
+    split_address,
+)
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
+
+CONTAINER_SLOTS_DEFAULT = 32
+"""Concurrent containers per node. Each costs memory and Docker start-up time."""
+GC_THRESHOLDS = (50_000, 20, 100)
+"""Garbage collector thresholds for the node, Raft and worker processes.
+
+They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
+collection would traverse in the middle of a burst.
+"""
+LOG_LEVELS = ("debug", "info", "warning", "error")
+LOG_FORMATS = ("text", "json")
+
+logger = logging.getLogger(__name__)
+
+
+class StartError(Exception):
+    """The process cannot start. The message is a one-line reason."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ExecutionSettings:
+    """Settings of a process that runs attempts. Each field is documented by the option of the same name."""
+
+    slots: int = SLOTS_DEFAULT
+    container_slots: int = CONTAINER_SLOTS_DEFAULT
+    command_slots: int | None = None
+    tags: Mapping[str, str] = field(default_factory=dict)
+    ahead: int = AHEAD_DEFAULT
+    callback_url: str | None = None
+    otel_endpoint: str | None = None
+    allow_link_local: bool = False
+    allow_egress: str = ""
+    deny_egress: str = ""
+    allow_commands: bool = False
+    docker_socket: str | None = None
+    allow_host_network: bool = False
+    shutdown_timeout: float = SHUTDOWN_TIMEOUT_S_DEFAULT
+    stop_attempts_on_exit: bool = False
+    log_level: str = "info"
+    log_format: str = "text"
+
+    def execution_config(self, node: str) -> NodeConfig:
+        """Return the configuration of a node without addresses. The default container limit is capped at `slots`."""
+        containers = self.container_slots
+        if containers == CONTAINER_SLOTS_DEFAULT:
+            containers = min(containers, self.slots)
+        commands = {} if self.command_slots is None else {"command": self.command_slots}
+        return NodeConfig(
+            node=node,
+            http="",
+            raft="",
+            callback_url=self.callback_url,
+            slots=self.slots,
+            ahead=self.ahead,
+            kind_slots={"container": containers} | commands,
+            tags=self.tags,
+            shutdown_timeout_s=self.shutdown_timeout,
+            stop_attempts_on_exit=self.stop_attempts_on_exit,
+        )
+
+    def check_execution(self) -> None:
+        """Raise ConfigError for an invalid Docker socket or tracing endpoint."""
+        if self.docker_socket is not None:
+            socket_path(self.docker_socket)
+        check_otel_endpoint(self.otel_endpoint)
+
+    @property
+    def runs_processes(self) -> bool:
+        return self.allow_commands or self.docker_socket is not None
+
+
+@contextlib.asynccontextmanager
+async def open_executors(
+    settings: ExecutionSettings, rules: EgressRules, data_dir: Path | None, node: str
+) -> AsyncIterator[dict[str, Executor]]:
+    """Yield the enabled executors by target type, and close them afterwards. Raises StartError."""
+    try:
+        owner = Owner.of(data_dir, node) if data_dir is not None and settings.runs_processes else None
+    except OSError as error:
+        raise StartError(f"cannot use {error.filename or data_dir}: {error.strerror}") from None
+    executors = build_executors(
+        rules=rules,
+        allow_commands=settings.allow_commands,
+        docker_socket=None if settings.docker_socket is None else socket_path(settings.docker_socket),
+        allow_host_network=settings.allow_host_network,
+        owner=owner,
+    )
+    try:
+        yield executors
+    finally:
+        for executor in executors.values():
+            await executor.close()
+
+
+def open_tracer(settings: ExecutionSettings, node: str) -> AttemptTracer | None:
+    """Create the tracer, if configured. Raises ConfigError."""
+    from node.worker import tracing  # The Raft process imports this module too, and needs none of the worker loop.
+
+    endpoint = settings.otel_endpoint
+    return None if endpoint is None else tracing.open_tracer(endpoint, node=node, version=version("horae"))
+
+
+def host_id(data_dir: Path) -> str:
+    """Return an ID of this machine and data directory that stays the same across restarts and reboots."""
+    machine = b""
+    with contextlib.suppress(OSError):
+        machine = Path("/etc/machine-id").read_bytes()
+    place = os.fsencode(f"{socket.gethostname()}:{data_dir.resolve()}")
+    return blake2b(machine + place, digest_size=8).hexdigest()
+
+
+def bind_http(address: str, purpose: str, backlog: int | None = None) -> socket.socket:
+    """Bind the address of the `--http` option. Raises StartError."""
+    host, port = split_address("http", address)
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        return socket.create_server((host, port), family=family, backlog=backlog, dualstack_ipv6=host == "::")
+    except OSError as error:
+        reason = error.strerror or error
+        raise StartError(f"cannot listen for {purpose} on {address}: {reason}; choose another --http") from None
+
+
+def on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object]) -> None:
+    """Stop the process on an unhandled exception, because its state can no longer be trusted.
+
+    OS errors are only logged: a client must not be able to stop a node by disconnecting at the wrong moment.
+    """
+    error = context.get("exception")
+    if not isinstance(error, BaseException) or isinstance(error, OSError):
+        logger.warning("%s: %s", context.get("message"), error or "no exception")
+        return
+    logger.critical("unhandled exception: %s", context.get("message"), exc_info=error)
+    work.cancel()
+
+
+def socket_path(address: str) -> str:
+    """Return the path of a Docker socket given as `unix:///path` or `/path`. Raises ConfigError.
+
+    Remote engines are rejected because containers left there by a dead node could not be cleaned up.
+    """
+    path = address.removeprefix("unix://")
+    if not path.startswith("/"):
+        raise ConfigError(f"docker_socket {address!r}: must be a Unix socket, such as unix:///var/run/docker.sock")
+    return path

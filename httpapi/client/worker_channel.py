@@ -1,0 +1,51 @@
+"""Open a worker's channel to a member."""
+
+from __future__ import annotations
+
+import ssl
+from urllib.parse import urlsplit
+
+import aiohttp
+
+from httpapi.wire.websocket import WebSocketChannel
+from node.base.config import is_loopback
+from node.base.worker_protocol import CONNECT_PATH, GATEWAY_FRAME_BYTES_MAX, Channel, ChannelClosed, JoinRejected
+
+REJECTIONS = {
+    401: "the token is invalid, revoked or expired",
+    403: "the token is not a worker token, or the URL's host is not the member's address",
+}
+
+
+class WorkerConnector:
+    """A connector for one token. `tls` verifies the members, and None means plain HTTP. Close it after use."""
+
+    def __init__(self, token: str, *, tls: ssl.SSLContext | None, insecure: bool = False) -> None:
+        self._tls = tls
+        self._insecure = insecure
+        connector = aiohttp.TCPConnector(limit=0, ssl=tls or True)
+        self._session = aiohttp.ClientSession(connector=connector, headers={"Authorization": f"Bearer {token}"})
+
+    def url_of(self, address: str) -> str | None:
+        """Return the URL of a member's HOST:PORT, or None if the token would cross the network unencrypted."""
+        if self._tls is not None:
+            return f"https://{address}"
+        return f"http://{address}" if self._insecure or is_loopback(urlsplit(f"//{address}").hostname or "") else None
+
+    async def connect(self, url: str) -> Channel:
+        """Connect to the member with this base URL. Raises ChannelClosed or JoinRejected."""
+        try:
+            socket = await self._session.ws_connect(url + CONNECT_PATH, max_msg_size=GATEWAY_FRAME_BYTES_MAX)
+        except aiohttp.WSServerHandshakeError as error:
+            if error.status == 401:
+                raise JoinRejected(f"{url}: {REJECTIONS[401]}") from None
+            raise ChannelClosed(REJECTIONS.get(error.status, f"HTTP status {error.status}")) from None
+        except aiohttp.ClientConnectorCertificateError as error:
+            raise ChannelClosed(f"its certificate is not trusted (--tls-ca): {error.certificate_error}") from None
+        except (OSError, aiohttp.ClientError) as error:
+            raise ChannelClosed(getattr(error, "strerror", None) or type(error).__name__) from None
+        # aiohttp has no public way to close a client WebSocket without waiting for the peer.
+        return WebSocketChannel(socket, socket._response.close)
+
+    async def close(self) -> None:
+        await self._session.close()

@@ -1,0 +1,142 @@
+"""The worker's copy of its own claims, read by the worker loop in place of the replicated state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+
+from node.base.worker_protocol import Assigned, Update
+from node.worker.target_secrets import ResolvedTarget, SecretMissing, resolve_target
+from statemachine.model.records import Backfill, ClusterPause, Job, Run, Scheduling, Session, Team
+
+_RUNNING, _PAUSED = Scheduling(), Scheduling(pause=ClusterPause(since_ms=0))
+
+
+class Claims:
+    """The claims of one worker. Implements WorkerSource, WorkerView, SecretResolver and Callbacks."""
+
+    def __init__(self) -> None:
+        self.api_url = ""
+        self.incarnation = 0
+        """The latest session for which all claims have arrived."""
+        self._version = 0
+        self._is_paused = False
+        self._claims: dict[str, Assigned] = {}
+        self._by_job: dict[str, dict[str, Assigned]] = {}
+        """Claims by job ID and run ID, the most recently received last."""
+        self._unconfirmed: set[str] = set()
+        self._teams: dict[str, Team] = {}
+        self._backfills: dict[str, Backfill] = {}
+        self._secrets: dict[tuple[str, str], str | SecretMissing] = {}
+
+    def on_connected(self, api_url: str) -> None:
+        """Expect all claims again. Those that do not arrive have ended."""
+        self.api_url = api_url
+        self._unconfirmed = set(self._claims)
+
+    def apply(self, update: Update) -> Sequence[str]:
+        """Apply an update, and return the run IDs of the claims that have ended."""
+        self._version += 1
+        self._is_paused = update.paused
+        assigned = {claim.run.run_id: claim for claim in update.assigned}
+        self._unconfirmed.difference_update(assigned)
+        removed = [run_id for run_id in update.removed if run_id not in assigned]
+        if update.complete:
+            self.incarnation = update.incarnation
+            removed += sorted(self._unconfirmed)
+            self._unconfirmed = set()
+        for run_id in (*removed, *assigned):
+            self._remove(run_id)
+        if removed and (self._secrets or self._backfills or not self._claims):
+            self._teams, self._backfills, self._secrets = {}, {}, {}  # Keep no secret longer than its claims.
+            for claim in self._claims.values():
+                self._share(claim)
+        for run_id, claim in assigned.items():
+            self._claims[run_id] = self._by_job.setdefault(claim.job.job_id, {})[run_id] = claim
+            self._share(claim)
+        return removed
+
+    def _remove(self, run_id: str) -> None:
+        if (claim := self._claims.pop(run_id, None)) is not None:
+            del self._by_job[claim.job.job_id][run_id]
+            if not self._by_job[claim.job.job_id]:
+                del self._by_job[claim.job.job_id]
+
+    def _share(self, claim: Assigned) -> None:
+        """Record what the claim has in common with others. The latest claim has the current values."""
+        team = claim.job.team
+        self._teams[team] = Team(team=team, weight=claim.weight)
+        if claim.backfill is not None:
+            self._backfills[claim.backfill.backfill_id] = claim.backfill
+        for name, value in claim.secrets.items():
+            self._secrets[team, name] = value
+        for name, error in claim.secret_errors.items():
+            self._secrets[team, name] = SecretMissing(error)
+
+    def _latest(self, job_id: str, version: int | None) -> Assigned | None:
+        claims = reversed(self._by_job.get(job_id, {}).values())
+        return next((claim for claim in claims if version in (None, claim.job.version)), None)
+
+    # WorkerView
+
+    def view(self) -> AbstractContextManager[Claims]:
+        return nullcontext(self)
+
+    def applied_index(self) -> int:
+        """Return the number of updates so far, which orders events and reads as a log index does."""
+        return self._version
+
+    def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
+        return iter([(run.run_id, run.token) for run in self._runs(incarnation)])
+
+    def stops_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
+        return iter([(run.run_id, run.token) for run in self._runs(incarnation) if run.stop is not None])
+
+    def _runs(self, incarnation: int) -> Iterator[Run]:
+        return (claim.run for claim in self._claims.values() if claim.run.session == incarnation)
+
+    def run(self, run_id: str) -> Run | None:
+        return claim.run if (claim := self._claims.get(run_id)) else None
+
+    def job(self, job_id: str) -> Job | None:
+        return claim.job if (claim := self._latest(job_id, None)) else None
+
+    def job_version(self, job_id: str, version: int) -> Job | None:
+        return claim.job if (claim := self._latest(job_id, version)) else None
+
+    def missing_grant(self, job: Job) -> str | None:
+        return claim.denial if (claim := self._latest(job.job_id, job.version)) else None
+
+    def backfill(self, backfill_id: str) -> Backfill | None:
+        return self._backfills.get(backfill_id)
+
+    def team(self, team: str) -> Team | None:
+        return self._teams.get(team)
+
+    def scheduling(self) -> Scheduling:
+        return _PAUSED if self._is_paused else _RUNNING
+
+    def session(self, node: str) -> Session | None:
+        return None
+
+    def sessions(self) -> Sequence[Session]:
+        return ()
+
+    def owned_buckets(self, node: str) -> Mapping[int, int]:
+        return {}
+
+    # Credentials
+
+    def completion_token(self, run_id: str, fence_token: int) -> str | None:
+        claim = self._claims.get(run_id)
+        return claim.completion_token if claim is not None and claim.run.token == fence_token else None
+
+    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
+        def value_of(name: str) -> str:
+            value = self._secrets.get((team, name), SecretMissing(f"this worker has not received the secret {name}"))
+            if isinstance(value, SecretMissing):
+                raise SecretMissing(str(value))
+            return value
+
+        return resolve_target(target, value_of)

@@ -1,0 +1,125 @@
+"""Open, renew and end a worker's session, and commit its reports, through the link."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection
+
+from node.agent.clock import MemberClock
+from node.agent.link import Link
+from node.base.config import NodeConfig
+from node.base.worker_protocol import Propose, Renew
+from node.session import lease
+from node.session.lease_client import BaseSessionClient, Notify, offered_kind_slots
+from raftlog.base.errors import LogError
+from raftlog.base.interface import Lane, Proposer
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.protocol.commands import ERROR_CODES, AnyReply, Command, OpenSession
+
+logger = logging.getLogger(__name__)
+
+
+class RemoteLog(Proposer):
+    """A Proposer that commits commands through the worker's member."""
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
+        return await self._link.request(
+            lambda key: Propose(request_id=key, command=command), is_urgent=lane is Lane.URGENT, timeout_s=timeout_s
+        )
+
+
+class WorkerSessionClient(BaseSessionClient):
+    """The session client of a stateless worker. The arguments are those of `SessionClient`."""
+
+    def __init__(
+        self,
+        *,
+        config: NodeConfig,
+        link: Link,
+        clock: MemberClock,
+        version: str,
+        running: Callable[[], int],
+        kinds: Collection[str],
+        down: Callable[[], Collection[str]],
+        flush_reports: Callable[[], Awaitable[object]],
+    ) -> None:
+        super().__init__(config, clock)
+        self._link = link
+        self._log = RemoteLog(link)
+        self._version = version
+        self._running = running
+        self._kind_slots = offered_kind_slots(config, kinds)
+        self._down = down
+        self._flush_reports = flush_reports
+        self._latest = 0
+        self._has_latest = asyncio.Event()
+        self.error: str | None = None
+        """The reason why the cluster rejected the last request to open a session."""
+
+    def observe_incarnation(self, incarnation: int) -> None:
+        """Record the worker's latest session according to the cluster, which forgets stopped workers."""
+        self._latest = max(self._latest, incarnation)
+        self._has_latest.set()
+
+    async def _open(self, action: lease.Open, notify: Notify) -> None:
+        await self._has_latest.wait()
+        await self._flush_reports()
+        incarnation, sent_s = self._latest + 1, self._clock.boottime()
+        command = OpenSession(
+            now_ms=self._clock.wall_ms(),
+            node=self._config.node,
+            incarnation=incarnation,
+            http="",
+            raft="",
+            slots=self._config.slots,
+            ahead=self._config.ahead,
+            version=self._version,
+            version_min=VERSION_MIN,
+            version_max=VERSION_MAX,
+            tzdata="",
+            kind_slots=self._kind_slots,
+            tags=dict(self._config.tags),
+            down=tuple(sorted(self._down())),
+        )
+        try:
+            reply = await self._propose(command)
+        except LogError as error:
+            self._set_error(str(error))
+            notify(lease.OpenFailed(opening=action.opening))
+            return
+        if reply.code in ("ok", "stale_incarnation"):
+            self.observe_incarnation(incarnation)
+            self.error = None
+        else:
+            self._set_error(reply.detail or ERROR_CODES.get(reply.code, reply.code))
+        notify(lease.Opened(opening=action.opening, incarnation=incarnation, code=reply.code, sent_s=sent_s))
+
+    def _set_error(self, error: str) -> None:
+        if error != self.error:
+            logger.warning("failed to open a session; retrying: %s", error)
+        self.error = error
+
+    async def _request_renewal(self, action: lease.Renew) -> AnyReply:
+        def message(request_id: int) -> Renew:
+            return Renew(
+                request_id=request_id,
+                incarnation=action.incarnation,
+                renewal=action.renewal,
+                wall_ms=self._clock.wall_ms(),
+                draining=action.draining,
+                running=self._running(),
+                down=tuple(sorted(self._down())),
+            )
+
+        return decode_reply(await self._link.request(message, is_urgent=True, timeout_s=self._config.propose_timeout_s))
+
+    async def _propose(self, command: Command) -> AnyReply:
+        data, timeout_s = encode_command(command), self._config.propose_timeout_s
+        return decode_reply(await self._log.propose(data, lane=Lane.URGENT, timeout_s=timeout_s))

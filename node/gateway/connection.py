@@ -1,0 +1,190 @@
+"""One worker's connection to this member. Nothing that the worker sends is trusted."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+from node.base.clock import Clock
+from node.base.views import StateSource
+from node.base.wakeup import Wakeup
+from node.base.worker_protocol import (
+    Channel,
+    ChannelClosed,
+    GatewayMessage,
+    Output,
+    Propose,
+    ProtocolError,
+    Renew,
+    Response,
+    TakeBack,
+    WorkerMessage,
+    decode_worker_frame,
+    encode_frame,
+)
+from node.gateway.claim_feed import ClaimFeed
+from node.gateway.log_receiver import LogReceiver
+from node.gateway.requests import Requests
+from node.session.lease import RENEWALS_IN_FLIGHT_MAX
+from node.worker.reporter import Report
+from statemachine.protocol.codec import Undecodable, decode_command, decode_event
+from statemachine.protocol.commands import ExpireSession, OpenSession, Start, WorkerRenewal
+from statemachine.protocol.events import RunClaimed, StopRequested, WithdrawRequested
+
+UNSENT_MAX = 16_384
+"""Messages waiting for a worker that does not read them, at which it is disconnected."""
+IN_FLIGHT_MAX = {"renewal": 2 * RENEWALS_IN_FLIGHT_MAX, "session": 2}
+"""Requests of one connection that may use the urgent lane at a time."""
+
+
+class Connection:
+    """A connected worker. `receive` and `send` run until the channel closes."""
+
+    def __init__(
+        self,
+        channel: Channel,
+        *,
+        node: str,
+        token_id: str,
+        feed: ClaimFeed,
+        logs: LogReceiver,
+        requests: Requests,
+        source: StateSource,
+        clock: Clock,
+        reconcile_every_s: float,
+    ) -> None:
+        self._channel = channel
+        self.node = node
+        self.token_id = token_id
+        self.feed = feed
+        self.heard_s = clock.monotonic()
+        """When the last frame arrived."""
+        self._logs = logs
+        self._requests = requests
+        self._source = source
+        self._clock = clock
+        self._reconcile_every_s = reconcile_every_s
+        self._unsent: list[GatewayMessage] = []
+        self._in_flight: Counter[str] = Counter()
+        self._is_stale = True
+        self._is_closed = False
+        self._wakeup = Wakeup()
+
+    def close(self) -> None:
+        """Close the channel and store the unfinished logs. Idempotent."""
+        self._is_closed = True
+        self._channel.close()
+        self._logs.close()
+
+    # To the worker
+
+    def post(self, message: GatewayMessage) -> None:
+        self._unsent.append(message)
+        self._wakeup.wake()
+
+    def refresh(self) -> None:
+        """Send the worker whatever has changed in the feed, its session or the cluster's pause."""
+        self._is_stale = True
+        self._wakeup.wake()
+
+    def on_events(self, index: int, bodies: Sequence[bytes]) -> None:
+        for body in bodies:
+            with suppress(Undecodable):  # An event of a newer version is only a hint.
+                event = decode_event(body)
+                if isinstance(event, RunClaimed | StopRequested):
+                    self.feed.mark_runs([event.run_id])
+                elif isinstance(event, WithdrawRequested):
+                    self.post(TakeBack(run_id=event.run_id, token=event.token))
+        self.refresh()
+
+    async def send(self) -> None:
+        reconcile_at_s = self._clock.monotonic() + self._reconcile_every_s
+        with suppress(ChannelClosed):
+            while True:
+                if is_due := self._clock.monotonic() >= reconcile_at_s:
+                    reconcile_at_s = self._clock.monotonic() + self._reconcile_every_s
+                    self._logs.close_revoked()
+                messages = self._update(reconcile=is_due) + self._unsent
+                self._unsent = []
+                if messages:
+                    await self._channel.send(encode_frame(messages))
+                await self._wakeup.sleep(0 if self._is_stale else reconcile_at_s - self._clock.monotonic())
+
+    def _update(self, *, reconcile: bool) -> list[GatewayMessage]:
+        if not (self._is_stale or reconcile):
+            return []
+        with self._source.view() as view:
+            if reconcile:
+                self.feed.reconcile(view)
+            update = self.feed.next_update(view)
+        self._is_stale = self.feed.has_changes
+        return [] if update is None else [update]
+
+    # From the worker
+
+    async def receive(self, first: Sequence[WorkerMessage]) -> None:
+        """Handle `first` and all further messages. Raises ChannelClosed or ProtocolError."""
+        messages = first
+        while True:
+            for message in messages:
+                if self._is_closed:
+                    return
+                await self._handle(message)
+            if len(self._unsent) > UNSENT_MAX:
+                raise ProtocolError("responses are not being read")
+            await asyncio.sleep(0)  # `receive` does not yield while frames are buffered.
+            messages = decode_worker_frame(await self._channel.receive())
+            self.heard_s = self._clock.monotonic()
+
+    async def _handle(self, message: WorkerMessage) -> None:
+        match message:
+            case Output():
+                await self._logs.write(message)
+            case Propose():
+                self._propose(message)
+            case Renew() if self._admit("renewal", message.request_id):
+                renewal = WorkerRenewal(
+                    node=self.node,
+                    token_id=self.token_id,
+                    incarnation=message.incarnation,
+                    renewal=message.renewal,
+                    wall_ms=message.wall_ms,
+                    draining=message.draining,
+                    running=message.running,
+                    down=message.down,
+                )
+                self._requests.renew(renewal, partial(self._release, "renewal", message.request_id))
+
+    def _propose(self, request: Propose) -> None:
+        try:
+            command = decode_command(request.command)
+        except Undecodable:
+            raise ProtocolError("malformed command") from None
+        if isinstance(command, Report):
+            if isinstance(command, Start) and command.intent:  # Send the current grant and secrets with the response.
+                self.feed.mark_held(command.run_id)
+                self.refresh()
+            self._requests.report(self.node, self.token_id, request.command, partial(self._respond, request.request_id))
+        elif not isinstance(command, OpenSession | ExpireSession):
+            raise ProtocolError(f"a worker may not propose {type(command).__name__}")
+        elif self._admit("session", request.request_id):
+            respond = partial(self._release, "session", request.request_id)
+            self._requests.change_session(self.node, self.token_id, request.command, respond)
+
+    def _admit(self, kind: str, request_id: int) -> bool:
+        if self._in_flight[kind] >= IN_FLIGHT_MAX[kind]:
+            self._respond(request_id, None)
+            return False
+        self._in_flight[kind] += 1
+        return True
+
+    def _release(self, kind: str, request_id: int, reply: bytes | None) -> None:
+        self._in_flight[kind] -= 1
+        self._is_stale |= kind == "session"
+        self._respond(request_id, reply)
+
+    def _respond(self, request_id: int, reply: bytes | None) -> None:
+        self.post(Response(request_id=request_id, reply=reply, wall_ms=self._clock.wall_ms()))

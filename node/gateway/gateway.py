@@ -1,0 +1,238 @@
+"""The gateway: admits workers to this member, routes events to them, and disconnects silent or revoked ones."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+
+from node.base.clock import Clock
+from node.base.config import NodeConfig
+from node.base.encryption import SecretCipher
+from node.base.isolation import contain
+from node.base.views import StateSource, StateView
+from node.base.worker_protocol import (
+    PROTOCOL_VERSION,
+    Channel,
+    ChannelClosed,
+    Drain,
+    Hello,
+    Members,
+    ProtocolError,
+    Rejected,
+    Welcome,
+    decode_hello,
+    decode_worker_frame,
+    encode_frame,
+)
+from node.gateway.claim_feed import ClaimFeed
+from node.gateway.connection import Connection
+from node.gateway.log_receiver import LogReceiver
+from node.gateway.requests import Requests
+from node.runlogs.store import RunLogs
+from node.worker.assignment import MemberCallbacks
+from node.worker.target_secrets import TargetSecrets
+from raftlog.base.errors import LogError
+from raftlog.base.interface import Log
+from statemachine.model.records import Token
+from statemachine.model.workers import WorkerSession
+from statemachine.protocol.commands import AnyEvent
+from statemachine.protocol.events import ClusterPaused, JobDeleted, JobUpdated, SessionEnded
+
+CHECK_EVERY_S = 1.0
+"""Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
+SILENCE_S = 10.0
+"""Time without a frame after which a connection is closed. Longer than a session's TTL."""
+
+logger = logging.getLogger(__name__)
+
+
+class Gateway:
+    """The workers that are connected to this member. Implements WorkerService."""
+
+    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, logs: RunLogs, clock: Clock) -> None:
+        self._config = config
+        self._log = log
+        self._source = source
+        self._logs = logs
+        self._clock = clock
+        self._secrets = TargetSecrets(source, SecretCipher(config.keys))
+        self._requests = Requests(config=config, log=log, clock=clock)
+        self._connections: dict[str, Connection] = {}
+        self._members = Members(addresses=())
+        self._changed_jobs: set[str] = set()
+        self._is_stopped = False
+
+    def __len__(self) -> int:
+        """Count the connected workers."""
+        return len(self._connections)
+
+    # Connections
+
+    async def serve(self, channel: Channel, token_id: str) -> None:
+        """Serve a worker that has authenticated with this token, until it disconnects. Closes the channel."""
+        node = "unknown"
+        try:
+            async with asyncio.timeout(SILENCE_S):
+                hello = decode_hello(await channel.receive())
+                node = hello.node
+                admitted = await self._admit(hello, token_id)
+                if isinstance(admitted, Rejected):
+                    await channel.send(encode_frame(admitted))
+                    await channel.receive()  # The worker closes first, so that it reads the reason.
+                    return
+                wall_ms, api_url = self._clock.wall_ms(), self._config.api_url
+                await channel.send(encode_frame(Welcome(member=self._config.node, wall_ms=wall_ms, api_url=api_url)))
+                first = await channel.receive()
+            await self._serve(self._connection(channel, node, admitted), first)
+        except (ChannelClosed, TimeoutError, LogError):
+            pass
+        except ProtocolError as error:
+            logger.warning("disconnected worker %s (token %s): %s", node, token_id, error)
+        except Exception as error:
+            contain("gateway", f"worker {node}", error)
+        finally:
+            channel.close()
+
+    async def _admit(self, hello: Hello, token_id: str) -> Token | Rejected:
+        if hello.protocol != PROTOCOL_VERSION:
+            versions = f"protocol version {PROTOCOL_VERSION}, not {hello.protocol}"
+            return Rejected(reason=f"the member uses {versions}; run the members' release on this worker")
+        try:
+            await self._log.read_index(timeout_s=self._config.propose_timeout_s)
+        except LogError:
+            return Rejected(reason="the member cannot reach a majority of the cluster")
+        with self._source.view() as view:
+            token, session = self._valid_token(view, token_id), view.session(hello.node)
+        if token is None:
+            return Rejected(reason="the token has been revoked or has expired", final=True)
+        if hello.node in self._log.status.members:
+            return Rejected(reason=f"node-id: {hello.node} is a member of the cluster; choose another", final=True)
+        if (
+            session is not None
+            and session.live
+            and not (isinstance(session, WorkerSession) and session.token_id == token_id)
+        ):
+            return Rejected(reason=f"node-id: {hello.node} is in use with another token; choose another")
+        return token
+
+    def _valid_token(self, view: StateView, token_id: str) -> Token | None:
+        token = view.token(token_id)
+        return token if token is not None and token.admits_workers(self._clock.wall_ms()) else None
+
+    def _connection(self, channel: Channel, node: str, token: Token) -> Connection:
+        callbacks = MemberCallbacks(self._config.api_url, self._config.keys)
+        return Connection(
+            channel,
+            node=node,
+            token_id=token.token_id,
+            feed=ClaimFeed(node, token, secrets=self._secrets, callbacks=callbacks),
+            logs=LogReceiver(node, token.token_id, logs=self._logs, source=self._source),
+            requests=self._requests,
+            source=self._source,
+            clock=self._clock,
+            reconcile_every_s=self._config.reconcile_every_s,
+        )
+
+    async def _serve(self, connection: Connection, first: bytes) -> None:
+        node, messages = connection.node, decode_worker_frame(first)
+        if self._is_stopped:
+            return
+        if (previous := self._connections.get(node)) is not None:
+            self._disconnect(previous)
+        self._connections[node] = connection
+        self._log.subscribe(node, connection.on_events)
+        try:
+            # Catch up with all that the worker has heard from other members, or a finished claim could return.
+            await self._log.read_index(timeout_s=self._config.propose_timeout_s)
+            connection.post(self._members)
+            sending = asyncio.create_task(self._send(connection))
+            try:
+                await connection.receive(messages)
+            finally:
+                sending.cancel()
+        finally:
+            self._disconnect(connection)
+
+    async def _send(self, connection: Connection) -> None:
+        try:
+            await connection.send()
+        except Exception as error:
+            contain("gateway", f"worker {connection.node}", error)
+        finally:
+            connection.close()
+
+    def _disconnect(self, connection: Connection) -> None:
+        connection.close()
+        if self._connections.get(connection.node) is connection:
+            del self._connections[connection.node]
+            self._log.unsubscribe(connection.node)
+
+    def drain(self, node: str, on: bool, deadline_s: float | None) -> bool:
+        """Tell a worker to stop or resume taking claims. Return False if it is not connected to this member."""
+        if (connection := self._connections.get(node)) is not None:
+            connection.post(Drain(on=on, deadline_s=deadline_s))
+        return connection is not None
+
+    # Events
+
+    def on_event(self, event: AnyEvent) -> None:
+        """Handle an event that was sent to every node."""
+        match event:
+            case JobUpdated() | JobDeleted() if self._connections:
+                if not self._changed_jobs:  # Scan the claims once for all events of a commit.
+                    asyncio.get_running_loop().call_soon(self._refresh_jobs)
+                self._changed_jobs.add(event.job_id)
+            case SessionEnded() if event.node in self._connections:
+                self._connections[event.node].refresh()
+            case ClusterPaused():
+                for connection in self._connections.values():
+                    connection.refresh()
+            case _:
+                pass
+
+    def _refresh_jobs(self) -> None:
+        job_ids, self._changed_jobs = self._changed_jobs, set()
+        for connection in self._connections.values():
+            connection.feed.mark_jobs(job_ids)
+            if connection.feed.has_changes:
+                connection.refresh()
+
+    def on_snapshot_installed(self) -> None:
+        """Disconnect the workers, because events were skipped. A new connection sends all claims again."""
+        self._disconnect_all(list(self._connections.values()))
+
+    # Maintenance
+
+    async def run(self) -> None:
+        """Check the connections until cancelled."""
+        while True:
+            self._check()
+            await asyncio.sleep(CHECK_EVERY_S)
+
+    def _check(self) -> None:
+        connections, silent_s = list(self._connections.values()), self._clock.monotonic() - SILENCE_S
+        with self._source.view() as view:
+            revoked = {one for one in {c.token_id for c in connections} if self._valid_token(view, one) is None}
+            members = self._other_members(view)
+        self._disconnect_all([one for one in connections if one.token_id in revoked or one.heard_s < silent_s])
+        if members != self._members:
+            self._members = members
+            for connection in self._connections.values():
+                connection.post(members)
+
+    def _other_members(self, view: StateView) -> Members:
+        others = (
+            [] if self._config.public_url else [one for one in self._log.status.members if one != self._config.node]
+        )
+        return Members(addresses=tuple(session.http for session in map(view.session, others) if session is not None))
+
+    def _disconnect_all(self, connections: Sequence[Connection]) -> None:
+        for connection in connections:
+            self._disconnect(connection)
+
+    def stop(self) -> None:
+        """Disconnect all workers, which then move to other members, and admit no more."""
+        self._is_stopped = True
+        self._disconnect_all(list(self._connections.values()))
+        self._requests.stop()

@@ -1,0 +1,60 @@
+"""Store the output that a worker sends in this member's run logs."""
+
+from __future__ import annotations
+
+from node.base.views import StateSource
+from node.base.worker_protocol import Output, ProtocolError
+from node.runlogs.live_log import LiveLog
+from node.runlogs.store import RunLogs
+from node.runlogs.truncated import HEAD_BYTES_MAX
+from statemachine.model.records import Run, RunState
+from statemachine.model.workers import WorkerSession
+
+
+class LogReceiver:
+    """The open run logs of one worker connection."""
+
+    def __init__(self, node: str, token_id: str, *, logs: RunLogs, source: StateSource) -> None:
+        self._node = node
+        self._token_id = token_id
+        self._logs = logs
+        self._source = source
+        self._open: dict[tuple[str, int], LiveLog] = {}
+
+    async def write(self, output: Output) -> None:
+        """Append a piece. Output of an attempt that the worker does not hold is ignored. Raises ProtocolError."""
+        key = output.run_id, output.attempt
+        log = self._open.get(key)
+        if log is None:
+            run = None if output.offset else self._held_run(*key)
+            if run is None:
+                return
+            if output.is_repeat or run.attempt_lease is not None:  # A restarted worker sends the output again too.
+                await self._logs.discard_unfinished(*key)
+            log = self._open[key] = self._logs.open(*key, run.team)
+        if output.offset != log.total_bytes:
+            if not HEAD_BYTES_MAX <= log.total_bytes < output.offset:
+                raise ProtocolError("output is out of order")
+            log.skip(output.offset - log.total_bytes)
+        log.write(output.data)
+        if output.is_last:
+            self._logs.close(self._open.pop(key))
+
+    def close_revoked(self) -> None:
+        """Store the logs of attempts whose claims have ended, so that a worker cannot keep them open."""
+        for key in [key for key in self._open if self._held_run(*key) is None]:
+            self._logs.close(self._open.pop(key))
+
+    def close(self) -> None:
+        """Store the unfinished logs. They are not uploaded, because another member may receive them in full."""
+        while self._open:
+            self._logs.close(self._open.popitem()[1], upload=False)
+
+    def _held_run(self, run_id: str, attempt: int) -> Run | None:
+        with self._source.view() as view:
+            run, session = view.run(run_id), view.session(self._node)
+        if not isinstance(session, WorkerSession) or session.token_id != self._token_id:
+            return None
+        if run is None or (run.node, run.attempt) != (self._node, attempt):
+            return None
+        return run if run.state in (RunState.CLAIMED, RunState.RUNNING) else None
