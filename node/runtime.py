@@ -310,6 +310,7 @@ class Runtime:
         if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
             self.skews.observe_renewal(event.node, event.wall_ms, clock_ms)
         if session is not None:
+            self._leader.on_renewed(session)
             self._check_tzdata(session)
 
     def _check_tzdata(self, session: Session) -> None:

@@ -17,8 +17,8 @@ from chaos.history.queries import leased_claims
 from node.interface import RunState
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
-REASSIGN_S = 15.0
-"""Time to reassign a dead node's claims: an election, and the full lease (10 s in all workloads) after it."""
+REASSIGN_S = 13.0
+"""Time to reassign a dead node's claims: the other nodes' restart, and the full lease (10 s in all workloads)."""
 KILL_NOTICE_S = 0.1
 """Time for a target to notice that its caller killed the attempt."""
 RESUME_KILL_S = 1.0

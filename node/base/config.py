@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from node.base.keyring import KeyStore
 from node.base.names import label_error
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, DAY_S, FIRE_AHEAD_MAX_MS, TAGS_MAX
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, DAY_S, FIRE_AHEAD_MAX_MS, MEMBER_RENEWALS_FACTOR, TAGS_MAX
 from statemachine.model.records import Token
 
 SLOTS_DEFAULT = 256
@@ -53,11 +53,14 @@ class ClusterSettings:
     """Settings that must be identical on all nodes."""
 
     session_ttl_s: float = 6.0
-    """Time without a renewal after which the leader expires a session. A killed node's unstarted runs move within 10 s
-    (TTL + election + poll), and a pause of a few seconds is harmless.
+    """Time without a renewal after which the leader expires a session. A pause of a few seconds is harmless."""
+    member_lease_s: float = 3.0
+    """Replaces the TTL for a member that has no Raft connection to the leader, so that a killed member's runs move
+    within 4 s. A member cannot know whether the leader sees a connection, so it always fences itself by this time.
+    Leaders rely on this value in every build that supports cluster version 2: raising it needs a new cluster version.
     """
     renew_every_s: float = 1.5
-    """Renewal interval. Four renewals per TTL tolerate two consecutive losses."""
+    """Renewal interval of a worker. Four renewals per TTL tolerate two consecutive losses."""
     fence_fraction: float = 0.7
     """Fraction of the TTL, counted from sending the last acknowledged renewal, after which no attempt starts."""
     kill_fraction: float = 0.9
@@ -85,6 +88,14 @@ class ClusterSettings:
     def kill_s(self) -> float:
         return self.session_ttl_s * self.kill_fraction - self.kill_time_s
 
+    @property
+    def member_renew_every_s(self) -> float:
+        return self.renew_every_s / MEMBER_RENEWALS_FACTOR
+
+    @property
+    def member_fence_s(self) -> float:
+        return self.member_lease_s * self.fence_fraction
+
     def lease_kill_s(self, lease_s: float) -> float:
         """Return the time after a renewal at which an attempt with this lease is killed."""
         return lease_s * (1 - self.drift_fraction) - self.kill_time_s
@@ -104,6 +115,11 @@ class ClusterSettings:
                 self.renew_every_s * 2 < self.fence_s,
                 "renew_every_s: must be below half of fence_fraction * session_ttl_s, to tolerate a slow renewal",
             ),
+            (
+                self.member_renew_every_s * 2 < self.member_fence_s < self.lease_kill_s(self.member_lease_s),
+                "member_lease_s: too short; a member needs time for two renewals, and then time to kill its attempts",
+            ),
+            (self.member_lease_s <= self.session_ttl_s, "member_lease_s: must not be longer than session_ttl_s"),
             (
                 self.renew_every_s < self.suspect_after_s,
                 "suspect_after_s: must be longer than renew_every_s, or every node is always suspect",

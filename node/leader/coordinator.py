@@ -5,6 +5,10 @@ Every command is a compare-and-set, so two nodes that both believe they are the 
 A session expires when this node has not seen its renewal number increase for a TTL. That is only meaningful while this
 node is watching, so a new or stalled leader first grants every session a full TTL.
 
+A member without a Raft connection has probably crashed. Its session expires after the shorter member lease, counted
+from when this node first saw its last renewal, even as a follower. The missing connection is only a hint: the member
+stops its attempts by then either way.
+
 The started attempts of an expired session stay with its node until this node has not seen a renewal for their lease.
 A stall does not restart that time, because the holder kills them by its own clock either way.
 
@@ -13,7 +17,7 @@ Stateless workers are checked by the same rules, a slice of them in each step (w
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -83,7 +87,9 @@ class Coordinator:
         self._settings = settings
         self._last_renewals: dict[str, _LastRenewal] = {}
         self._first_seen: dict[str, _LastRenewal] = {}
-        """Like `_last_renewals`, but including ended sessions and never reset."""
+        """Like `_last_renewals`, but including ended sessions and what this node saw as a follower, and never reset."""
+        self._unreachable: set[str] = set()
+        """The members that have no Raft connection to this node, and whose build observes the member lease."""
         self._lease_check_s: dict[str, float] = {}
         """Time at which each disconnected node's claims are read next."""
         self._skewed_since_s: dict[str, float] = {}
@@ -103,10 +109,22 @@ class Coordinator:
         self.buckets_moved()
         self._last_step_s = None
 
+    def observe(self, now_s: float, session: Session) -> None:
+        """Record a session's latest renewal, in any role. Read the session before the clock."""
+        _observe_renewals(self._first_seen, now_s, (session,))
+
     def step(
-        self, now_s: float, now_ms: int, view: CoordinatorView, results: Sequence[ActionDone] = ()
+        self,
+        now_s: float,
+        now_ms: int,
+        view: CoordinatorView,
+        results: Sequence[ActionDone] = (),
+        disconnected: Collection[str] = (),
     ) -> list[Action]:
-        """Return the actions to propose. `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for timestamps."""
+        """Return the actions to propose. `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for timestamps.
+
+        `disconnected` are the members that have no Raft connection to this node.
+        """
         for result in results:
             self._proposed.pop(result.key, None)
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
@@ -116,6 +134,9 @@ class Coordinator:
         live = [session for session in sessions if session.live]
         _observe_renewals(self._last_renewals, now_s, live)
         _observe_renewals(self._first_seen, now_s, sessions)
+        self._unreachable = {
+            session.node for session in live if session.node in disconnected and _has_member_lease(session)
+        }
         self._compare_clocks(now_s, live, view.clock_ms())
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
@@ -178,15 +199,18 @@ class Coordinator:
 
     def silent_s(self, now_s: float, node: str) -> float:
         """Return the seconds for which this leader has seen no renewal from the node."""
-        seen = self._last_renewals.get(node)
+        seen = (self._first_seen if node in self._unreachable else self._last_renewals).get(node)
         return 0.0 if seen is None else now_s - seen.seen_s
 
     def _expire_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
             _expire(now_ms, session.node, session.incarnation, session.renewal)
             for session in live
-            if self.silent_s(now_s, session.node) >= self._settings.session_ttl_s
+            if self.silent_s(now_s, session.node) >= self._ttl_s(session.node)
         ]
+
+    def _ttl_s(self, node: str) -> float:
+        return self._settings.member_lease_s if node in self._unreachable else self._settings.session_ttl_s
 
     def _suspect_silent(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
@@ -246,6 +270,11 @@ class Coordinator:
             return False
         self._proposed[key] = now_s
         return True
+
+
+def _has_member_lease(session: Session) -> bool:
+    """Return whether the node stops by `member_lease_s`. Release 0.1.0 and workers rely on the full TTL."""
+    return bool(session.raft) and session.version_max >= 2
 
 
 def _observe_renewals(last: dict[str, _LastRenewal], now_s: float, sessions: Sequence[Session]) -> None:

@@ -19,6 +19,7 @@ from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model import cluster_version
+from statemachine.model.records import Session
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import (
     HEALTHY,
@@ -67,6 +68,10 @@ class LeaderLoop:
         """Wake the loop, so that a new leader starts work at once."""
         self._wakeup.wake()
 
+    def on_renewed(self, session: Session) -> None:
+        """Note the time of a renewal, so that failure detection does not start over if this node is elected."""
+        self._coordinator.observe(self._clock.boottime(), session)
+
     def on_buckets_moved(self) -> None:
         """Recheck the bucket distribution at the next regular step."""
         self._coordinator.buckets_moved()
@@ -89,7 +94,7 @@ class LeaderLoop:
         with self._source.view() as view:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
-            actions = self._coordinator.step(now_s, now_ms, view, done)
+            actions = self._coordinator.step(now_s, now_ms, view, done, status.disconnected)
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
             repair = self._repairer.step(now_s, now_ms, view, finished)

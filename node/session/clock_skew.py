@@ -23,11 +23,11 @@ than the replication delay, which makes other clocks appear late.
 """
 NEAR_MS = 2 * TRUSTED_MS
 """Two clocks agree if they differ by at most this. If no majority agrees, the previous cluster clock decides."""
-SAMPLES_MAX = 8
+SAMPLES_MAX = 24
 """Renewals kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
 DELAY_MAX_MS = 6_000
 """Longest plausible delay of a renewal (the session TTL). If one appears later, the sender's clock was set back."""
-RENEWALS_BEFORE_ALARM = 3
+RENEWALS_BEFORE_ALARM = 9
 """Renewals to see before logging skew. After an outage the first ones are old, so a correct clock looks ahead."""
 SAMPLES_EXPIRE_S = 60.0
 """Time without a renewal after which a node's clock is ignored."""

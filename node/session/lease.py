@@ -5,6 +5,9 @@ earlier, so whatever the delays, this node stops its attempts before the leader 
 
     no session --open--> held --fence--> held, starting nothing --kill--> lapsed --open--> held ...
 
+A member has a shorter lease within its session (`ClusterSettings.member_lease_s`). When that runs out, it stops its
+attempts but keeps the session and its claims: a renewal that succeeds later proves that no leader has ended it.
+
 Times are CLOCK_BOOTTIME, so a machine that resumes from suspend sees that its lease has lapsed.
 """
 
@@ -99,14 +102,24 @@ class KillAll:
     reason: str
 
 
-SessionAction = Open | Renew | KillAll
+@dataclass(frozen=True, kw_only=True, slots=True)
+class KillUnleased:
+    """Action: kill the attempts that have no lease of their own, unless `may_run` holds again. The session stays."""
+
+
+SessionAction = Open | Renew | KillAll | KillUnleased
 
 
 class SessionKeeper:
     """State machine that keeps a session open, replacing it when it lapses. Performs no I/O."""
 
-    def __init__(self, settings: ClusterSettings) -> None:
+    def __init__(self, settings: ClusterSettings, *, is_member: bool = False) -> None:
         self._settings = settings
+        self._renew_every_s = settings.member_renew_every_s if is_member else settings.renew_every_s
+        self._fence_s = settings.member_fence_s if is_member else settings.fence_s
+        self._run_s = settings.lease_kill_s(settings.member_lease_s) if is_member else settings.kill_s
+        self._killed_for_s = float("-inf")
+        """The `acknowledged_s` for which KillUnleased was last returned."""
         self.incarnation: int | None = None
         """The current incarnation, or None without a session."""
         self.renewal = 0
@@ -123,7 +136,11 @@ class SessionKeeper:
 
     def may_start(self, now_s: float) -> bool:
         """Return whether the lease allows an attempt to start at `now_s`."""
-        return self.incarnation is not None and now_s < self.acknowledged_s + self._settings.fence_s
+        return self.incarnation is not None and now_s < self.acknowledged_s + self._fence_s
+
+    def may_run(self, now_s: float) -> bool:
+        """Return whether the attempts that have no lease of their own may keep running at `now_s`."""
+        return now_s < self.acknowledged_s + self._run_s
 
     def next_step_s(self, now_s: float) -> float:
         """Return the time at which `step` is next needed. Directly after a step, it is later than `now_s`."""
@@ -131,10 +148,10 @@ class SessionKeeper:
             return float("inf")  # No further session is opened.
         if self.incarnation is None:
             return self._open_not_before_s if self._opening_sent_s is None else now_s + OPEN_RETRY_S
-        kill_at_s = self.acknowledged_s + self._settings.kill_s
+        kill_at_s = self.acknowledged_s + (self._run_s if self.may_run(now_s) else self._settings.kill_s)
         if len(self._sent_s) >= RENEWALS_IN_FLIGHT_MAX:
             return kill_at_s
-        return min(self._last_sent_s + self._settings.renew_every_s, kill_at_s)
+        return min(self._last_sent_s + self._renew_every_s, kill_at_s)
 
     def step(self, now_s: float, events: Sequence[SessionEvent] = ()) -> list[SessionAction]:
         """Process `events` and return the actions to take.
@@ -147,6 +164,9 @@ class SessionKeeper:
             actions.extend(self._handle(now_s, event))
         if self.incarnation is not None and now_s >= self.acknowledged_s + self._settings.kill_s:
             actions.extend(self._lapse(now_s, "no renewal was acknowledged in time"))
+        if self.incarnation is not None and not self.may_run(now_s) and self._killed_for_s != self.acknowledged_s:
+            self._killed_for_s = self.acknowledged_s
+            actions.append(KillUnleased())
         actions.extend(self._maybe_renew(now_s, at_once=(self.shutting_down, self._draining) != before))
         actions.extend(self._maybe_open(now_s))
         return actions
@@ -208,7 +228,7 @@ class SessionKeeper:
     def _maybe_renew(self, now_s: float, *, at_once: bool) -> list[SessionAction]:
         if self.incarnation is None or len(self._sent_s) >= RENEWALS_IN_FLIGHT_MAX:
             return []
-        if not at_once and now_s < self._last_sent_s + self._settings.renew_every_s:
+        if not at_once and now_s < self._last_sent_s + self._renew_every_s:
             return []
         self.renewal += 1
         self._sent_s[self.renewal] = self._last_sent_s = now_s

@@ -20,7 +20,18 @@ from node.base.config import NodeConfig
 from node.base.isolation import contain
 from node.base.views import WorkerSource
 from node.base.wakeup import Wakeup
-from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, SetDraining, Shutdown
+from node.session.lease import (
+    Ended,
+    KillAll,
+    KillUnleased,
+    Open,
+    Renew,
+    SessionAction,
+    SessionEvent,
+    SessionKeeper,
+    SetDraining,
+    Shutdown,
+)
 from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
 from node.worker.assignment import DEFINITIONS_KEPT_MAX, AttemptBuilder, Callbacks, ClaimedAttempt
@@ -111,7 +122,7 @@ class Worker:
         self._random = random
         self._metrics = metrics
         self._session_client = session_client
-        self._keeper = SessionKeeper(config.cluster)
+        self._keeper = SessionKeeper(config.cluster, is_member=bool(config.raft))
         self._timers = ReleaseTimers()
         self._builder = AttemptBuilder(callbacks, executors=executors, drift_fraction=config.cluster.drift_fraction)
         self._to_prefetch: deque[RunClaimed] = deque()
@@ -264,13 +275,22 @@ class Worker:
     def _may_start_and_report(self) -> bool:
         return self.may_start() and len(self._reporter) < self._config.finishes_waiting_max
 
-    def _act(self, actions: Iterable[Open | Renew | KillAll]) -> None:
+    def _act(self, actions: Iterable[SessionAction]) -> None:
         for action in actions:
             match action:
                 case Open() | Renew():
                     self._session_client.call(action, self.on_session_event)
                 case KillAll():
                     self._kill(action)
+                case KillUnleased():
+                    asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self._kill_unleased)
+
+    def _kill_unleased(self) -> None:
+        """Kill the attempts that rely on the member lease, unless a renewal was acknowledged in the grace period."""
+        if self._keeper.may_run(self._clock.boottime()):
+            return
+        if killed := self.attempts.kill("lease_expired", lambda attempt: not self.leases.is_granted(attempt.key)):
+            logger.warning("killing %d attempts: no renewal was acknowledged in time; their runs are requeued", killed)
 
     def _kill(self, action: KillAll) -> None:
         if not self._ending_session:

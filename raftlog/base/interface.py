@@ -192,6 +192,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Members known to be low on disk space."""
     rejects_clients: bool = False
     """True if client writes are rejected because this node, or too many members, is low on disk space."""
+    disconnected: tuple[str, ...] = ()
+    """The other members to which this node has no connection."""
     peer_errors: dict[str, str | None] = {}
     """Last connection error by peer, or None if connected. A learner is listed only while it is connected."""
     joined: bool = True

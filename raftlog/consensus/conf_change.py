@@ -98,6 +98,8 @@ class ConfChanges(Snapshots):
         self._maybe_send_members(peer)
 
     def peer_disconnected(self, peer: str) -> None:
+        if peer == self.leader():
+            self._on_leader_disconnected()
         if self._known[peer] in self._peers:
             self._outbox._onNodeDisconnected(self._known[peer])
         else:

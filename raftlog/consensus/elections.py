@@ -129,6 +129,9 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
     def is_connected(self, peer: str) -> bool:
         return peer in self._known and self._known[peer] in self._SyncObj__connectedNodes
 
+    def disconnected_members(self) -> tuple[str, ...]:
+        return tuple(peer.id for peer in self._peers if not self.is_connected(peer.id))
+
     def has_quorum(self) -> bool:
         """Return True if this leader heard from a quorum, or this follower from its leader, in `leader_fallback_s`."""
         oldest = self._clock() - self._config.leader_fallback_s
@@ -155,6 +158,11 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         if self._is_learner or self._node not in self._members or not self._may_vote():
             return False
         return 1 + sum(self.is_connected(peer.id) for peer in self._peers) >= self._majority
+
+    def _on_leader_disconnected(self) -> None:
+        """Request pre-votes soon, because the leader has probably crashed. Nodes that still hear it refuse them."""
+        soon = self._clock() + self._config.heartbeat_s * (1.0 + self._random.random())
+        self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon)
 
     def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802
         """Run the pre-vote. PySyncObj calls this on an election timeout and campaigns if it returns True."""
@@ -222,12 +230,13 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         super()._SyncObj__onMessageReceived(node, message)
 
     def _has_active_leader(self) -> bool:
-        """Return True if this node is the leader or has recently heard from the leader of its current term.
+        """Return True if this node is the leader or is connected to the leader of its term and heard it recently.
 
         A leader of an older term does not count, because it can no longer lead this node ("ignored stale leader").
         """
         has_recent_contact = self._heard_leader_at > self._clock() - self._config.election_min_s
-        return self.is_leader() or (self.leader() is not None and has_recent_contact)
+        leader = self.leader()
+        return self.is_leader() or (leader is not None and has_recent_contact and self.is_connected(leader))
 
     def _on_vote_request(self, node: PeerNode, message: Message) -> None:
         """Pass a vote request to PySyncObj, or ignore it without adopting its term.

@@ -71,6 +71,6 @@ def packable(status: LogStatus) -> dict[str, Any]:
 
 
 def status_from(content: dict[str, Any]) -> LogStatus:
-    tuples = {name: tuple(content[name]) for name in ("members", "low_disks")}
+    tuples = {name: tuple(content[name]) for name in ("members", "low_disks", "disconnected")}
     damaged = {node: Damage(*damage) for node, damage in content["damaged_peers"].items()}
     return LogStatus(**{**content, "role": Role(content["role"]), "damaged_peers": damaged, **tuples})

@@ -526,6 +526,7 @@ class RaftNode:
             last_index=self._journal.last_index,
             quorum=self._core.has_quorum(),
             members=self._core.committed_members(),
+            disconnected=self._core.disconnected_members(),
             cluster_id=self._founding.cluster_id,
             waiting_reason=self._founding.waiting_reason(),
             proposals_pending=len(self._proposals),
@@ -552,7 +553,8 @@ _RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
 def _key_fields(status: LogStatus) -> tuple[object, ...]:
     """Return the fields whose changes are reported immediately."""
     cluster = status.cluster_id, status.waiting_reason
-    return status.role, status.leader, status.term, status.quorum, status.members, status.snapshots_received, cluster
+    peers = status.members, status.disconnected
+    return status.role, status.leader, status.term, status.quorum, peers, status.snapshots_received, cluster
 
 
 def _log_election_events(before: LogStatus, after: LogStatus) -> None:

@@ -89,7 +89,7 @@ CLOCK_SKEW_MAX_MS = 15_000
 and the lag of the cluster clock (a session TTL plus an election).
 """
 READING_FRESH_MS = 2_000
-"""Age up to which a skewed clock reading can support a jump of the cluster clock: just over one renewal interval."""
+"""Age up to which a skewed clock reading can support a jump of the cluster clock: over one renewal interval."""
 ALONE_SKEW_MAX_MS = 4_000
 """The largest immediate jump of the cluster clock when only one session is live. It exceeds replication delays."""
 FIRE_AHEAD_MAX_MS = 90_000
@@ -98,6 +98,8 @@ ALONE_RENEWALS = 2
 """Renewals after which the only live session may make the cluster clock jump."""
 LEFT_ALONE_RENEWALS = 20
 """Replaces ALONE_RENEWALS if the session had peers: about 30 s, so that they can restart and outvote a wrong clock."""
+MEMBER_RENEWALS_FACTOR = 3
+"""From cluster version 2, members renew this many times as often, so the two counts above are multiplied by it."""
 FIRE_SKIPS_MAX = 64
 """Skipped ranges per Fire item."""
 MOVES_MAX = 1024
@@ -175,7 +177,7 @@ RECOVERY_STEP_ITEMS = 20
 RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
 ROLLUP_MAX = 2048
-"""Results rolled up per renewal: about 40 ms. A three-node cluster renews twice a second."""
+"""Results rolled up per renewal: about 40 ms. A three-node cluster renews six times a second."""
 MIGRATED_JOBS_MAX = 1024
 """Jobs moved to the indexes of cluster version 2 per renewal: about 20 ms."""
 NAME_SORTED_BYTES_MAX = 200

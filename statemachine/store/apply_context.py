@@ -190,7 +190,8 @@ class ApplyContext:
 
     def _read_clocks(self) -> None:
         self._clocks_changed = False
-        clock_ms = cluster_clock_ms([node_state.current() for node_state in self.nodes.values()], self._stored_clock_ms)
+        sessions = [node_state.current() for node_state in self.nodes.values()]
+        clock_ms = cluster_clock_ms(sessions, self._stored_clock_ms, self.version)
         self._clock_ms, self._now_ms = clock_ms, self._proposer_ms
         if self._stored_clock_ms is not None:
             readings_ms = [

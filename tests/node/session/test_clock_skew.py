@@ -7,7 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.interface import JobRequest, NoopTarget, RunState
-from node.session.clock_skew import SAMPLES_EXPIRE_S, SAMPLES_MAX, TRUSTED_MS, ClockSkews, CorrectedClock
+from node.session.clock_skew import (
+    RENEWALS_BEFORE_ALARM,
+    SAMPLES_EXPIRE_S,
+    SAMPLES_MAX,
+    TRUSTED_MS,
+    ClockSkews,
+    CorrectedClock,
+)
 from tests.support.node.fixtures import LiveNode
 
 EPOCH_MS = 1_796_004_000_000
@@ -190,7 +197,7 @@ def test_silent_nodes_clock_is_ignored(clock: FakeClock, skews: ClockSkews) -> N
 def test_skew_is_logged_once_when_detected_and_once_when_resolved(
     clock: FakeClock, skews: ClockSkews, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for off_ms in (0, MINUTE, MINUTE, 0, 0):
+    for off_ms in (*[0] * RENEWALS_BEFORE_ALARM, MINUTE, MINUTE, 0, 0):
         clock.off_ms = off_ms
         renew(skews, clock, n1=off_ms, n2=0, n3=0)
     detected, resolved = caplog.records

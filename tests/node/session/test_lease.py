@@ -14,6 +14,7 @@ from node.session.lease import (
     RENEWALS_IN_FLIGHT_MAX,
     Ended,
     KillAll,
+    KillUnleased,
     Open,
     Opened,
     OpenFailed,
@@ -55,6 +56,20 @@ def test_node_fences_itself_and_then_kills_its_attempts() -> None:
     assert [action.incarnation for action in actions if isinstance(action, KillAll)] == [1]
     assert keeper.incarnation is None
     assert not keeper.may_start(0.0)
+
+
+def test_member_stops_its_attempts_within_the_member_lease_but_keeps_its_session() -> None:
+    keeper = SessionKeeper(CLUSTER, is_member=True)
+    opened(keeper, 0.0)
+    stop_s = CLUSTER.member_lease_s * (1 - CLUSTER.drift_fraction) - CLUSTER.kill_time_s
+    for number in range(1, RENEWALS_IN_FLIGHT_MAX + 1):
+        assert keeper.step(number * 0.5) == [Renew(incarnation=1, renewal=number, draining=False)]
+    assert not keeper.may_start(CLUSTER.member_fence_s)
+    assert keeper.next_step_s(2.0) == stop_s
+    assert (keeper.step(stop_s), keeper.step(stop_s + 0.1)) == ([KillUnleased()], [])
+    assert KillUnleased() in keeper.step(4.0, [Renewed(incarnation=1, renewal=1, code="ok")])
+    assert KillUnleased() not in keeper.step(4.0, [Renewed(incarnation=1, renewal=4, code="ok")])
+    assert keeper.may_start(4.0)
 
 
 def test_next_session_opens_only_after_the_kill_time() -> None:
@@ -183,10 +198,11 @@ def test_shutdown_without_a_session_schedules_no_step() -> None:
         max_size=25,
     ),
     st.integers(0, 25),
+    st.booleans(),
 )
-def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain_at: int) -> None:
+def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain_at: int, is_member: bool) -> None:
     """Otherwise the worker loop would spin."""
-    keeper, now_s, opening = SessionKeeper(CLUSTER), 0.0, 0
+    keeper, now_s, opening = SessionKeeper(CLUSTER, is_member=is_member), 0.0, 0
     for number, (wait_s, what) in enumerate(turns):
         now_s += wait_s
         incarnation = keeper.incarnation or 0

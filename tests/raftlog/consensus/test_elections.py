@@ -57,6 +57,21 @@ def remove_stickiness(guard: Any) -> None:
     guard.remove(Elections, "_has_active_leader", lambda self: False)
 
 
+def test_crashed_leader_is_replaced_before_the_election_timeout(bench: Bench) -> None:
+    bench.elect("n1")
+    bench.crash("n1")
+    bench.run(RaftConfig().election_min_s / 2, pace=0.01)
+    assert len(leaders_of(bench)) == 1
+
+
+def test_follower_that_loses_its_connection_does_not_depose_the_leader(bench: Bench) -> None:
+    bench.elect("n1")
+    terms = terms_of(bench)
+    bench.disconnect("n1", "n2")
+    bench.run(3.0)
+    assert (leaders_of(bench), terms_of(bench)) == (["n1"], terms)
+
+
 def test_elections_and_leader_changes_are_logged(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, logger="raftlog")
     bench.elect("n1")

@@ -214,6 +214,9 @@ def test_leader_does_not_count_what_a_rebuilding_node_has_lost(five: Bench, guar
     guard.remove(Core, "_forget_acknowledgements", lambda self, node, next_index: None)
     for name in ("n3", "n4", "n5"):
         five.disconnect("n1", name)
+    for name in ("n4", "n5"):
+        five.disconnect("n3", name)  # or these three would elect a new leader
+        five.disconnect("n2", name)
     five.propose("n1", 1)
     five.settle()
     wipe(five, "n2")

@@ -184,14 +184,14 @@ def test_a_skewed_node_that_is_briefly_alone_cannot_move_the_clock(
     for renewal in (4, 5, 6):
         three.apply(RenewSession(now_ms=WRONG_MS, node="n3", incarnation=1, renewal=renewal), node="n3")
     assert not skips_ticks_to_come(three)
-    monkeypatch.setattr(clock, "LEFT_ALONE_RENEWALS", clock.ALONE_RENEWALS)
+    monkeypatch.setattr(clock, "LEFT_ALONE_RENEWALS", 1)
     three.apply(RenewSession(now_ms=WRONG_MS, node="n3", incarnation=1, renewal=7), node="n3")
     assert skips_ticks_to_come(three)
 
 
 def test_a_node_that_stays_alone_eventually_sets_the_clock(three: Driver) -> None:
     left_alone(three)
-    last = 3 + clock.LEFT_ALONE_RENEWALS
+    last = 3 + clock.LEFT_ALONE_RENEWALS * clock.MEMBER_RENEWALS_FACTOR
     verdicts = []
     for renewal in (last - 1, last):
         three.apply(RenewSession(now_ms=WRONG_MS, node="n3", incarnation=1, renewal=renewal), node="n3")

@@ -114,7 +114,7 @@ class Model:
         live = [session for session in self.sessions.values() if session.live]
         if not live:
             return self.clock_before_ms
-        needed = 2 if live[0].alone == live[0].renewal else 20
+        needed = 6 if live[0].alone == live[0].renewal else 60
         if len(live) == 1 and len(self.sessions) > 1 and live[0].alone < needed:
             far = abs(live[0].wall_ms - self.clock_before_ms) > 4 * SECOND
             return self.clock_before_ms if far else live[0].wall_ms

@@ -1,0 +1,97 @@
+"""Failover time and the member lease, in an otherwise healthy simulated cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from chaos.checkers.verdict import find_violations
+from chaos.history.events import History, SessionEnded
+from chaos.sim import network
+from chaos.sim.cluster import SimulatedCluster
+from chaos.sim.faults import FaultInjector
+from chaos.sim.network import NO_PROCESS
+from chaos.sim.node import SimulatedNode
+from chaos.sim.plan import Plan
+from node.session.lease import SessionKeeper
+
+FAULT_AT_S = 10.0
+Fault = Callable[[SimulatedCluster, SimulatedNode], None]
+Play = Callable[..., History]
+
+
+@pytest.fixture
+def play(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
+    """Return a function that runs the lease workload and applies one fault to the leader."""
+
+    def run(fault: Fault, *, seed: int = 0, at_s: float = FAULT_AT_S) -> History:
+        plan = Plan.draw(seed, nodes=3, steps=0, faults=("kill",))
+        plan = replace(plan, workload="leases", delay_s=0.002, delay_tail_s=0.0, commit_s=0.004, has_worker=False)
+        cluster = SimulatedCluster(seed, replace(plan, slots=64, ahead=64, clock_offset_s=0.0), tmp_path)
+
+        def inject() -> None:
+            fault(cluster, next(node for node in cluster.nodes.values() if node.is_leader))
+
+        def start(faults: FaultInjector, done: Callable[[], None]) -> None:
+            cluster.loop.call_at(at_s, inject, context=NO_PROCESS)
+            cluster.loop.call_at(at_s + 7, done, context=NO_PROCESS)
+
+        monkeypatch.setattr(FaultInjector, "start", start)
+        monkeypatch.setattr(network, "DETECTION_DELAYS_S", (0.01,))  # as when a process dies, not a machine
+        try:
+            return cluster.run()
+        finally:
+            cluster.close()
+
+    return run
+
+
+def crash(cluster: SimulatedCluster, node: SimulatedNode) -> None:
+    node.crash(downtime_s=6.5)
+
+
+def stall(cluster: SimulatedCluster, node: SimulatedNode) -> None:
+    node.pause("both", 3.5)
+
+
+def disconnect(cluster: SimulatedCluster, node: SimulatedNode) -> None:
+    """Reset the node's connections and block new ones. To the others, this looks like a crash."""
+    cluster.network.cut_links(cluster.faults.links(lambda one, other: node.name in (one, other)), 6.5)
+    for pair in cluster.network.connections:
+        if node.name in pair:
+            cluster.network.reset_nth((sorted(cluster.network.connections).index(pair) + 0.5) / 3)
+
+
+def session_ends_s(history: History) -> list[float]:
+    return [entry.at_s for entry in history.truth if isinstance(entry, SessionEnded)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
+def test_claims_of_a_killed_leader_move_within_four_seconds(play: Play, seed: int) -> None:
+    at_s = FAULT_AT_S + seed * 0.05
+    history = play(crash, seed=seed, at_s=at_s)
+    [ended_s] = session_ends_s(history)
+    assert ended_s - at_s < 3.6
+    assert list(find_violations(history)) == []
+
+
+@pytest.mark.slow
+def test_stalled_leader_keeps_its_session(play: Play) -> None:
+    assert session_ends_s(play(stall)) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kills", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_member_that_appears_dead_stops_before_its_claims_move(
+    play: Play, monkeypatch: pytest.MonkeyPatch, kills: bool
+) -> None:
+    if not kills:
+        monkeypatch.setattr(SessionKeeper, "may_run", lambda self, now_s: True)
+        monkeypatch.setattr(SessionKeeper, "next_step_s", lambda self, now_s: now_s + 0.1)
+    history = play(disconnect)
+    assert session_ends_s(history)[0] - FAULT_AT_S < 3.6
+    assert {violation.guarantee for violation in find_violations(history)} == (set() if kills else {"lease-safety"})
