@@ -20,7 +20,7 @@ from horae.cli.commands.dev import ensure_secret
 HTTP_PORTS = (8101, 8102, 8103)
 RAFT_PORTS = (7101, 7102, 7103)
 RESTART_AFTER_S = 10.0
-"""Delay before restarting a killed node, long enough to watch the failover (about 6 s)."""
+"""Delay before restarting a killed node, long enough to watch the failover (about 3 s)."""
 PORT_TRIES = 50
 """Number of random port ranges to try if the preferred ports are taken."""
 LOG_TAIL_BYTES = 2_000
