@@ -53,18 +53,24 @@ class Verdict:
     """None if the figure was not measured or `limit` is None."""
 
 
+def median_of(results: Results, benchmark: str, figure: str) -> float | None:
+    """Return the median of a benchmark's figure, or None if it was not measured."""
+    return results[benchmark].median(figure) if benchmark in results else None
+
+
 def judge(results: Results, benchmark: str, figure: str, target: Target, stated: float) -> Verdict:
-    """Compare the median of a benchmark's figure with `stated`, which is the target's `must` or `aim`."""
+    """Compare the median of a benchmark's figure with `stated`, which is the target's `must` or `aim`.
 
-    def median(name: str, of: str) -> float | None:
-        return results[name].median(of) if name in results else None
-
+    An upper limit of 0 counts errors, so it applies to every round.
+    """
     factor: float | None = 1.0
     if target.relative_to is not None:
-        factor = median(target.relative_to, figure)
+        factor = median_of(results, target.relative_to, figure)
     elif target.scaled:
-        factor = (bare := median(benchmark, BARE)) and target.speed_factor(bare)
-    limit, value = None if factor is None else stated * factor, median(benchmark, figure)
+        factor = (bare := median_of(results, benchmark, BARE)) and target.speed_factor(bare)
+    limit, value = None if factor is None else stated * factor, median_of(results, benchmark, figure)
+    if value is not None and stated == 0 and not target.is_minimum:
+        value = max(results[benchmark].values(figure))
     is_met = None if limit is None or value is None else target.is_met(value, limit)
     return Verdict(stated=stated, limit=limit, is_met=is_met)
 

@@ -13,7 +13,7 @@ from bench.harness.receiver import EXACTLY_ONCE, Deliveries
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import REFERENCE_BARE_PER_S, Target, at_least, at_most
 
-RATE = "callbacks per s"
+RATE, ARCHIVED = "callbacks per s", "runs archived"
 START_AFTER_S = 8
 """Seconds from creating the jobs to their first tick. It exceeds the 5 s by which nodes prepare runs."""
 WARM_UP_S = 5
@@ -25,7 +25,8 @@ class Sustained:
     """`rate` jobs that each run every second, without jitter, for `seconds` seconds."""
 
     rate: int = 3_000
-    seconds: int = 60
+    seconds: int = 240
+    """With default settings, archiving starts after 180 s. The last minute includes its cost."""
     scale_rate: bool = False
     """Multiply `rate` by the machine's speed, as the target is."""
 
@@ -36,7 +37,8 @@ class Sustained:
 
     @property
     def targets(self) -> Mapping[str, Target]:
-        return {RATE: at_least(3_000, 10_000, scaled=self.scale_rate), DELAY_P99: at_most(0.5), **EXACTLY_ONCE}
+        rate = at_least(3_000, 10_000, scaled=self.scale_rate)
+        return {RATE: rate, DELAY_P99: at_most(0.5), ARCHIVED: at_least(1), **EXACTLY_ONCE}
 
     async def measure(self, env: Environment) -> Round:
         rate = int(self.rate * env.bare_per_s / REFERENCE_BARE_PER_S) + 1 if self.scale_rate else self.rate
@@ -45,8 +47,10 @@ class Sustained:
             cpu = await CpuMeter.start(cluster, api)
             await env.sleep_until(ticks_s.stop)
             cpu_figures = cpu.figures(rate * self.seconds)
+            archived = await api.gauge("horae_archive_runs", node="n1")
             await env.receiver.wait_for(job_ids, ticks_s)
-        return {**sustained_figures(await env.receiver.deliveries(job_ids, ticks_s), ticks_s), **cpu_figures}
+        deliveries = await env.receiver.deliveries(job_ids, ticks_s)
+        return {**sustained_figures(deliveries, ticks_s), ARCHIVED: archived, **cpu_figures}
 
 
 async def start_load(env: Environment, api: Api, *, rate: int, seconds: int) -> tuple[list[str], range]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import io
 import itertools
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -81,6 +82,14 @@ class Api:
         """Send one GET request and return its status and text body."""
         async with self._session.get(self._urls[node] + path) as response:
             return response.status, await response.text()
+
+    async def gauge(self, name: str, *, node: str) -> float:
+        """Return the value of a metric that has no labels, or NaN if the node does not report it."""
+        try:
+            _, text = await self.text("/metrics", node=node)
+        except (aiohttp.ClientError, TimeoutError):
+            return math.nan
+        return next((float(line.split()[1]) for line in text.splitlines() if line.startswith(f"{name} ")), math.nan)
 
     async def call(
         self, method: str, path: str, *, node: str | None = None, json: Any = None, retry_for_s: float = RETRY_FOR_S

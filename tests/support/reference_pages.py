@@ -1,4 +1,4 @@
-"""Generators for docs/jobs.md and docs/metrics.md."""
+"""Generators for the pages that `make docs` writes."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, get_args
 
+from bench.page import performance_files
 from httpapi.openapi.document import described_routes, document
 from node.runlogs.archiver import ArchiveStats
 from node.runlogs.store import RunLogStats
@@ -160,4 +161,4 @@ def row(*cells: str) -> str:
     return "| " + " | ".join(cell.replace("|", "\\|").replace("<", "&lt;") for cell in cells) + " |"
 
 
-PAGES = {"jobs.md": jobs_page, "metrics.md": metrics_page}
+PAGES = {"jobs.md": jobs_page, "metrics.md": metrics_page, **performance_files(Path(__file__).parents[2] / "docs")}

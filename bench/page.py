@@ -1,0 +1,92 @@
+"""The generated parts of docs/performance.md: its results table and its charts."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from bench.catalog import BENCHMARKS
+from bench.charts import BLUE, ORANGE, Bar, bar_chart
+from bench.harness.receiver import EXACTLY_ONCE
+from bench.report import format_limits, format_value
+from bench.results import BARE, Results, judge, load_results, median_of
+
+RESULTS = Path(__file__).with_name("results.json")
+BEGIN, END = "<!-- Generated from bench/results.json by `make docs`. -->\n", "<!-- End of the generated part. -->\n"
+RATE, CPU = "callbacks per s", "CPU per run (µs)"
+CALLBACK_BENCHMARKS = ("burst", "burst-skip", "burst-100k", "sustained")
+
+
+def performance_files(docs: Path) -> dict[str, Callable[[], str]]:
+    """Return the generator of each file, by its path in the `docs` directory."""
+    return {
+        "performance.md": lambda: fill_page((docs / "performance.md").read_text(), load_results(RESULTS)),
+        "images/performance-targets.svg": lambda: targets_chart(load_results(RESULTS)),
+        "images/performance-callbacks.svg": lambda: callbacks_chart(load_results(RESULTS)),
+        "images/performance-cpu.svg": lambda: cpu_chart(load_results(RESULTS)),
+    }
+
+
+def fill_page(page: str, results: Results) -> str:
+    """Replace the generated part of the page."""
+    lines = ["| Benchmark | Figure | Result | Must | Aim |", "|---|---|---|---|---|"]
+    lines += [row for name in BENCHMARKS for row in _rows(results, name)]
+    generated = "\n".join(["", *lines, "", *_sources(results), ""])
+    return page.partition(BEGIN)[0] + BEGIN + generated + END + page.partition(END)[2]
+
+
+def _rows(results: Results, name: str) -> Iterator[str]:
+    benchmark, result = BENCHMARKS[name], results.get(name)
+    title = f"`{name}`: {(result or benchmark).description}"
+    if result is not None and result.error is not None:
+        title += " (**did not finish**)"
+    targets = dict(benchmark.targets)
+    checks = [figure for figure in EXACTLY_ONCE if figure in targets and median_of(results, name, figure) is not None]
+    is_clean = bool(checks) and not any(value for figure in checks for value in results[name].values(figure))
+    extras = [figure for figure in (RATE, CPU, BARE) if median_of(results, name, figure) is not None]
+    for figure in dict.fromkeys([*targets, *extras]):
+        if figure in EXACTLY_ONCE and (is_clean or figure not in checks):
+            continue
+        must, aim = format_limits(results, name, figure, targets[figure]) if figure in targets else ("", "")
+        yield f"| {title} | {figure} | {format_value(result, figure)} | {must} | {aim} |".replace(
+            "MISSED", "**missed**"
+        )
+        title = ""
+    if is_clean:
+        yield f"| {title} | {', '.join(checks)} | 0 | 0 met | |"
+
+
+def _sources(results: Results) -> Iterator[str]:
+    """Say where and on which commit each benchmark was measured."""
+    names = defaultdict[str, list[str]](list)
+    for name, result in results.items():
+        machine = "; ".join(f"{key}: {value}" for key, value in result.machine.items())
+        names[f"{result.date}; {machine}"].append(f"`{name}`")
+    for source, measured in names.items():
+        yield f"- {', '.join(measured)}: {source}"
+
+
+def targets_chart(results: Results) -> str:
+    """Chart each result as a multiple of its `must` limit, inverted for upper limits. Counts of errors are left out."""
+    bars = []
+    for name, benchmark in BENCHMARKS.items():
+        for figure, target in benchmark.targets.items():
+            if target.must:
+                verdict, value = judge(results, name, figure, target, target.must), median_of(results, name, figure)
+                ratio = None
+                if value is not None and verdict.limit is not None:
+                    ratio = value / verdict.limit if target.is_minimum else verdict.limit / max(value, 1e-3)
+                bars.append(Bar(f"{name}: {figure}", ratio, BLUE if verdict.is_met else ORANGE))
+    return bar_chart("Result relative to the required target (1 or more meets it)", bars, mark=1, value_max=3)
+
+
+def callbacks_chart(results: Results) -> str:
+    bars = [Bar(name, median_of(results, name, RATE)) for name in CALLBACK_BENCHMARKS]
+    return bar_chart("Callbacks per second", [*bars, Bar("bare client", median_of(results, "burst", BARE), "gray")])
+
+
+def cpu_chart(results: Results) -> str:
+    roles = ("leader: Raft", "followers: Raft", "leader: node", "followers: node")
+    bars = [Bar(role, median_of(results, "sustained", f"CPU per run, {role} (µs)")) for role in roles]
+    return bar_chart("CPU per run under sustained load, in µs (the two followers are added up)", bars)
