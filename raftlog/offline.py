@@ -23,7 +23,7 @@ from raftlog.process import LOCK_NAME, data_dir_locked, database_path
 from raftlog.replica.disk_pressure import used_pages
 from raftlog.storage.corruption import DATA_NAME, LOCKS_NAME, damage_reason, describe_storage_error
 from raftlog.storage.damage import forget_damage, pending_damage, select_database
-from raftlog.storage.disk import LmdbDisk, map_bytes_for
+from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import STORE_ID_BYTES, MetaStore
@@ -130,7 +130,7 @@ class StoppedStore:
         copy.mkdir(mode=0o700)
         try:
             self.environment.copy(str(copy), compact=True)
-            disk = LmdbDisk(copy, map_bytes=map_bytes_for(needed))
+            disk = LmdbDisk(copy)
             try:
                 yield StoppedStore(self._data_dir, disk)
             finally:
@@ -166,7 +166,7 @@ def open_stopped(data_dir: Path, *, ignore_alarm: bool = False) -> Iterator[Stop
                     f"the node has reported its data as damaged ({damage.reason}); use another node or a backup, or "
                     "as a last resort `horae cluster recover --ignore-alarm`"
                 )
-            disk = LmdbDisk(database, map_bytes=map_bytes_for((database / DATA_NAME).stat().st_size))
+            disk = LmdbDisk(database)
             stack.callback(disk.close)
             yield StoppedStore(data_dir, disk)
     except LogStartError as error:

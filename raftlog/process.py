@@ -18,7 +18,7 @@ from typing import Any, Final
 import lmdb
 
 from raftlog.base.addresses import parse_address
-from raftlog.base.config import MAP_BYTES, Identity, RaftConfig
+from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import LogStartError
 from raftlog.base.interface import Applier
 from raftlog.driver import Driver
@@ -82,7 +82,7 @@ class RaftProcessSettings:
     """Returns the accepted cluster secrets, newest first. Called on every turn, so that a rotation takes effect."""
     bootstrap: bool = False
     raft: RaftConfig = field(default_factory=RaftConfig)
-    map_bytes: int = MAP_BYTES
+    map_bytes: int | None = None
     """The maximum size of the database."""
     disk_limits: DiskLimits = field(default_factory=DiskLimits)
     tls: RaftTlsFiles | None = None

@@ -17,4 +17,3 @@ def test_client_timeout_exceeds_the_slowest_request() -> None:
 def test_raft_log_and_state_machine_open_lmdb_with_the_same_limits() -> None:
     assert disk.DATABASES_MAX == tables.DATABASES_MAX
     assert disk.READERS_MAX == tables.READERS_MAX
-    assert disk.MAP_BYTES == tables.MAP_SIZE_BYTES

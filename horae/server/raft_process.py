@@ -47,7 +47,7 @@ class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
     secret_file: str
     bootstrap: bool
     raft_log_mib: int
-    db_max_mib: int
+    map_bytes: int
     log_level: str
     log_format: str
     tls: tuple[str, str, str] | None = None
@@ -67,7 +67,7 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
         secret_file=str(settings.cluster_secret_file),
         bootstrap=settings.bootstrap,
         raft_log_mib=settings.raft_log_mib,
-        db_max_mib=settings.db_max_mib,
+        map_bytes=settings.map_bytes,
         log_level=settings.log_level,
         log_format=settings.log_format,
         tls=None if files is None else (str(files.certificate), str(files.key), str(files.ca)),
@@ -95,7 +95,7 @@ def main(text: str) -> int:
         secrets=keys.cluster_secrets,
         bootstrap=settings.bootstrap,
         raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),
-        map_bytes=settings.db_max_mib * MIB,
+        map_bytes=settings.map_bytes,
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
         parent=settings.parent,
     )

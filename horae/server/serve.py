@@ -142,7 +142,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
             await _rebuild(settings, damage, listening, tls, notifier, stop_requested)
         log = await stack.enter_async_context(_raft_process(settings, stop_requested))
         damage.raft_pid = log.process_id
-        reader = StateReader(str(database_path(settings.data_dir)), map_bytes=settings.db_max_mib * MIB)
+        reader = StateReader(str(database_path(settings.data_dir)), map_bytes=settings.map_bytes)
         stack.callback(reader.close)
         stack.callback(reader.raise_if_damaged)  # Damage found in a callback stops the node with another error.
         executors = await stack.enter_async_context(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -36,7 +37,8 @@ from node.base.config import (
     is_loopback,
     split_address,
 )
-from raftlog.base.config import MAP_BYTES, MIB, RaftConfig
+from raftlog.base.config import MIB, RaftConfig
+from raftlog.storage.disk import map_bytes_for
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.model.records import Token
 
@@ -47,11 +49,12 @@ LOG_MIB_DEFAULT = 2_048
 """Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
 LOG_MIB_MAX = 16 * 1024**2
 FIRST_TOKEN_DIGEST = re.compile(r"([0-9A-Z]{26}):([0-9a-f]{64})")
-DB_MAX_MIB_DEFAULT = MAP_BYTES // MIB
 DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
 BACKUP_INTERVAL_S_DEFAULT = 3600
 BACKUP_KEEP_DEFAULT = 48
 BACKUP_KEEP_MAX = 100_000
+
+_default_map_bytes = cache(map_bytes_for)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -95,7 +98,7 @@ class ServeSettings(ExecutionSettings):
     log_mib: int = LOG_MIB_DEFAULT
     log_store: str | None = None
     log_store_endpoint: str | None = None
-    db_max_mib: int = DB_MAX_MIB_DEFAULT
+    db_max_mib: int | None = None
     backup_store: str | None = None
     backup_store_endpoint: str | None = None
     backup_interval_s: int = BACKUP_INTERVAL_S_DEFAULT
@@ -116,6 +119,11 @@ class ServeSettings(ExecutionSettings):
             runs_keep_days=self.keep_days,
             archive=ArchiveSettings(after_s=self.archive_after_s, wait_s=self.archive_wait_s),
         )
+
+    @property
+    def map_bytes(self) -> int:
+        """The size of the LMDB map, which must be the same in the node process and the Raft process."""
+        return _default_map_bytes(self.data_dir) if self.db_max_mib is None else self.db_max_mib * MIB
 
     @property
     def advertised_raft(self) -> str:

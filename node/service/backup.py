@@ -198,14 +198,14 @@ def trial_restore(backup: Path) -> tuple[BackupHeader, int, list[str]]:
     """
     with tempfile.TemporaryDirectory(prefix="horae-verify-") as folder:
         header = restore(backup, Path(folder))
-        with closing(StateReader(str(database_path(Path(folder))))) as reader, reader.read_view() as view:
+        with closing(_open_state(Path(folder))) as reader, reader.read_view() as view:
             jobs = view.counters().jobs
         return header, jobs, needed_keys(Path(folder))
 
 
 def needed_keys(data_dir: Path) -> list[str]:
     """Return the fingerprints of the encryption keys that the secrets in a restored data directory need."""
-    with closing(StateReader(str(database_path(data_dir)))) as reader, reader.read_view() as view:
+    with closing(_open_state(data_dir)) as reader, reader.read_view() as view:
         return sorted(view.secrets_by_key())
 
 
@@ -218,6 +218,10 @@ def check(backup: Path) -> BackupHeader:
     return header
 
 
+def _open_state(data_dir: Path) -> StateReader:
+    return StateReader(str(database_path(data_dir)), map_bytes=map_bytes_for(data_dir))
+
+
 def _checksum_of(backup: Path) -> str:
     with backup.open("rb") as file:
         file.seek(-DIGEST_BYTES, os.SEEK_END)
@@ -225,7 +229,7 @@ def _checksum_of(backup: Path) -> str:
 
 
 def _write_state(backup: Path, database: Path) -> BackupHeader:
-    disk = LmdbDisk(database, map_bytes=map_bytes_for(backup.stat().st_size))
+    disk = LmdbDisk(database)
     try:
         machine = Machine(disk.environment)
         with backup.open("rb") as file:

@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 from raftlog.base.interface import Damage
 
 MIB = 1024 * 1024
-MAP_BYTES = 64 * 1024 * MIB
-"""The default size of LMDB's memory map. It reserves address space only; the file grows as data is written."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import mmap
 import os
+import shutil
 from pathlib import Path
 from typing import Any, Protocol
 
 import lmdb
 
-from raftlog.base.config import MAP_BYTES
+from raftlog.base.config import MIB
 from raftlog.storage.corruption import DATA_NAME, check_catalog, check_files, check_length
 
 DATABASES_MAX = 128
 READERS_MAX = 512
+VOLUME_GROWTH = 4
+"""Factor by which the file system may be enlarged while a node runs."""
+MAP_MIB_MIN, MAP_MIB_MAX = 64 * 1024, 16 * 1024**2
+"""Range of the default map size. Some network file systems report a size of exabytes."""
 AHEAD_BYTES = 16 * 1024**2
 """Minimum sparse padding after the last used page. LMDB does not write pages that a commit allocates and frees again,
 so a valid file could be shorter than its metadata says. With padding, a short file always means truncation (see
@@ -20,9 +26,25 @@ corruption.py).
 """
 
 
-def map_bytes_for(data_bytes: int) -> int:
-    """Return a map size for an offline tool, which does not know the node's setting."""
-    return max(MAP_BYTES, 4 * data_bytes)
+def map_bytes_for(path: Path) -> int:
+    """Return a map size with which a database at `path` can grow until its file system is full.
+
+    The map only reserves address space. It is not resized later, because that would end the open read transactions of
+    snapshots, backups and requests. If address space is limited, as by `ulimit -v`, the map takes at most half of it.
+    """
+    existing = next(folder for folder in (path, *path.absolute().parents) if folder.exists())
+    mib = min(max(VOLUME_GROWTH * shutil.disk_usage(existing).total // MIB, MAP_MIB_MIN), MAP_MIB_MAX)
+    while mib > 1 and not _can_reserve(2 * mib * MIB):
+        mib = mib * 7 // 8
+    return mib * MIB
+
+
+def _can_reserve(size: int) -> bool:
+    try:
+        mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE, prot=0).close()
+    except (OSError, OverflowError):
+        return False
+    return True
 
 
 class Disk(Protocol):
@@ -56,13 +78,13 @@ class Disk(Protocol):
 class LmdbDisk:
     """A `Disk` in an LMDB directory. `synchronous=False` skips fsync, for simulators that model a crash as an abort."""
 
-    def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, synchronous: bool = True) -> None:
+    def __init__(self, path: Path, *, map_bytes: int | None = None, synchronous: bool = True) -> None:
         """Open the directory. Raises LogStartError, LogCorrupted, OSError or lmdb.Error if it is unusable."""
         path.mkdir(parents=True, exist_ok=True)
         check_files(path)
         self.environment: Any = lmdb.open(
             str(path),
-            map_size=map_bytes,
+            map_size=map_bytes or map_bytes_for(path),
             max_dbs=DATABASES_MAX,
             max_readers=READERS_MAX,
             sync=synchronous,

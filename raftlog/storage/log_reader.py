@@ -9,10 +9,9 @@ from typing import Any, NamedTuple
 
 import lmdb
 
-from raftlog.base.config import MAP_BYTES
 from raftlog.base.interface import Proposal
 from raftlog.storage import entry_codec
-from raftlog.storage.disk import DATABASES_MAX, READERS_MAX
+from raftlog.storage.disk import DATABASES_MAX, READERS_MAX, map_bytes_for
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.meta import decode_value
 
@@ -55,7 +54,7 @@ class LogReader:
         """Open the log. Raises LogMissing."""
         try:
             self.environment: Any = lmdb.open(
-                str(path), map_size=MAP_BYTES, max_dbs=DATABASES_MAX, max_readers=READERS_MAX, readonly=True
+                str(path), map_size=map_bytes_for(path), max_dbs=DATABASES_MAX, max_readers=READERS_MAX, readonly=True
             )
         except lmdb.Error as error:
             raise LogMissing(f"no log in {path}") from error

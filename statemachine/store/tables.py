@@ -20,7 +20,7 @@ from statemachine.store.errors import CorruptState
 from statemachine.store.keys import U64
 
 MAP_SIZE_BYTES = 64 * 1024**3
-"""The default LMDB map size. A reader needs at least the writer's. The file is sparse and grows as it is used."""
+"""The LMDB map size for tests and tools. A node passes its own, because a reader needs at least the writer's."""
 DATABASES_MAX = 128
 """Both sets of state tables, the Raft log's tables, and spare capacity."""
 READERS_MAX = 512

@@ -15,7 +15,6 @@ from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
     BACKUP_KEEP_DEFAULT,
     BACKUP_KEEP_MAX,
-    DB_MAX_MIB_DEFAULT,
     DB_MAX_MIB_MAX,
     DB_MAX_MIB_MIN,
     LOG_MIB_DEFAULT,
@@ -187,8 +186,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--db-max-mib",
     type=click.IntRange(DB_MAX_MIB_MIN, DB_MAX_MIB_MAX),
-    default=DB_MAX_MIB_DEFAULT,
-    help="Maximum size of the database, including the Raft log, in MiB. Near this size, client writes are rejected.",
+    help="Maximum size of the database, including the Raft log, in MiB. Near this size, client writes are rejected. "
+    "By default, only the disk limits it.",
 )
 @setting(
     "--backup-store",

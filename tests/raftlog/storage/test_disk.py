@@ -1,10 +1,13 @@
 from __future__ import annotations
 
+import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.disk import LmdbDisk, map_bytes_for
 
 MAP_BYTES = 16 * 1024 * 1024
 
@@ -80,3 +83,17 @@ def test_disk_is_synchronous_by_default(tmp_path: Path) -> None:
     assert flags["metasync"] is True
     assert flags["writemap"] is False
     disk.close()
+
+
+def test_default_map_exceeds_the_file_system(tmp_path: Path) -> None:
+    assert map_bytes_for(tmp_path / "not" / "created") > shutil.disk_usage(tmp_path).total
+
+
+def test_default_map_fits_a_limited_address_space(tmp_path: Path) -> None:
+    script = f"""
+import pathlib, resource
+from raftlog.storage.disk import LmdbDisk
+resource.setrlimit(resource.RLIMIT_AS, (2**31, 2**31))
+print(LmdbDisk(pathlib.Path({str(tmp_path)!r})).environment.info()["map_size"])
+"""
+    assert 2**29 < int(subprocess.check_output([sys.executable, "-c", script])) < 2**30

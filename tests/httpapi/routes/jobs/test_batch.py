@@ -201,13 +201,13 @@ async def test_internal_error_is_reported_in_its_lines_result(backend: Backend, 
     assert "secret" not in json.dumps(result)
 
 
+@pytest.mark.plants_bug
 async def test_line_that_fails_in_the_state_machine_does_not_fail_its_group(
-    backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
+    api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail_for_b(job: Any) -> None:
         assert job.name != "b"
 
-    monkeypatch.setattr(backend.log.shared.machine, "_on_failure", lambda _: None)
     monkeypatch.setattr("statemachine.jobs.crud.job_error", fail_for_b)
     assert [item["status"] for item in await send(api, "\n".join(map(line, "abc")))] == [201, 500, 201]
 
