@@ -111,6 +111,11 @@ class LocalCluster:
     def pid(self, name: str) -> int:
         return self._processes[name].pid
 
+    def memory_bytes(self, name: str) -> int:
+        """Return the resident memory of a node's processes, without mapped files such as the database."""
+        entries = (entry for entry in Path("/proc").iterdir() if entry.name.isdigit())
+        return sum(_anonymous_bytes(entry) for entry in entries if _group_and_state(entry) == (self.pid(name), True))
+
     def start(self, *names: str, flags: Sequence[str] = ()) -> None:
         """Start nodes with extra `flags`, without waiting for them. Only a node's first start has --bootstrap."""
         self._write_secret()
@@ -265,6 +270,14 @@ def _environment(more: Mapping[str, str]) -> dict[str, str]:
 def _group_is_alive(group: int) -> bool:
     """Return True if any process in the group is running. Zombies hold no resources and do not count."""
     return any(_group_and_state(entry) == (group, True) for entry in Path("/proc").iterdir() if entry.name.isdigit())
+
+
+def _anonymous_bytes(entry: Path) -> int:
+    try:
+        _, resident, shared, *_ = (entry / "statm").read_text().split()
+    except (OSError, ValueError):
+        return 0
+    return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
 
 
 def _group_and_state(entry: Path) -> tuple[int, bool] | None:

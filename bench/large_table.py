@@ -1,0 +1,210 @@
+"""The large-table benchmark: lists, a burst, a restart and a rebuilt node in a cluster with millions of jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from bench.burst import Burst
+from bench.harness.api import Api, Json, spread
+from bench.harness.benchmark import Environment
+from bench.harness.cpu import CpuMeter
+from bench.harness.errors import BenchFailed
+from bench.harness.jobs import BATCH_JOBS, BATCHES_AT_ONCE
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.receiver import EXACTLY_ONCE
+from bench.harness.stats import DELAY_P99, Round
+from bench.harness.targets import Target, at_most
+from bench.sustained import start_load
+
+BURST_RATIO, RESTART, MEMORY = "burst p99 / empty cluster", "restart (s)", "peak memory of a node (MB)"
+SLOWEST_LIST, REJOIN = "slowest list (ms)", "wiped node rejoins (s)"
+TEAMS = 100
+DISK_BYTES_PER_JOB = 4_500
+"""Disk space that the three nodes need together, with a margin for the snapshot transfer."""
+REJOIN_TIMEOUT_S = 3_600.0
+LIST_REPEATS = 5
+IDLE_S = 5
+MEMORY_EVERY_S = 1.0
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LargeTable:
+    """`jobs` yearly cron jobs of 100 teams, created through the API. None of them is due during the benchmark."""
+
+    jobs: int = 10_000_000
+    keep: str = ""
+    """A directory in which to keep the cluster. A later run creates only the jobs that are missing."""
+    burst_jobs: int = 10_000
+    cron: bool = True
+    """See `Burst.cron`."""
+    rate: int = 500
+    """Callbacks per second while the wiped node rejoins."""
+
+    @property
+    def description(self) -> str:
+        return f"{self.jobs:,} jobs defined"
+
+    @property
+    def targets(self) -> Mapping[str, Target]:
+        return {
+            BURST_RATIO: at_most(1.2),
+            RESTART: at_most(5, scaled=True),
+            MEMORY: at_most(500),
+            SLOWEST_LIST: at_most(200, scaled=True),
+            **EXACTLY_ONCE,
+        }
+
+    async def measure(self, env: Environment) -> Round:
+        directory = Path.cwd() / self.keep if self.keep else env.directory / "large"
+        async with env.cluster(str(directory)) as (cluster, api):
+            peak = _PeakMemory(cluster)
+            sampling = asyncio.create_task(peak.run())
+            try:
+                await _delete_active_jobs(api)
+                figures = await self._create_jobs(env, api, directory)
+                figures |= await _idle_cpu(cluster, api) | await self._time_lists(env, api)
+                large = await self._burst().measure_on(env, cluster, api)
+                figures[RESTART] = await _restart(env, cluster, api)
+                figures |= await self._rejoin(env, cluster, api)
+                if self.keep:
+                    await _delete_active_jobs(api)
+            finally:
+                sampling.cancel()
+        empty = await self._burst().measure(env)
+        bursts = {"burst p99 (s)": large[DELAY_P99], "burst p99, empty cluster (s)": empty[DELAY_P99]}
+        errors = {name: figures[name] + large[name] for name in EXACTLY_ONCE}
+        return {BURST_RATIO: large[DELAY_P99] / empty[DELAY_P99], **bursts, MEMORY: peak.mb, **figures, **errors}
+
+    def _burst(self) -> Burst:
+        return Burst(jobs=self.burst_jobs, cron=self.cron)
+
+    async def _create_jobs(self, env: Environment, api: Api, directory: Path) -> dict[str, float]:
+        """Create the jobs that are missing. Batches are repeated from before the point of an interruption."""
+        existing = sum(team["jobs"] for team in await api.pages("/v1/teams?limit=500"))
+        if existing >= self.jobs:
+            return {}
+        if (needed := (self.jobs - existing) * DISK_BYTES_PER_JOB) > shutil.disk_usage(directory).free:
+            raise BenchFailed(f"{self.jobs:,} jobs need {needed / 1e9:.0f} GB in {directory}; use --set jobs=FEWER")
+        month = (datetime.fromtimestamp(env.clock.wall_ms() / 1000, UTC).month + 5) % 12 + 1
+
+        async def create(first: int) -> None:
+            fields = {"team": _team_of(first), "tz": "UTC", "target": env.receiver.target}
+            numbers = range(first, min(first + BATCH_JOBS, self.jobs))
+            jobs = [{"name": _name(n), "schedule": f"{n % 60} {n // 60 % 24} 1 {month} *", **fields} for n in numbers]
+            async with asyncio.timeout(REJOIN_TIMEOUT_S):
+                while jobs := _to_retry(jobs, await api.batch(jobs)):  # noqa: ASYNC110  (a retry delay)
+                    await asyncio.sleep(1)
+            if numbers.stop % (50 * BATCH_JOBS) == 0:
+                env.progress(f"created {numbers.stop:,} jobs, {rate(numbers.stop):,.0f} per s")
+
+        def rate(count: int) -> float:
+            return (count - existing) / (env.clock.monotonic() - started)
+
+        start, started = max(existing // BATCH_JOBS - 10 * BATCHES_AT_ONCE, 0) * BATCH_JOBS, env.clock.monotonic()
+        await spread(range(start, self.jobs, BATCH_JOBS), create, at_once=BATCHES_AT_ONCE)
+        return {"creates per s": rate(self.jobs)}
+
+    async def _time_lists(self, env: Environment, api: Api) -> dict[str, float]:
+        """Time first pages, for all teams and for one. Each figure is the slowest request, including the first."""
+        figures: dict[str, float] = {}
+        for repeat in range(1, LIST_REPEATS + 1):
+            number = (self.jobs - 1) * repeat // LIST_REPEATS
+            name = _name(number)
+            queries = {
+                "list": "limit=50",
+                "sort by name": "sort=name",
+                "sort by name, descending": "sort=-name",
+                "sort by next run": "sort=next_run_at",
+                "exact name": f"name={name}",
+                "name prefix": f"prefix={name[:-2]}",
+                "search": f"q={name}",
+            }
+            for label, query in queries.items():
+                for scope in ("", f"&team={_team_of(number)}"):
+                    started = env.clock.monotonic()
+                    page = await api.call("GET", f"/v1/jobs?{query}{scope}")
+                    took_ms = (env.clock.monotonic() - started) * 1000
+                    if not page["items"] or (name in query and page["items"][0]["name"] != name):
+                        raise BenchFailed(f"the first page of /v1/jobs?{query}{scope} lacks the expected jobs")
+                    figures[f"{label} (ms)"] = max(figures.get(f"{label} (ms)", 0), took_ms)
+        return {SLOWEST_LIST: max(figures.values()), **figures}
+
+    async def _rejoin(self, env: Environment, cluster: LocalCluster, api: Api) -> dict[str, float]:
+        """Wipe a follower under load, and time it until it is ready again."""
+        before = await api.call("GET", "/v1/cluster")
+        name = next(name for name in cluster.places if name != before["leader"])
+        job_ids, ticks_s = await start_load(env, api, rate=self.rate, seconds=1)
+        await cluster.stop(name)
+        await asyncio.to_thread(shutil.rmtree, cluster.places[name].data_dir)
+        env.progress(f"waiting for the wiped node {name}")
+        started = env.clock.monotonic()
+        cluster.start(name)
+        await cluster.wait_ready(name, timeout_s=REJOIN_TIMEOUT_S)
+        took_s, ticks_s = env.clock.monotonic() - started, range(ticks_s.start, env.clock.wall_ms() // 1000)
+        await env.receiver.wait_for(job_ids, ticks_s)
+        delivered = (await env.receiver.deliveries(job_ids, ticks_s)).figures()
+        size = (await api.call("GET", "/v1/cluster", node=before["leader"]))["database"]
+        return {
+            REJOIN: took_s,
+            "start delay p99 while it rejoins (s)": delivered[DELAY_P99],
+            "data of the leader (MB)": size["live_bytes"] / 1e6,
+            "file of the leader (MB)": size["file_bytes"] / 1e6,
+            **{name: delivered[name] for name in EXACTLY_ONCE},
+        }
+
+
+class _PeakMemory:
+    """The most memory that the processes of one node have used together, apart from the page cache."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self._cluster = cluster
+        self.mb = 0.0
+
+    async def run(self) -> None:
+        while True:
+            self.mb = max([self.mb, *(self._cluster.memory_bytes(name) / 1e6 for name in self._cluster.running)])
+            await asyncio.sleep(MEMORY_EVERY_S)
+
+
+def _name(number: int) -> str:
+    return f"job-{number:08}"
+
+
+def _team_of(number: int) -> str:
+    return f"team-{number // BATCH_JOBS % TEAMS}"
+
+
+def _to_retry(jobs: list[Json], results: list[Json]) -> list[Json]:
+    """Return the jobs that a busy cluster did not create. Status 409 means that an earlier attempt did."""
+    for result in results:
+        if result["status"] not in (201, 409, 429, 503, 504):
+            raise BenchFailed(f"the cluster rejected a job: {result}")
+    return [job for job, result in zip(jobs, results, strict=True) if result["status"] not in (201, 409)]
+
+
+async def _delete_active_jobs(api: Api) -> None:
+    """Delete the jobs of the burst and of the steady load, which are in the default team."""
+    jobs = await api.pages("/v1/jobs?team=default&limit=500")
+    await spread(jobs, lambda job: api.once("DELETE", f"/v1/jobs/{job['job_id']}"))
+
+
+async def _idle_cpu(cluster: LocalCluster, api: Api) -> dict[str, float]:
+    cpu = await CpuMeter.start(cluster, api)
+    await asyncio.sleep(IDLE_S)
+    used_us = cpu.figures(IDLE_S * len(cluster.running), "s")["CPU per s (µs)"]
+    return {"idle CPU of a node (%)": used_us / 10_000}
+
+
+async def _restart(env: Environment, cluster: LocalCluster, api: Api) -> float:
+    """Kill the leader, and return the seconds from starting it again until it is ready."""
+    name = (await api.call("GET", "/v1/cluster"))["leader"]
+    await cluster.kill(name)
+    started = env.clock.monotonic()
+    cluster.start(name)
+    await cluster.wait_ready(name)
+    return env.clock.monotonic() - started
