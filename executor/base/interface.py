@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
 
+import msgspec
+
 
 class OutcomeKind(StrEnum):
     SUCCEEDED = "succeeded"
@@ -19,9 +21,8 @@ class OutcomeKind(StrEnum):
     """The attempt was killed because its lease expired or its supervisor exited. This is not the target's failure."""
 
 
-@dataclass(kw_only=True, slots=True)  # not frozen, which would triple the cost of creating one
-class Assignment:
-    """The input of one attempt. Fields that may hold a secret are excluded from `repr`."""
+class Assignment(msgspec.Struct, frozen=True, kw_only=True):
+    """The input of one attempt."""
 
     run_id: str
     job_id: str
@@ -29,7 +30,7 @@ class Assignment:
     fence_token: int
     due_at: str
     """RFC 3339 UTC with milliseconds, identical to the run's `due_at` in the API."""
-    target: Mapping[str, Any] = field(repr=False)
+    target: Mapping[str, Any]
     """The job's target as plain values, with secret references already expanded."""
     args: bytes
     """JSON text."""
@@ -38,7 +39,7 @@ class Assignment:
     """Start time by the node's clock, in Unix milliseconds."""
     callback_url: str | None = None
     """The run's URL on this node. An asynchronous target appends `:complete` or `:heartbeat` to it."""
-    completion_token: str | None = field(default=None, repr=False)
+    completion_token: str | None = None
     """The bearer token for `callback_url`."""
     traceparent: str | None = None
     """The attempt's W3C Trace Context header, if tracing is enabled."""
@@ -48,10 +49,13 @@ class Assignment:
     """A DurableExecutor's attempt is dead this long after the latest time given to `renew`."""
     kill_grace_s: float = 10.0
     """Time between SIGTERM and SIGKILL when a command or container times out or is cancelled."""
-    secret_values: tuple[str, ...] = field(default=(), repr=False)
+    secret_values: tuple[str, ...] = ()
     """The secrets in `target`. A DurableExecutor masks them itself, because they may change before `attach`."""
-    prepared: Any = field(default=None, repr=False)
+    prepared: Any = None
     """The result of `PreparingExecutor.prepare` for `target` and `args`, if it was called."""
+
+    def __repr__(self) -> str:
+        return f"<Assignment {self.run_id} attempt {self.attempt}>"  # Several fields may hold a secret.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

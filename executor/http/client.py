@@ -9,7 +9,7 @@ import asyncio
 import os
 import socket
 import ssl
-from functools import cache
+from functools import cache, cached_property
 
 from aiohappyeyeballs import start_connection
 
@@ -46,12 +46,17 @@ class HttpClient:
         """Connections that are idle, in use or being opened."""
         self._expiry: asyncio.TimerHandle | None = None
 
+    @cached_property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The event loop. Cached, because Python 3.11 makes a system call for each lookup."""
+        return asyncio.get_running_loop()
+
     async def send(self, endpoint: Endpoint, request: bytes, response: Response, *, reuse: bool) -> None:
         """Send a request once and fill in `response`. Raises RequestFailed. Cancelling closes the connection.
 
         Without `reuse`, the request gets a connection of its own.
         """
-        loop, key = asyncio.get_running_loop(), (CURRENT_TEAM.get(), endpoint)
+        loop, key = self.loop, (CURRENT_TEAM.get(), endpoint)
         connection = self._take_idle(key, loop.time()) if reuse else None
         if connection is None:
             connection = await self._open(endpoint)
@@ -90,7 +95,7 @@ class HttpClient:
         return None
 
     def _expire(self) -> None:
-        loop = asyncio.get_running_loop()
+        loop = self.loop
         for key, idle in list(self._idle.items()):
             while idle and loop.time() - idle[0].idle_since_s >= KEEPALIVE_S:
                 self._discard_oldest(key)
@@ -131,8 +136,7 @@ class HttpClient:
 
     async def _start_transport(self, connected: socket.socket, endpoint: Endpoint) -> Connection:
         tls, name = (self._tls[endpoint.verify_tls], endpoint.host.rstrip(".")) if endpoint.is_tls else (None, None)
-        loop = asyncio.get_running_loop()
-        return (await loop.create_connection(Connection, sock=connected, ssl=tls, server_hostname=name))[1]
+        return (await self.loop.create_connection(Connection, sock=connected, ssl=tls, server_hostname=name))[1]
 
 
 @cache

@@ -73,6 +73,7 @@ class Connection(asyncio.Protocol):
     """A connection that carries one request at a time. Anything unexpected closes it, so it is never out of step."""
 
     def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
         self.is_open = False
         self.idle_since_s = 0.0
         self._transport: asyncio.Transport
@@ -97,22 +98,29 @@ class Connection(asyncio.Protocol):
 
     def send(self, request: bytes, response: Response) -> asyncio.Future[None]:
         """Send a request. The future completes with `response`, or raises RequestFailed. Close if it is cancelled."""
-        self._done = done = asyncio.get_running_loop().create_future()
+        done = self._loop.create_future()
         self._response = response
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
         self._framing_bytes = self._body_bytes = 0
         self._unpaced_bytes = 0 if is_expensive(response.output) else UNPACED_BYTES_MAX
         self._stream.team = CURRENT_TEAM.get()
-        early, self._early = self._early, None
+        # The requests of one event loop iteration are then written back to back. That is cheaper for both sides, which
+        # otherwise wake each other for every request.
+        self._loop.call_soon(self._write, request, done)
+        return done
+
+    def _write(self, request: bytes, done: asyncio.Future[None]) -> None:
+        if done.cancelled():
+            return
+        self._done, early, self._early = done, self._early, None
         if not self.is_open:
             self._on_closed()
-            return done
+            return
         self._transport.write(request)
         if early:
             self._transport.resume_reading()
             self.data_received(early)
-        return done
 
     def close(self) -> None:
         """Close immediately. A TLS shutdown would let the server hold the socket."""

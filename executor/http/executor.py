@@ -7,9 +7,9 @@ with a new attempt number. The response body is streamed to the run log.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import cache, partial
-from typing import Any
+from typing import Any, cast
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.text import one_line
@@ -45,20 +45,29 @@ class HttpExecutor:
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
-            attempt = _Attempt(assignment, output)
+            attempt = _Attempt(assignment, output, self._client.loop)
         except (ValueError, KeyError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
         async with self._slots:
+            timer = self._start_timeout(assignment.timeout_s, attempt.expire)
             try:
-                async with asyncio.timeout(assignment.timeout_s) as limit:
+                await attempt.send(self._client)
+                while attempt.is_redirected():
+                    attempt.follow_redirect(self._rules)
                     await attempt.send(self._client)
-                    while attempt.is_redirected():
-                        attempt.follow_redirect(self._rules)
-                        await attempt.send(self._client)
-            # An unexpected library error must fail the attempt, not the node.
-            except Exception as error:
-                return attempt.timed_out() if limit.expired() else attempt.interrupted(error)
+            except asyncio.CancelledError:
+                if attempt.has_only_expired():
+                    return attempt.timed_out()
+                raise
+            except Exception as error:  # An unexpected library error must fail the attempt, not the node.
+                return attempt.interrupted(error)
+            finally:
+                timer.cancel()
         return attempt.completed()
+
+    def _start_timeout(self, timeout_s: float, expire: Callable[[], None]) -> asyncio.TimerHandle:
+        """Start an attempt's timer. `asyncio.timeout` would cost a tenth of a short attempt."""
+        return self._client.loop.call_later(timeout_s, expire)
 
     async def close(self) -> None:
         await self._client.close()
@@ -67,17 +76,17 @@ class HttpExecutor:
 class _Attempt:
     """The current request of an attempt, and the part of its response that has arrived."""
 
-    __slots__ = ("_ahead_s", "_assignment", "_call", "_output", "_prepared", "_redirects", "_response", "_status")
-
-    def __init__(self, assignment: Assignment, output: OutputSink) -> None:
+    def __init__(self, assignment: Assignment, output: OutputSink, loop: asyncio.AbstractEventLoop) -> None:
         """Raises ValueError or KeyError if the target is invalid."""
         self._assignment = assignment
         self._output = output
         self._call: HttpCall | None = None
         prepared = assignment.prepared
         self._prepared = prepared if isinstance(prepared, PreparedCall) else self._full_call().prepare()
-        self._ahead_s = assignment.started_ms / 1000 - asyncio.get_running_loop().time()
+        self._ahead_s = assignment.started_ms / 1000 - loop.time()
         """The wall clock's offset from the event loop's clock."""
+        self._task = cast("asyncio.Task[Outcome]", asyncio.current_task(loop))
+        self._is_expired = False
         self._redirects = 0
         self._status: int | None = None
         """The status of the last redirect."""
@@ -88,14 +97,22 @@ class _Attempt:
             self._call = build_call(self._assignment.target, self._assignment.args)
         return self._call
 
-    async def send(self, client: HttpClient) -> None:
+    def send(self, client: HttpClient) -> Awaitable[None]:
         prepared, assignment = self._prepared, self._assignment
         skips_body = partial(_is_followed, prepared) if prepared.follow_redirects else None
         self._response = Response(self._output, skips_body)
         # The last attempt uses a new connection, because the server may already have closed a pooled one.
         reuse = not assignment.is_last_attempt
-        request = prepared.encode(assignment, asyncio.get_running_loop().time() + self._ahead_s, keep_alive=reuse)
-        await client.send(prepared.endpoint, request, self._response, reuse=reuse)
+        request = prepared.encode(assignment, client.loop.time() + self._ahead_s, keep_alive=reuse)
+        return client.send(prepared.endpoint, request, self._response, reuse=reuse)
+
+    def expire(self) -> None:
+        self._is_expired = True
+        self._task.cancel()
+
+    def has_only_expired(self) -> bool:
+        """Return True if the task was cancelled by `expire` and not also by the caller. Call only once."""
+        return self._is_expired and self._task.uncancel() == 0
 
     def is_redirected(self) -> bool:
         return self._prepared.follow_redirects and _is_followed(self._prepared, self._response)

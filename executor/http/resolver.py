@@ -32,7 +32,7 @@ _THREADS = ThreadPoolExecutor(LOOKUPS_MAX, thread_name_prefix="dns")
 async def system_resolver(host: str, port: int) -> Sequence[AddrInfoType]:
     """Resolve a name through the C library."""
     arguments = (host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_ADDRCONFIG)
-    return await asyncio.wrap_future(_THREADS.submit(socket.getaddrinfo, *arguments))  # type: ignore[arg-type]
+    return await asyncio.wrap_future(_THREADS.submit(socket.getaddrinfo, *arguments))
 
 
 class AddressCache:

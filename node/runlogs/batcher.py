@@ -13,9 +13,14 @@ SMALL_BYTES_MAX = 32 * 1024
 """Logs up to this size share a segment file."""
 BATCH_DELAY_S = 0.1
 """Time to collect a batch. A crash can lose the small logs that finished within this time plus one write."""
+BURST_LOGS_MIN, BURST_DELAYS_MAX = 256, 50
+"""While this many logs arrive within each delay, writing is postponed so that it does not slow down the attempts. It
+resumes after that many delays, or when the queue is half full.
+"""
 BATCH_BYTES_MAX = 1024 * 1024
 """Target batch size. The last log in a batch may exceed it."""
-QUEUE_BYTES_MAX = 16 * 1024 * 1024
+BATCH_LOGS_MAX = 1024
+QUEUE_BYTES_MAX = 64 * 1024 * 1024
 """Memory limit for queued logs if the disk stalls. Further logs are dropped so that runs can continue."""
 OVERHEAD_BYTES = 1024
 """Estimated memory overhead per queued log."""
@@ -33,10 +38,11 @@ class LogBatcher:
 
     def add(self, live: LiveLog) -> bool:
         """Queue a finished log. Return False if the queue is full."""
-        if self._queued_bytes + _memory_bytes(live) > QUEUE_BYTES_MAX:
+        queued_bytes = self._queued_bytes + _memory_bytes(live)
+        if queued_bytes > QUEUE_BYTES_MAX:
             return False
         self._queue.append(live)
-        self._queued_bytes += _memory_bytes(live)
+        self._queued_bytes = queued_bytes
         return True
 
     def claim_writer(self) -> bool:
@@ -49,9 +55,12 @@ class LogBatcher:
         """Write batches until the queue is empty."""
         while self._queue:
             await self._wait_for_batch()
-            batch = self._batch()
-            await self._write(batch)
-            self._queued_bytes -= sum(map(_memory_bytes, batch))
+            collected = len(self._queue)
+            while collected > 0:
+                batch = self._batch()
+                await self._write(batch)
+                self._queued_bytes -= sum(map(_memory_bytes, batch))
+                collected -= len(batch)
         self._is_writing = False
 
     def skip_delay(self) -> None:
@@ -59,13 +68,20 @@ class LogBatcher:
         self._skip_delay.set()
 
     async def _wait_for_batch(self) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(BATCH_DELAY_S):
-                await self._skip_delay.wait()
+        for _ in range(BURST_DELAYS_MAX):
+            before = len(self._queue)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(BATCH_DELAY_S):
+                    await self._skip_delay.wait()
+            if len(self._queue) - before < BURST_LOGS_MIN or 2 * self._queued_bytes > QUEUE_BYTES_MAX:
+                return
 
     def _batch(self) -> list[LiveLog]:
         batch, size = [self._queue.popleft()], 0
-        while self._queue and (size := size + batch[-1].retained_bytes) < BATCH_BYTES_MAX:
+        while self._queue and len(batch) < BATCH_LOGS_MAX:
+            size += batch[-1].retained_bytes
+            if size >= BATCH_BYTES_MAX:
+                break
             batch.append(self._queue.popleft())
         return batch
 

@@ -42,7 +42,8 @@ class LiveLog:
         self._tail = bytearray()
         self._saved = 0
         """Output offset up to which the tail has been saved."""
-        self._changed = asyncio.Event()
+        self._changed: asyncio.Event | None = None
+        """Created by the first reader, because most logs have none."""
         self._timer: asyncio.TimerHandle | None = None
         self._writing: asyncio.Future[None] | None = None
         self._write_failed = False
@@ -58,7 +59,8 @@ class LiveLog:
             self._tail += data[free_bytes:] if len(data) - free_bytes <= TAIL_BYTES_MAX else data[-TAIL_BYTES_MAX:]
             if len(self._tail) > 2 * TAIL_BYTES_MAX:  # trim only occasionally, because it copies the rest
                 del self._tail[:-TAIL_BYTES_MAX]
-        self._changed.set()
+        if self._changed is not None:
+            self._changed.set()
         if len(self._head) >= FLUSH_BYTES:
             self._flush_head()
         self._flush_later()
@@ -73,7 +75,8 @@ class LiveLog:
         self.ended = True
         if len(self._tail) > TAIL_BYTES_MAX:
             del self._tail[:-TAIL_BYTES_MAX]  # readers now see exactly what will be stored
-        self._changed.set()
+        if self._changed is not None:
+            self._changed.set()
         if self._timer is not None:
             self._timer.cancel()
 
@@ -97,7 +100,8 @@ class LiveLog:
 
     @property
     def retained_bytes(self) -> int:
-        return self._flushed + len(self._head) + min(len(self._tail), TAIL_BYTES_MAX)
+        head_bytes = self._flushed + len(self._head)
+        return head_bytes + min(len(self._tail), TAIL_BYTES_MAX) if self._tail else head_bytes
 
     @property
     def is_in_memory(self) -> bool:
@@ -132,6 +136,7 @@ class LiveLog:
                 await self._wait_beyond(offset)
 
     async def _wait_beyond(self, offset: int) -> None:
+        self._changed = self._changed or asyncio.Event()
         while self.total_bytes <= offset and not self.ended:
             self._changed.clear()
             await self._changed.wait()

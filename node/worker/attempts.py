@@ -15,9 +15,11 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass
+from functools import cached_property, partial
 from typing import Any, Protocol
+
+from msgspec.structs import replace
 
 from executor import describe_missing
 from executor.base.interface import (
@@ -148,6 +150,10 @@ class Attempts:
         self._unreported: deque[tuple[float, ClaimKey]] = deque()
         self._start_by_ms: int | None = None
         """Earliest start deadline among waiting attempts. Can be too early, because removing an attempt keeps it."""
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()
 
     def __len__(self) -> int:
         """Count the running attempts."""
@@ -289,7 +295,7 @@ class Attempts:
         if running.attempt.claim.attempt_lease is None:
             running.task.cancel()
         else:  # A task that was just created must reach its executor first, or nothing would signal the attempt.
-            asyncio.get_running_loop().call_soon(running.task.cancel)
+            self._loop.call_soon(running.task.cancel)
         return True
 
     def is_durable(self, attempt: ClaimedAttempt) -> bool:
@@ -357,7 +363,7 @@ class Attempts:
         started_ms: int,
         span: AttemptSpan | None,
     ) -> None:
-        task = asyncio.get_running_loop().create_task(outcome)
+        task = self._loop.create_task(outcome)
         # Use a callback, because a task cancelled before its first step never runs its own cleanup.
         task.add_done_callback(partial(self._guarded, self._on_done, attempt))
         self._running[attempt.key] = Running(attempt, task, started_ms, log, span)
@@ -411,7 +417,7 @@ class Attempts:
             resolved = self._secrets.resolve(attempt.team, attempt.definition.target)
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
-        executor, assignment.target = self._executors[attempt.kind], resolved.target
+        executor, assignment = self._executors[attempt.kind], replace(assignment, target=resolved.target)
         if self.is_durable(attempt):  # It masks its own output, because the secrets may change before an attach.
             outcome = await executor.run(replace(assignment, secret_values=resolved.values), output)
             return await resolved.mask_outcome(outcome)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
 
 from executor.http.executor import CONNECTIONS_MAX
@@ -23,33 +22,34 @@ class Slots:
         for kind, limit in _EXECUTOR_LIMITS.items():
             if limit < by_kind.get(kind, total):
                 self._limits[kind] = limit
-        self.used_by_kind: Counter[str] = Counter()
+        self.used_by_kind: dict[str, int] = {}
         self._used = 0
-        self._held: Counter[tuple[str, str | None]] = Counter()
-        """Occupied slots by (team, target type). The key (team, None) holds the team's total."""
+        self._held: dict[tuple[str, str | None], int] = {}
+        """Occupied slots by (team, target type with a limit). The key (team, None) holds the team's total."""
 
     def count(self, attempt: ClaimedAttempt, change: int) -> None:
         """Occupy (+1) or release (-1) a slot."""
-        team, kind = attempt.team, attempt.kind
+        team, kind, held = attempt.team, attempt.kind, self._held
         self._used += change
-        self.used_by_kind[kind] += change
-        for key in ((team, None), (team, kind)):
-            self._held[key] += change
-            if not self._held[key]:
-                del self._held[key]
+        self.used_by_kind[kind] = self.used_by_kind.get(kind, 0) + change
+        for key in ((team, None), (team, kind)) if kind in self._limits else ((team, None),):
+            if count := held.get(key, 0) + change:
+                held[key] = count
+            else:
+                del held[key]
 
     def has_free(self, kind: str) -> bool:
         """Return whether a slot for this kind is free, reserved or not."""
-        return self._used < self._total and self.used_by_kind[kind] < self._limits.get(kind, self._total)
+        return self._used < self._total and self.used_by_kind.get(kind, 0) < self._limits.get(kind, self._total)
 
     def admit(self, attempt: ClaimedAttempt) -> bool:
         """Return whether the attempt's team may take another slot for its target type."""
         team, kind = attempt.team, attempt.kind
-        if not admits(self._total, self._used, self._held[team, None], attempt.weight):
+        if not admits(self._total, self._used, self._held.get((team, None), 0), attempt.weight):
             return False
         limit = self._limits.get(kind)
-        return limit is None or admits(limit, self.used_by_kind[kind], self._held[team, kind], attempt.weight)
+        return limit is None or admits(limit, self.used_by_kind.get(kind, 0), self.held_by(team, kind), attempt.weight)
 
     def held_by(self, team: str, kind: str) -> int:
         """Count the team's slots; only those of this kind if the kind has its own limit."""
-        return self._held[team, kind if kind in self._limits else None]
+        return self._held.get((team, kind if kind in self._limits else None), 0)

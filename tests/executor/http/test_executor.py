@@ -2,11 +2,11 @@
 
 import asyncio
 import json
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.http.executor import HttpExecutor

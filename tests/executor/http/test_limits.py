@@ -2,11 +2,11 @@
 
 import asyncio
 import socket
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 import executor.http.executor
 from executor.base.interface import Outcome, OutcomeKind
@@ -131,6 +131,17 @@ async def test_a_cancelled_attempt_is_killed_at_once(http: HttpExecutor) -> None
         with pytest.raises(asyncio.CancelledError):
             await attempt
         await asyncio.wait_for(gone.wait(), 5)
+
+
+async def test_cancellation_wins_over_a_simultaneous_timeout(http: HttpExecutor, timeouts: HttpTimeouts) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        timeouts.expire()
+        attempt.cancel()
+
+    async with serving_raw(handle) as url:
+        attempt = asyncio.create_task(run(http, assignment(url)))
+        with pytest.raises(asyncio.CancelledError):
+            await attempt
 
 
 # Errors

@@ -7,10 +7,10 @@ import signal
 import stat
 import sys
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, SurvivingAttempt, Unavailable
 from executor.base.owner import Owner

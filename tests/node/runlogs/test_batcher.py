@@ -75,6 +75,25 @@ async def test_batch_is_delayed_until_the_delay_is_skipped(disk: BlockingDisk, m
     assert disk.batches == [["a", "b"]]
 
 
+@pytest.mark.parametrize(("burst_delays", "logs_written"), [(1, 3), (50, 8)])
+async def test_a_burst_postpones_the_write_for_a_limited_time(
+    disk: BlockingDisk, monkeypatch: pytest.MonkeyPatch, burst_delays: int, logs_written: int
+) -> None:
+    monkeypatch.setattr(batcher, "BURST_LOGS_MIN", 2)
+    monkeypatch.setattr(batcher, "BURST_DELAYS_MAX", burst_delays)
+    small, arrivals = LogBatcher(disk.write), [1, 2, 2, 2]
+
+    async def delay() -> None:
+        for _ in range(arrivals.pop() if arrivals else 0):
+            small.add(ended("a"))
+
+    monkeypatch.setattr(small._skip_delay, "wait", delay)
+    disk.unblock.set()
+    small.add(ended("first"))
+    await small.write_all()
+    assert len(disk.batches[0]) == logs_written
+
+
 async def test_batch_size_is_bounded(small: LogBatcher, disk: BlockingDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_BYTES_MAX", 25)
     disk.unblock.set()

@@ -1,11 +1,13 @@
 """Control over attempt timeouts, so that a test's set-up does not have to beat them."""
 
 import asyncio
-from types import SimpleNamespace
+from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 
 from executor.base.interface import Assignment, Executor, Outcome
+from executor.http.executor import HttpExecutor
 from executor.supervisor.lease import boot_time_s
 from tests.support.executor.outputs import RecordedOutput
 
@@ -30,17 +32,20 @@ class HttpTimeouts:
     """The timeouts of HTTP attempts. They do not run until `start` is called."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._held: list[tuple[asyncio.Timeout, float]] = []
-        monkeypatch.setattr(
-            "executor.http.executor.asyncio", SimpleNamespace(**vars(asyncio) | {"timeout": self._hold})
-        )
+        self._held: list[tuple[float, Callable[[], None], Mock]] = []
+        monkeypatch.setattr(HttpExecutor, "_start_timeout", self._hold)
 
     def start(self) -> None:
         """Start the timeouts that attempts have set so far."""
         while self._held:
-            timeout, delay_s = self._held.pop()
-            timeout.reschedule(asyncio.get_running_loop().time() + delay_s)
+            delay_s, expire, timer = self._held.pop()
+            if not timer.cancel.called:
+                timer.cancel = asyncio.get_running_loop().call_later(delay_s, expire).cancel
 
-    def _hold(self, delay_s: float) -> asyncio.Timeout:
-        self._held.append((asyncio.timeout(None), delay_s))
-        return self._held[-1][0]
+    def expire(self) -> None:
+        """Let the latest timeout expire now."""
+        self._held.pop()[1]()
+
+    def _hold(self, delay_s: float, expire: Callable[[], None]) -> Mock:
+        self._held.append((delay_s, expire, Mock()))
+        return self._held[-1][-1]
