@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
 
@@ -25,6 +26,8 @@ SCHEMA = pa.schema(
         "kind": pa.string(),
         "state": pa.string(),
         "reason": pa.string(),
+        "ticks": pa.int64(),
+        "until_offset_ms": pa.int64(),
         "job_version": pa.int64(),
         "node": pa.string(),
         "attempt": pa.int64(),
@@ -44,10 +47,12 @@ SCHEMA = pa.schema(
 )
 KEY = ("job_id", "due_at", "id_suffix")
 """The columns that make up the run id, in the sort order of a file."""
+ENDED = ("due_at", "release_offset_ms", "start_delay_ms", "duration_ms", "until_offset_ms")
 
 _FIELDS_WITH_COLUMNS = {
     *("run_id", "job_id", "due_ms", "team", "kind", "state", "reason", "job_version", "node", "attempt", "retries"),
     *("created_ms", "claimed_ms", "release_ms", "started_ms", "finished_ms", "log_bytes", "attempts"),
+    *("count", "until_ms"),
 }
 _DUE_DIGITS = 12
 
@@ -84,9 +89,11 @@ def runs_of(rows: pa.Table) -> list[Run]:
     return [_run_of(*row) for row in zip(*(column.to_pylist() for column in columns), strict=True)]
 
 
-def split_run_id(run_id: str, job_id: str) -> tuple[int, str]:
-    """Return the due time and the `id_suffix` in the id of one of the job's runs."""
-    return int(run_id[:_DUE_DIGITS], 16), run_id[_DUE_DIGITS + 1 + len(job_id) :]
+def ended_ms_of(rows: pa.Table) -> pa.ChunkedArray:
+    """Return `retention.ended_ms` for each row. Needs the columns in ENDED."""
+    release, start, duration, until = (rows[name] for name in ENDED[1:])
+    finished = pc.add(pc.add(release, start.fill_null(0)), duration)
+    return pc.add(rows["due_at"].cast(pa.int64()), pc.max_element_wise(finished, until.fill_null(0)))
 
 
 def _row_of(run: Run) -> tuple[object, ...]:
@@ -108,6 +115,8 @@ def _row_of(run: Run) -> tuple[object, ...]:
         run.kind,
         run.state,
         run.reason,
+        run.count,
+        None if run.until_ms is None else run.until_ms - run.due_ms,
         run.job_version,
         run.node,
         run.attempt,
@@ -136,6 +145,8 @@ def _run_of(*values: Any) -> Run:
         due_ms=due_ms,
         kind=RunKind(row["kind"]),
         state=RunState(row["state"]),
+        count=row["ticks"],
+        until_ms=_add(due_ms, row["until_offset_ms"]),
         created_ms=created_ms,
         claimed_ms=_add(created_ms, row["claim_delay_ms"]),
         release_ms=release_ms,

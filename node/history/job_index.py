@@ -9,7 +9,6 @@ index answers in microseconds. It sits between the last row group and the footer
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
 from hashlib import blake2b
 from struct import Struct
 from typing import BinaryIO
@@ -22,8 +21,10 @@ _MAGIC = b"HJI1"
 _PARQUET_END = Struct("<I4s")
 _BLOCK = Struct("<QI")
 """A block of a Bloom filter: 64 bits and their CRC-32. Without it, a flipped bit would hide a job's runs."""
-_JOBS_PER_BLOCK = 8
+_KEYS_PER_BLOCK = 8
 """Gives about 3% false positives for 1.5 bytes per job."""
+_TEAM_PREFIX = "/"
+"""A filter holds the group's job ids and, after this prefix, the teams that have dead runs in it."""
 
 
 class RowGroup(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -51,11 +52,14 @@ class IndexBuilder:
         self._filters: list[bytes] = []
         self._filter_bytes = 0
 
-    def add_group(self, job_ids: Sequence[str], from_ms: int, until_ms: int, states: Sequence[str]) -> None:
+    def add_group(
+        self, job_ids: list[str], from_ms: int, until_ms: int, *, states: list[str], teams_with_dead_runs: list[str]
+    ) -> None:
         """Add the next row group, given its distinct job ids in order and its range of due times."""
-        words = [0] * (len(job_ids) // _JOBS_PER_BLOCK + 1)
-        for job_id in job_ids:
-            position, bits = _hash(job_id)
+        keys = job_ids + [_TEAM_PREFIX + team for team in teams_with_dead_runs]
+        words = [0] * (len(keys) // _KEYS_PER_BLOCK + 1)
+        for key in keys:
+            position, bits = _hash(key)
             words[position % len(words)] |= bits
         self._filters.append(b"".join(_BLOCK.pack(word, _checksum(word)) for word in words))
         self._filter_bytes += len(self._filters[-1])
@@ -72,14 +76,22 @@ class IndexBuilder:
         file.write(directory + _TRAILER.pack(len(directory), crc32(directory), _MAGIC) + footer)
 
 
-def find_groups(file: BinaryIO, job_id: str) -> list[RowGroup]:
-    """Return the row groups that may contain runs of the job. Raise ValueError if the index is damaged."""
+def find_groups(file: BinaryIO, job_id: str | None, team: str | None = None) -> list[RowGroup]:
+    """Return the row groups that may contain runs of the job, or else dead runs of the team, or else all of them.
+
+    Raise ValueError if the index is damaged.
+    """
     end = _footer_start(file) - _TRAILER.size
     size, checksum, magic = _TRAILER.unpack(_read(file, end, _TRAILER.size))
     start = end - size
     if magic != _MAGIC or crc32(directory := _read(file, start, size)) != checksum:
         raise ValueError("the job index is damaged")
-    position, bits = _hash(job_id)
+    groups = _decode_directory(directory)
+    if job_id is not None:
+        groups = [group for group in groups if group.first_job_id <= job_id <= group.last_job_id]
+    elif team is None:
+        return groups
+    position, bits = _hash(job_id or f"{_TEAM_PREFIX}{team}")
 
     def may_contain(group: RowGroup) -> bool:
         offset = start - group.filter_offset + position % group.filter_blocks * _BLOCK.size
@@ -88,13 +100,12 @@ def find_groups(file: BinaryIO, job_id: str) -> list[RowGroup]:
             raise ValueError("a Bloom filter is damaged")
         return bool(word & bits == bits)
 
-    groups = _decode_directory(directory)
-    return [group for group in groups if group.first_job_id <= job_id <= group.last_job_id and may_contain(group)]
+    return list(filter(may_contain, groups))
 
 
-def _hash(job_id: str) -> tuple[int, int]:
-    """Return a number that selects the job's block, and the four bits that the job sets in it."""
-    high, low, a, b, c, d = blake2b(job_id.encode(), digest_size=6).digest()
+def _hash(key: str) -> tuple[int, int]:
+    """Return a number that selects the key's block, and the four bits that the key sets in it."""
+    high, low, a, b, c, d = blake2b(key.encode(), digest_size=6).digest()
     return high << 8 | low, 1 << (a & 63) | 1 << (b & 63) | 1 << (c & 63) | 1 << (d & 63)
 
 

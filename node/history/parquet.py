@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 
 from node.history.columns import KEY, SCHEMA, runs_of, table_of
 from node.history.job_index import IndexBuilder
-from statemachine.model.records import Run
+from statemachine.model.records import Run, RunState
 
 Source = Path | BinaryIO
 """A local file, or an open file that supports `seek`."""
@@ -35,7 +35,7 @@ _ORDER = [(name, "ascending") for name in KEY] + [("retries", "descending")]
 _ENCODINGS = {
     "job_id": "DELTA_BYTE_ARRAY",
     "id_suffix": "DELTA_BYTE_ARRAY",
-    "due_at": "PLAIN",
+    "due_at": "DELTA_BINARY_PACKED",
 }
 
 
@@ -86,9 +86,9 @@ def write_sorted(path: Path, parts: Iterable[pa.Table]) -> int:
     ) as writer:
         for group in _row_groups(parts):
             writer.write_table(group)
-            due = pc.min_max(group["due_at"])
-            job_ids, states = (pc.unique(group[name]).to_pylist() for name in ("job_id", "state"))
-            index.add_group(job_ids, due["min"].value, due["max"].value, states)
+            due, dead = pc.min_max(group["due_at"]), group["team"].filter(pc.equal(group["state"], RunState.DEAD))
+            job_ids, states, teams = (pc.unique(item).to_pylist() for item in (group["job_id"], group["state"], dead))
+            index.add_group(job_ids, due["min"].value, due["max"].value, states=states, teams_with_dead_runs=teams)
             rows += len(group)
     with path.open("r+b") as file:
         index.insert_into(file)

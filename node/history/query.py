@@ -1,0 +1,164 @@
+"""Find the newest runs of a selection in history files. Blocking: call it in a thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from functools import reduce
+from operator import attrgetter
+from typing import BinaryIO
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from node.history.columns import ENDED, KEY, SCHEMA, ended_ms_of, runs_of
+from node.history.job_index import RowGroup, find_groups
+from node.history.parquet import open_parquet
+from node.history.selection import Newest, Selection, bound_at, due_ms_of
+from statemachine.history.retention import ended_ms
+from statemachine.model.history_files import HistoryFile
+from statemachine.model.records import Run, RunState
+
+OpenFile = Callable[[HistoryFile], AbstractContextManager[BinaryIO]]
+
+_NEWEST_FIRST = [(name, "descending") for name in ("due_at", "job_id", "id_suffix")]
+
+
+class Query:
+    """A search of a fixed set of files. Its methods raise OSError, or ValueError for a damaged file.
+
+    It holds one row group and at most `bytes_max` of results at a time. `is_out_of_time` is called before each read. If
+    it returns True, the search stops as soon as it can return a partial result. It may also raise.
+    """
+
+    def __init__(
+        self, files: Iterable[HistoryFile], open_file: OpenFile, *, bytes_max: int, is_out_of_time: Callable[[], bool]
+    ) -> None:
+        self._files = sorted(files, key=attrgetter("until_ms"), reverse=True)
+        self._open_file = open_file
+        self._bytes_max = bytes_max
+        self._is_out_of_time = is_out_of_time
+
+    def newest(self, selection: Selection, limit: int) -> Newest:
+        """Return the newest copies of up to `limit` selected runs."""
+        found = self._search(self._files, selection, limit)
+        if RunState.DEAD not in selection.states:
+            return found.result()
+        runs, cut_at = found.result()
+        current: list[Run] = []
+        for number, run in enumerate(runs):
+            if self._is_out_of_time() and number:
+                return Newest(current, runs[number - 1].run_id)
+            run = self._newest_copy(run, found.origins[run.run_id])
+            if run.state in selection.states:
+                current.append(run)
+        return Newest(current, cut_at)
+
+    def _newest_copy(self, run: Run, origin: HistoryFile) -> Run:
+        """Return the run as its last redrive left it. That copy can be in a state that the search did not select."""
+        if run.state is not RunState.DEAD:
+            return run
+        others = [file for file in self._files if file is not origin and file.from_ms <= run.due_ms <= file.until_ms]
+        same = Selection(
+            job_id=run.job_id, from_id=run.run_id, before_id=run.run_id + "\0", ended_from_ms=ended_ms(run)
+        )
+        return max([run, *self._search(others, same, 1).result().runs], key=attrgetter("retries"))
+
+    def _search(self, files: list[HistoryFile], selection: Selection, limit: int) -> _Results:
+        results = _Results(selection, limit, self._bytes_max)
+        first_ms, last_ms = selection.due_range_ms
+        for file in files:
+            if file.until_ms < first_ms or file.from_ms > last_ms or file.ended_ms < selection.ended_from_ms:
+                continue
+            # Files are in order of their last due time, so the results are complete for all later times.
+            can_stop = file.until_ms < last_ms
+            if not results.wanted.overlaps(0, file.until_ms) or (self._is_out_of_time() and can_stop):
+                results.cut(bound_at(file.until_ms + 1))
+                break
+            for runs in self._read(file, results):
+                results.add(runs, file)
+        return results
+
+    def _read(self, file: HistoryFile, results: _Results) -> Iterator[list[Run]]:
+        """Yield the file's runs that could enter the results, one row group at a time."""
+        with self._open_file(file) as source:
+            parquet = None
+            for group in reversed(find_groups(source, results.wanted.job_id, results.wanted.team)):
+                if _may_match(group, results.wanted):
+                    self._is_out_of_time()
+                    parquet = parquet or open_parquet(source)
+                    yield _read_group(parquet, group, results.wanted, results.limit + 1)
+
+
+class _Results:
+    """The newest runs found so far. Once it is full, `wanted` excludes older runs."""
+
+    def __init__(self, selection: Selection, limit: int, bytes_max: int) -> None:
+        self.wanted = selection
+        self.limit = limit
+        self.origins: dict[str, HistoryFile] = {}
+        self._bytes_max = bytes_max
+        self._runs: dict[str, tuple[Run, int]] = {}
+        self._is_cut = False
+
+    def add(self, runs: list[Run], origin: HistoryFile) -> None:
+        for run in runs:
+            if run.run_id not in self._runs or run.retries > self._runs[run.run_id][0].retries:
+                self._runs[run.run_id] = run, len(msgspec.msgpack.encode(run))
+                self.origins[run.run_id] = origin
+        size = 0
+        for count, run_id in enumerate(sorted(self._runs, reverse=True)[:-1], 1):
+            size += self._runs[run_id][1]
+            if count == self.limit or size >= self._bytes_max:
+                self.cut(run_id)
+                break
+
+    def cut(self, from_id: str) -> None:
+        """Give up the runs before `from_id`."""
+        self._is_cut = True
+        self.wanted = replace(self.wanted, from_id=max(from_id, self.wanted.from_id))
+        self._runs = {run_id: entry for run_id, entry in self._runs.items() if run_id >= from_id}
+
+    def result(self) -> Newest:
+        runs = [self._runs[run_id][0] for run_id in sorted(self._runs, reverse=True)]
+        return Newest(runs, self.wanted.from_id if self._is_cut else None)
+
+
+def _may_match(group: RowGroup, selection: Selection) -> bool:
+    has_state = not selection.states or not selection.states.isdisjoint(group.states)
+    return has_state and selection.overlaps(group.from_ms, group.until_ms)
+
+
+def _read_group(file: pq.ParquetFile, group: RowGroup, selection: Selection, limit: int) -> list[Run]:
+    """Return the group's newest selected runs. Most columns are decoded only if there are any."""
+    names = list(dict.fromkeys([*KEY, "team", "state", *ENDED]))
+    rows = file.read_row_group(group.number, names, use_threads=False)
+    positions = pc.indices_nonzero(_has_owner_and_state(rows, selection))
+    rows = rows.take(positions).append_column("position", positions)
+    rows = rows.filter(_is_in_range(rows, selection)).sort_by(_NEWEST_FIRST)[:limit]
+    if not len(rows):
+        return []
+    rest = file.read_row_group(group.number, [name for name in SCHEMA.names if name not in names], use_threads=False)
+    rest = rest.take(rows["position"])
+    return runs_of(pa.table({name: (rows if name in names else rest)[name] for name in SCHEMA.names}))
+
+
+def _has_owner_and_state(rows: pa.Table, selection: Selection) -> pa.ChunkedArray:
+    allowed = {"job_id": [selection.job_id], "team": [selection.team], "state": list(selection.states)}
+    tests = [pc.is_in(rows[name], pa.array(values, pa.string())) for name, values in allowed.items() if any(values)]
+    return reduce(pc.and_, tests)
+
+
+def _is_in_range(rows: pa.Table, selection: Selection) -> pa.ChunkedArray:
+    due_ms = rows["due_at"].cast(pa.int64())
+    rest_of_id = pc.binary_join_element_wise("-", rows["job_id"], rows["id_suffix"], "")
+
+    def is_before(run_id: str) -> pa.ChunkedArray:
+        at_ms = due_ms_of(run_id)
+        return pc.or_(pc.less(due_ms, at_ms), pc.and_(pc.equal(due_ms, at_ms), pc.less(rest_of_id, run_id[12:])))
+
+    is_kept = pc.greater_equal(ended_ms_of(rows), selection.ended_from_ms)
+    return pc.and_(is_kept, pc.and_not(is_before(selection.before_id), is_before(selection.from_id)))

@@ -1,0 +1,54 @@
+"""The description of a list of runs. Both tiers order such a list by run id, newest first."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from statemachine.model.limits import TIME_MS_MAX
+from statemachine.model.records import Run, RunState
+
+
+def bound_at(due_ms: int) -> str:
+    """Return the smallest run id that is due at `due_ms`."""
+    return f"{min(max(due_ms, 0), TIME_MS_MAX + 1):012x}-0"
+
+
+def due_ms_of(run_id: str) -> int:
+    return int(run_id[:12], 16)
+
+
+FIRST, END = bound_at(0), bound_at(TIME_MS_MAX + 1)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Selection:
+    """The runs with ids in [`from_id`, `before_id`) that match all filters. Without a job, only dead runs are listed."""
+
+    job_id: str | None = None
+    team: str | None = None
+    states: frozenset[RunState] = frozenset()
+    """Empty matches any state."""
+    from_id: str = FIRST
+    before_id: str = END
+    ended_from_ms: int = 0
+    """Archived runs that ended earlier have expired."""
+
+    @property
+    def due_range_ms(self) -> tuple[int, int]:
+        """The first and last due time that a selected run can have."""
+        last_ms = due_ms_of(self.before_id)
+        return due_ms_of(self.from_id), last_ms - (self.before_id == bound_at(last_ms))
+
+    def overlaps(self, from_ms: int, until_ms: int) -> bool:
+        """Return whether a selected run can be due between the two times, inclusive."""
+        first_ms, last_ms = self.due_range_ms
+        return from_ms <= last_ms and first_ms <= until_ms
+
+
+class Newest(NamedTuple):
+    """The newest runs of a selection, newest first."""
+
+    runs: list[Run]
+    cut_at: str | None = None
+    """Set if older runs may exist. `runs` then has every selected run from this id on."""
