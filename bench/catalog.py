@@ -9,6 +9,7 @@ from bench.fairness import Fairness
 from bench.harness.benchmark import Benchmark
 from bench.harness.stats import DELAY_MAX, DELAY_P99
 from bench.harness.targets import at_least, at_most
+from bench.history.benchmarks import HistoryGrowth, HistoryPages
 from bench.large_table import LargeTable
 from bench.latency import Latency
 from bench.sustained import Sustained
@@ -25,6 +26,8 @@ BENCHMARKS: dict[str, Benchmark] = {
     "single-create": Creates(jobs=15_000, connections=32),
     "failover": Failover(),
     "large-table": LargeTable(),
+    "history": HistoryGrowth(),
+    "history-pages": HistoryPages(),
     "latency": Latency(),
     "fairness": Fairness(),
 }

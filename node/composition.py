@@ -26,6 +26,7 @@ from node.service.backfills import Backfills
 from node.service.calendars import Calendars
 from node.service.cluster import Cluster
 from node.service.core.base import Dependencies, Identity
+from node.service.core.history import RunHistory
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
 from node.service.events import RunEvents
@@ -141,17 +142,20 @@ def compose(
     archive = Archive(shared, config)
     for loop in (archive.archiver.archive_forever, archive.archiver.maintain_forever, archive.replica.run):
         runtime.add_loop("archive", loop)
+    history = RunHistory(shared, keep_days=config.runs_keep_days)
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
-    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive))
+    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive, history))
 
 
-def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics, archive: Archive) -> Scheduler:
+def _services(
+    deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics, archive: Archive, history: RunHistory
+) -> Scheduler:
     cipher = SecretCipher(deps.keys)
     return Scheduler(
-        jobs=Jobs(deps),
-        runs=Runs(deps, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),
-        logs=Logs(deps, logs=logs),
+        jobs=Jobs(deps, history=history),
+        runs=Runs(deps, history=history, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),
+        logs=Logs(deps, history=history, logs=logs),
         events=RunEvents(deps.log),
         backfills=Backfills(deps),
         calendars=Calendars(deps),

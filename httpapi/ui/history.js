@@ -70,7 +70,8 @@ export class History {
     this.more.hidden = this.cursor === null;
     if (runs.length === 0) {
       this.plots.replaceChildren();
-      this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start. Click “Run now” to start one."));
+      if (this.cursor !== null) this.list.replaceChildren(empty("No runs found so far.", "Older runs have not been searched yet."));
+      else this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start. Click “Run now” to start one."));
       return;
     }
     const ended = runs.filter((run) => run.state !== "skipped");

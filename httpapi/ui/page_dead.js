@@ -87,7 +87,8 @@ class DeadRuns {
     this.total.textContent = `${count(all.length, "dead run")}${this.cursor === null ? "" : ", and more"}`;
     if (all.length === 0) {
       const team = this.team.value.trim();
-      this.list.replaceChildren(team ? empty(`Team ${team} has no dead runs.`, "Clear the filter to see all teams.") : empty("No dead runs.", "Runs that fail permanently appear here."));
+      if (this.cursor !== null) this.list.replaceChildren(empty("No dead runs found so far.", "Older runs have not been searched yet."));
+      else this.list.replaceChildren(team ? empty(`Team ${team} has no dead runs.`, "Clear the filter to see all teams.") : empty("No dead runs.", "Runs that fail permanently appear here."));
     } else {
       keepFocus(this.list, () => {
         this.table.body.replaceChildren(...all.map((run) => this.#row(run)));

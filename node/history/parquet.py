@@ -65,9 +65,9 @@ def read_runs(source: Source) -> Iterator[Run]:
             yield from runs_of(batch)
 
 
-def open_parquet(source: Source) -> pq.ParquetFile:
-    """Open a file for reading, with verification of its page checksums."""
-    return pq.ParquetFile(source, page_checksum_verification=True, pre_buffer=False)
+def open_parquet(source: Source, dictionaries: Sequence[str] = ()) -> pq.ParquetFile:
+    """Open a file, and verify page checksums on reading. The columns in `dictionaries` stay dictionary-encoded."""
+    return pq.ParquetFile(source, read_dictionary=dictionaries, page_checksum_verification=True, pre_buffer=False)
 
 
 def write_sorted(path: Path, parts: Iterable[pa.Table]) -> int:

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import reduce
 from operator import attrgetter
-from typing import BinaryIO
+from typing import BinaryIO, cast
 
 import msgspec
 import pyarrow as pa
@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 from node.history.columns import ENDED, KEY, SCHEMA, ended_ms_of, runs_of
 from node.history.job_index import RowGroup, find_groups
 from node.history.parquet import open_parquet
+from node.history.read_ahead import ReadAhead
 from node.history.selection import Newest, Selection, bound_at, due_ms_of
 from statemachine.history.retention import ended_ms
 from statemachine.model.history_files import HistoryFile
@@ -25,17 +26,25 @@ from statemachine.model.records import Run, RunState
 OpenFile = Callable[[HistoryFile], AbstractContextManager[BinaryIO]]
 
 _NEWEST_FIRST = [(name, "descending") for name in ("due_at", "job_id", "id_suffix")]
+_REPETITIVE = ("team", "kind", "state", "node", "outcome", "extra")
+"""Columns with few distinct strings. Not expanding them makes a read 40% faster."""
 
 
 class Query:
     """A search of a fixed set of files. Its methods raise OSError, or ValueError for a damaged file.
 
-    It holds one row group and at most `bytes_max` of results at a time. `is_out_of_time` is called before each read. If
-    it returns True, the search stops as soon as it can return a partial result. It may also raise.
+    It holds one row group and at most `bytes_max` of results at a time. `is_out_of_time` is called before each read
+    with the number of runs found. If it returns True, the search stops as soon as it can return a partial result. It
+    may also raise.
     """
 
     def __init__(
-        self, files: Iterable[HistoryFile], open_file: OpenFile, *, bytes_max: int, is_out_of_time: Callable[[], bool]
+        self,
+        files: Iterable[HistoryFile],
+        open_file: OpenFile,
+        *,
+        bytes_max: int,
+        is_out_of_time: Callable[[int], bool],
     ) -> None:
         self._files = sorted(files, key=attrgetter("until_ms"), reverse=True)
         self._open_file = open_file
@@ -50,7 +59,7 @@ class Query:
         runs, cut_at = found.result()
         current: list[Run] = []
         for number, run in enumerate(runs):
-            if self._is_out_of_time() and number:
+            if self._is_out_of_time(len(current)) and number:
                 return Newest(current, runs[number - 1].run_id)
             run = self._newest_copy(run, found.origins[run.run_id])
             if run.state in selection.states:
@@ -62,9 +71,7 @@ class Query:
         if run.state is not RunState.DEAD:
             return run
         others = [file for file in self._files if file is not origin and file.from_ms <= run.due_ms <= file.until_ms]
-        same = Selection(
-            job_id=run.job_id, from_id=run.run_id, before_id=run.run_id + "\0", ended_from_ms=ended_ms(run)
-        )
+        same = Selection.of_run(run.job_id, run.run_id, ended_ms(run))
         return max([run, *self._search(others, same, 1).result().runs], key=attrgetter("retries"))
 
     def _search(self, files: list[HistoryFile], selection: Selection, limit: int) -> _Results:
@@ -75,7 +82,7 @@ class Query:
                 continue
             # Files are in order of their last due time, so the results are complete for all later times.
             can_stop = file.until_ms < last_ms
-            if not results.wanted.overlaps(0, file.until_ms) or (self._is_out_of_time() and can_stop):
+            if not results.wanted.overlaps(0, file.until_ms) or (self._is_out_of_time(len(results)) and can_stop):
                 results.cut(bound_at(file.until_ms + 1))
                 break
             for runs in self._read(file, results):
@@ -84,12 +91,14 @@ class Query:
 
     def _read(self, file: HistoryFile, results: _Results) -> Iterator[list[Run]]:
         """Yield the file's runs that could enter the results, one row group at a time."""
-        with self._open_file(file) as source:
-            parquet = None
+        with self._open_file(file) as opened:
+            buffer = ReadAhead(opened, file.size_bytes)
+            source, parquet = cast(BinaryIO, buffer), None
             for group in reversed(find_groups(source, results.wanted.job_id, results.wanted.team)):
                 if _may_match(group, results.wanted):
-                    self._is_out_of_time()
-                    parquet = parquet or open_parquet(source)
+                    self._is_out_of_time(len(results))
+                    parquet = parquet or open_parquet(source, _REPETITIVE)
+                    buffer.load(*_byte_range(parquet, group))
                     yield _read_group(parquet, group, results.wanted, results.limit + 1)
 
 
@@ -103,6 +112,9 @@ class _Results:
         self._bytes_max = bytes_max
         self._runs: dict[str, tuple[Run, int]] = {}
         self._is_cut = False
+
+    def __len__(self) -> int:
+        return len(self._runs)
 
     def add(self, runs: list[Run], origin: HistoryFile) -> None:
         for run in runs:
@@ -132,6 +144,13 @@ def _may_match(group: RowGroup, selection: Selection) -> bool:
     return has_state and selection.overlaps(group.from_ms, group.until_ms)
 
 
+def _byte_range(file: pq.ParquetFile, group: RowGroup) -> tuple[int, int]:
+    metadata = file.metadata.row_group(group.number)
+    first, last = metadata.column(0), metadata.column(metadata.num_columns - 1)
+    last_start = last.dictionary_page_offset or last.data_page_offset
+    return first.dictionary_page_offset or first.data_page_offset, last_start + last.total_compressed_size
+
+
 def _read_group(file: pq.ParquetFile, group: RowGroup, selection: Selection, limit: int) -> list[Run]:
     """Return the group's newest selected runs. Most columns are decoded only if there are any."""
     names = list(dict.fromkeys([*KEY, "team", "state", *ENDED]))
@@ -147,8 +166,10 @@ def _read_group(file: pq.ParquetFile, group: RowGroup, selection: Selection, lim
 
 
 def _has_owner_and_state(rows: pa.Table, selection: Selection) -> pa.ChunkedArray:
-    allowed = {"job_id": [selection.job_id], "team": [selection.team], "state": list(selection.states)}
-    tests = [pc.is_in(rows[name], pa.array(values, pa.string())) for name, values in allowed.items() if any(values)]
+    owners = {"job_id": selection.job_id, "team": selection.team}
+    tests = [pc.is_in(rows[name], pa.array([owner])) for name, owner in owners.items() if owner is not None]
+    if selection.states:
+        tests.append(pc.is_in(rows["state"], pa.array(selection.states, pa.string())))
     return reduce(pc.and_, tests)
 
 

@@ -23,7 +23,10 @@ FIRST, END = bound_at(0), bound_at(TIME_MS_MAX + 1)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Selection:
-    """The runs with ids in [`from_id`, `before_id`) that match all filters. Without a job, only dead runs are listed."""
+    """The runs with ids in [`from_id`, `before_id`) that match the filters.
+
+    A selection without a job, or with a team, must select only dead runs.
+    """
 
     job_id: str | None = None
     team: str | None = None
@@ -33,6 +36,10 @@ class Selection:
     before_id: str = END
     ended_from_ms: int = 0
     """Archived runs that ended earlier have expired."""
+
+    @classmethod
+    def of_run(cls, job_id: str, run_id: str, ended_from_ms: int = 0) -> Selection:
+        return cls(job_id=job_id, from_id=run_id, before_id=run_id + "\0", ended_from_ms=ended_from_ms)
 
     @property
     def due_range_ms(self) -> tuple[int, int]:

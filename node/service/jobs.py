@@ -48,14 +48,14 @@ from node.policy.misfire import next_allowed
 from node.policy.plans import excluded_days_of
 from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
-from node.service.core.base import BaseService
+from node.service.core.base import BaseService, Dependencies
 from node.service.core.cursors import encode_cursor
+from node.service.core.history import RunHistory
 from node.service.core.idempotency import request_digest
 from node.service.core.job_listing import find_jobs, listing_of
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
-from node.service.runs import read_run
 from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
 from statemachine.model.cluster_version import version_of
@@ -102,6 +102,10 @@ _SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_
 
 class Jobs(BaseService):
     """Implements JobService."""
+
+    def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
+        super().__init__(deps)
+        self._history = history
 
     # --- Reads
 
@@ -255,7 +259,7 @@ class Jobs(BaseService):
         reply = await self._proposer.propose(command)
         _check_reply(job_id, reply)
         assert isinstance(reply, RunReply) and reply.run_id is not None
-        return (await read_after_commit("The run was created", read_run(self._reads, reply.run_id)))[0]
+        return (await read_after_commit("The run was created", self._history.get(reply.run_id)))[0]
 
     # --- Changes
 

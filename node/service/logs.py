@@ -17,7 +17,7 @@ from node.interface import (
 from node.runlogs.store import RunLogs, iter_pieces
 from node.runlogs.truncated import TruncatedLog
 from node.service.core.base import BaseService, Dependencies
-from node.service.runs import read_run
+from node.service.core.history import RunHistory
 from statemachine.model.records import (
     AttemptOutcome,
     Run,
@@ -29,8 +29,9 @@ from statemachine.model.workers import WorkerSession
 class Logs(BaseService):
     """Implements LogService."""
 
-    def __init__(self, deps: Dependencies, *, logs: RunLogs) -> None:
+    def __init__(self, deps: Dependencies, *, history: RunHistory, logs: RunLogs) -> None:
         super().__init__(deps)
+        self._history = history
         self._logs = logs
 
     async def read(
@@ -60,9 +61,9 @@ class Logs(BaseService):
     async def _run(self, run_id: str) -> Run:
         """Return the run from a linearizable read or, without a quorum, a local one, so that logs stay readable."""
         try:
-            return (await read_run(self._reads, run_id))[0]
+            return (await self._history.get(run_id))[0]
         except Unavailable:
-            return (await read_run(self._reads, run_id, "local"))[0]
+            return (await self._history.get(run_id, "local"))[0]
 
     async def _stored_log(self, run: Run, attempt: int, *, archived: bool, local: bool) -> TruncatedLog | None:
         """Return the log from the local disk or else the log store, or None if there was no output.

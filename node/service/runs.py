@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import (
     closing,
 )
+from dataclasses import replace
 from io import BytesIO
-from typing import Unpack
+from typing import TypeVar, Unpack
 
 import msgspec
 
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_TEAM, write_paced
+from node.history.selection import END, Newest, Selection, bound_at
 from node.interface import (
     REASON_LENGTH_MAX,
     Completion,
@@ -30,16 +32,15 @@ from node.interface import (
     Read,
     Redriven,
     RunCancelled,
+    Unavailable,
 )
 from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX
-from node.policy.pending_reasons import with_pending_reason
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.cursors import decode_cursor, encode_cursor
+from node.service.core.cursors import decode_cursor, encode_cursor, invalid_cursor
+from node.service.core.history import RunHistory
 from node.service.core.proposer import expect_ok, read_after_commit
-from node.service.core.reads import Reads
-from node.service.core.scans import take_page
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Lane
 from statemachine.model.limits import INT_MAX
@@ -50,8 +51,9 @@ from statemachine.model.records import (
     RunState,
 )
 from statemachine.protocol import commands
-from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, Redrive
-from statemachine.queries.read_view import RunsPage
+from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, PlainReply, Redrive, RestoreRun
+from statemachine.runs.async_completion import is_repeated_completion
+from statemachine.store.keys import parse_run_id
 
 CANCELLED_WITHIN_S = 3.0
 """Time to wait for a cancelled run to stop. A command that uses its `kill_grace_s` can take longer."""
@@ -61,18 +63,23 @@ REDRIVE_MAX = 1_000
 """Dead runs handled per request."""
 SLICE = 100
 """Redrives proposed at once."""
+RESTORE_TRIES_MAX = 5
+DEAD = frozenset({RunState.DEAD})
+
+T = TypeVar("T")
 
 
 class Runs(BaseService):
     """Implements RunService."""
 
-    def __init__(self, deps: Dependencies, *, logs: RunLogs, secrets: TargetSecrets) -> None:
+    def __init__(self, deps: Dependencies, *, history: RunHistory, logs: RunLogs, secrets: TargetSecrets) -> None:
         super().__init__(deps)
+        self._history = history
         self._logs = logs
         self._secrets = secrets
 
     async def get(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
-        return await read_run(self._reads, run_id, consistency)
+        return await self._history.get(run_id, consistency)
 
     async def list(
         self,
@@ -83,20 +90,18 @@ class Runs(BaseService):
         to_ms: int | None = None,
         **page: Unpack[PageOptions],
     ) -> Page[Run]:
-        listing = f"runs of {job_id}"
-        index, before, limit = await self._reads.start_page(listing, page)
-        with self._reads.open_at(index) as (view, read):
-            if view.job(job_id) is None:
-                raise NotFound.of("job", job_id)
-            runs, cursor = _size_limited(listing, view.runs_of_job(job_id, states, from_ms, to_ms, before, limit))
-            return Page(items=[with_pending_reason(view, run) for run in runs], next_cursor=cursor, read=read)
+        from_id, before_id = bound_at(from_ms or 0), END if to_ms is None else bound_at(to_ms)
+        selection = Selection(job_id=job_id, states=frozenset(states), from_id=from_id, before_id=before_id)
+        return await self._page(f"runs of {job_id}", selection, page)
 
     async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
         listing = "dead runs" if team is None else f"dead runs of {team}"
-        index, before, limit = await self._reads.start_page(listing, page)
-        with self._reads.open_at(index) as (view, read):
-            runs, cursor = _size_limited(listing, view.dead_runs(team, before_key=before, limit=limit))
-        return Page(items=runs, next_cursor=cursor, read=read)
+        return await self._page(listing, Selection(team=team, states=DEAD), page)
+
+    async def _page(self, listing: str, selection: Selection, page: PageOptions) -> Page[Run]:
+        index, before_id, limit = await self._reads.start_page(listing, page)
+        (runs, cut_at), read = await self._history.newest(_before(selection, before_id), limit, index)
+        return Page(items=runs, next_cursor=cut_at and encode_cursor(listing, cut_at), read=read)
 
     # --- Cancellation
 
@@ -104,6 +109,12 @@ class Runs(BaseService):
         if reason is not None and len(reason) > REASON_LENGTH_MAX:
             raise Invalid(errors=[FieldError(path="reason", message=f"must be at most {REASON_LENGTH_MAX} characters")])
         reply = await self._proposer.propose(CancelRun(now_ms=self._clock.wall_ms(), run_id=run_id, reason=reason))
+        if reply.code == "unknown_run":
+            run, _ = await self.get(run_id)
+            if run.state is RunState.CANCELLED:
+                return RunCancelled(run=run, effective=True)
+            if run.state in FINAL_STATES:
+                reply = PlainReply(code="illegal_state", detail=run.state.value)
         _check_found(reply, run_id)
         if reply.code == "illegal_state":
             raise Conflict(f"Run {run_id} has already finished: it is {reply.detail}.")
@@ -124,7 +135,18 @@ class Runs(BaseService):
     # --- Redrive
 
     async def redrive(self, run_id: str) -> Run:
+        async def read() -> Newest:
+            return Newest([(await self.get(run_id))[0]])
+
         reply = await self._propose_redrive(run_id)
+        if reply.code == "unknown_run":
+            (run,), _ = await self._restore(read)
+            if run.state is not RunState.DEAD:
+                reply = PlainReply(code="illegal_state", detail=run.state.value)
+            else:
+                reply = await self._propose_redrive(run_id)
+        if reply.code == "unknown_run":
+            raise Conflict(f"Run {run_id} cannot be redriven: its job is deleted, or its backfill has expired.")
         _check_found(reply, run_id)
         if reply.code == "unknown_job":
             raise Conflict(f"Run {run_id} cannot be redriven: its job is deleted.")
@@ -140,24 +162,37 @@ class Runs(BaseService):
     ) -> Redriven:
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
-        with await self._reads.open() as (view, _):
-            if job_id is not None:
+        if job_id is not None:
+            with await self._reads.open() as (view, _):
                 if (job := view.job(job_id)) is None:
                     raise NotFound.of("job", job_id)
-                team = job.team
-            listing = f"dead runs of {job_id or team} to redrive"
-            dead = view.dead_runs(team, job_id, before_key=decode_cursor(listing, cursor), limit=REDRIVE_MAX)
-        run_ids, next_cursor = (
-            [run.run_id for run in dead.items],
-            dead.next_key and encode_cursor(listing, dead.next_key),
+            team = job.team
+        listing = f"dead runs of {job_id or team} to redrive"
+        selection = _before(Selection(job_id=job_id, team=team, states=DEAD), decode_cursor(listing, cursor))
+
+        async def read() -> Newest:
+            return (await self._history.newest(selection, REDRIVE_MAX, 0))[0]
+
+        dead, cut_at = await self._restore(read)
+        replies = await _in_slices(self._propose_redrive, [run.run_id for run in dead])
+        redriven = sum(reply.code == "ok" for reply in replies)
+        next_cursor = cut_at and encode_cursor(listing, cut_at)
+        return Redriven(
+            redriven=redriven, refused=len(dead) - redriven, remaining=bool(cut_at), next_cursor=next_cursor
         )
-        del dead  # the records can be large, and the proposals take a while
-        redriven = 0
-        for start in range(0, len(run_ids), SLICE):
-            replies = await asyncio.gather(*map(self._propose_redrive, run_ids[start : start + SLICE]))
-            redriven += sum(reply.code == "ok" for reply in replies)
-        rejected = len(run_ids) - redriven
-        return Redriven(redriven=redriven, refused=rejected, remaining=next_cursor is not None, next_cursor=next_cursor)
+
+    async def _restore(self, read: Callable[[], Awaitable[Newest]]) -> Newest:
+        """Read runs, and copy the dead ones that are archived back to LMDB, where they can be redriven."""
+        for _ in range(RESTORE_TRIES_MAX):
+            with await self._reads.open() as (view, _read):
+                sequence = view.history_status().sequence
+            found = await read()
+            with self._reads.open_at(0) as (view, _read):
+                archived = [run for run in found.runs if run.state is RunState.DEAD and view.run(run.run_id) is None]
+            restores = [RestoreRun(now_ms=self._clock.wall_ms(), run=run, sequence=sequence) for run in archived]
+            if all(reply.code != "version_conflict" for reply in await _in_slices(self._proposer.propose, restores)):
+                return found
+        raise Unavailable("The history archive kept changing during the redrive. Nothing was redriven; retry.")
 
     async def _propose_redrive(self, run_id: str) -> AnyReply:
         return await self._proposer.propose(Redrive(now_ms=self._clock.wall_ms(), run_id=run_id))
@@ -198,6 +233,10 @@ class Runs(BaseService):
 
     async def _report(self, command: Complete | commands.Heartbeat, token: int) -> AnyReply:
         reply = await self._proposer.propose(command, lane=Lane.WORK)  # as urgent as a worker's own reports
+        if reply.code == "unknown_run":
+            run, _ = await self.get(command.run_id)  # it may be archived
+            is_repeat = isinstance(command, Complete) and is_repeated_completion(run, command)
+            reply = PlainReply() if is_repeat else PlainReply(code="fenced", detail=run.state.value)
         _check_found(reply, command.run_id)
         if reply.code == "fenced":
             raise Fenced(
@@ -240,20 +279,20 @@ class Runs(BaseService):
         return self._secrets.values(job.team, msgspec.to_builtins(job.target))
 
 
-async def read_run(reads: Reads, run_id: str, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
-    """Return a run, with the reason why it is waiting if it is. Raise NotFound."""
-    with await reads.open(consistency) as (view, read):
-        run = view.run(run_id)
-        if run is None:
-            raise NotFound.of("run", run_id)
-        return with_pending_reason(view, run), read
+def _before(selection: Selection, run_id: str | None) -> Selection:
+    """Limit a selection to the runs before the run id in a cursor. Raise Malformed."""
+    if run_id is None:
+        return selection
+    if parse_run_id(run_id) is None:
+        raise invalid_cursor()
+    return replace(selection, before_id=min(selection.before_id, run_id))
 
 
-def _size_limited(listing: str, page: RunsPage) -> tuple[list[Run], str | None]:
-    """Cut a page to the size limit, and return its runs and next cursor."""
-    runs, is_cut = take_page(page.items, len(page.items))
-    key = runs[-1].run_id if is_cut else page.next_key
-    return runs, None if key is None else encode_cursor(listing, key)
+async def _in_slices(propose: Callable[[T], Awaitable[AnyReply]], items: Sequence[T]) -> list[AnyReply]:
+    replies: list[AnyReply] = []
+    for start in range(0, len(items), SLICE):
+        replies += await asyncio.gather(*map(propose, items[start : start + SLICE]))
+    return replies
 
 
 def _clamped(token: int) -> int:

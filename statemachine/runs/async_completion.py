@@ -60,7 +60,7 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     if command.outcome not in COMPLETIONS:
         return PlainReply(code="malformed", detail="outcome must be succeeded or failed")
     before = ctx.run(command.run_id)
-    if before is not None and _is_repeat(before, command):
+    if before is not None and is_repeated_completion(before, command):
         return OK
     run = _attempted_run(ctx, command)
     if isinstance(run, Reply):
@@ -100,7 +100,7 @@ def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Re
     return run
 
 
-def _is_repeat(run: Run, command: Complete) -> bool:
+def is_repeated_completion(run: Run, command: Complete) -> bool:
     return any((attempt.token, attempt.outcome) == (command.token, command.outcome) for attempt in run.attempts)
 
 

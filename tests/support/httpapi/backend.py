@@ -37,11 +37,13 @@ from node.service import runs as run_service
 from node.service.core.base import Identity
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import LogStatus
+from statemachine.model.limits import PRUNE_AFTER_MS
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.reader import StateReader
 from statemachine.store.keys import bucket_of, run_id_of
 from tests.support.node.direct_log import DirectLog
+from tests.support.node.history import write_history_file
 from tests.support.node.object_stores import MemoryStore
 from tests.support.statemachine.driver import put_job, scratch_environment
 
@@ -326,6 +328,21 @@ class Backend:
             else:
                 owner = {"node": self.name, "epoch": self._own_bucket(backfill.job_id)}
                 self.apply(c.StepBackfill(**common, **owner, job_version=1, expected_ms=backfill.next_ms))
+
+    def archive(self, run_ids: Collection[str], *, delete: bool = True) -> Path:
+        """Advance the clock and move finished runs to a new history file, or only copy them. Return the file's path."""
+        self.set_time(self.clock.now_ms + 2 * PRUNE_AFTER_MS)
+        with self.reader.read_view() as view:
+            stored = [item for item in view.stored_runs("", self.clock.now_ms) if item.run.run_id in run_ids]
+            sequence = view.history_status().sequence
+        (folder := self._directory / f"{self.name}-history").mkdir(exist_ok=True)
+        file = write_history_file(folder, sequence, [item.run for item in stored])
+        self.apply(c.ChangeHistoryFiles(now_ms=self.clock.now_ms, sequence=sequence, added=file))
+        if delete:
+            runs = tuple((item.run.run_id, item.checksum) for item in stored)
+            self.apply(c.ArchiveRuns(now_ms=self.clock.now_ms, file=file, runs=runs))
+            assert not any(map(self.run, run_ids))
+        return folder / file.path
 
     async def archive_logs(self) -> None:
         """Upload this node's run logs to the log store that all nodes share."""

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from hashlib import sha256
+from pathlib import Path
 from typing import Any
 
+from node.history.parquet import write_runs
+from statemachine.history.retention import ended_ms
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
 from statemachine.store.keys import run_id_of
 
@@ -29,3 +35,21 @@ def finished_run(job_id: str, due_ms: int, nonce: str = "", **fields: Any) -> Ru
         ),
     }
     return Run(job_id=job_id, due_ms=due_ms, **defaults | times | fields)
+
+
+def write_history_file(folder: Path, sequence: int, runs: Sequence[Run]) -> HistoryFile:
+    """Write runs that are due on one day to their place under `folder`, and return the file's manifest record."""
+    write_runs(staged := folder / "staged", runs)
+    file = HistoryFile(
+        sequence=sequence,
+        keep_hours=None,
+        from_ms=min(run.due_ms for run in runs),
+        until_ms=max(run.due_ms for run in runs),
+        ended_ms=max(map(ended_ms, runs)),
+        runs=len(runs),
+        size_bytes=staged.stat().st_size,
+        sha256=sha256(staged.read_bytes()).digest(),
+    )
+    (folder / file.path).parent.mkdir(exist_ok=True)
+    staged.rename(folder / file.path)
+    return file
