@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import cast
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
@@ -46,7 +46,7 @@ class Response:
         self.status = 0
         """0 until the headers of the final response have arrived."""
         self.raw_reason = b""
-        self.raw_headers: Sequence[tuple[bytes, bytes]] = ()
+        self.raw_headers: dict[bytes, bytes] = {}
 
     @property
     def reason(self) -> str:
@@ -55,14 +55,14 @@ class Response:
     @property
     def headers(self) -> Mapping[str, str]:
         """The headers, with case-insensitive names. They are decoded on each use, because most are never read."""
-        return CIMultiDict((_text(name), _text(value).strip()) for name, value in self.raw_headers)
+        return CIMultiDict((_text(name), _text(value).strip()) for name, value in self.raw_headers.items())
 
     def ends_with_connection(self) -> bool:
         """Return True if the body has no framing, so that closing the connection completes it (RFC 9112, 6.3)."""
-        encodings = [value for name, value in self.raw_headers if name.lower() == b"transfer-encoding"]
-        if encodings:
-            return encodings[-1].rpartition(b",")[2].strip().lower() != b"chunked"
-        return "Content-Length" not in self.headers
+        headers = self.headers
+        if "Transfer-Encoding" in headers:
+            return headers["Transfer-Encoding"].rpartition(",")[2].strip().lower() != "chunked"
+        return "Content-Length" not in headers
 
 
 class _StopParsing(Exception):
@@ -77,6 +77,9 @@ class Connection(asyncio.Protocol):
         self.is_open = False
         self.idle_since_s = 0.0
         self._transport: asyncio.Transport
+        self._headers: dict[bytes, bytes] = {}
+        self.on_header = self._headers.__setitem__
+        """A parser callback that runs no Python code. The last of several headers with the same name wins."""
         self._parser = self._new_parser()
         self._stream = PacedStream(self._parse, self._on_drained)
         self._is_paused = False
@@ -88,7 +91,6 @@ class Connection(asyncio.Protocol):
         self._is_complete = False
         self._keeps_alive = False
         self._reason = b""
-        self._headers: list[tuple[bytes, bytes]] = []
         self._chunks: list[bytes] = []
         self._unpaced_bytes = 0
         self._framing_bytes = 0
@@ -244,13 +246,11 @@ class Connection(asyncio.Protocol):
     def on_message_begin(self) -> None:
         if self._is_complete:
             raise _StopParsing
-        self._reason, self._headers = b"", []
+        self._reason = b""
+        self._headers.clear()
 
     def on_status(self, reason: bytes) -> None:
         self._reason += reason
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        self._headers.append((name, value))
 
     def on_headers_complete(self) -> None:
         status, response = self._parser.get_status_code(), self._response
@@ -258,8 +258,8 @@ class Connection(asyncio.Protocol):
             raise _StopParsing
         if status < 200 and status != SWITCHING_PROTOCOLS:
             return
-        response.status, response.raw_reason, response.raw_headers = status, self._reason, self._headers
-        self._headers = []  # trailers must not count as headers
+        response.status, response.raw_reason = status, self._reason
+        response.raw_headers = self._headers.copy()  # trailers must not count as headers
         if status == SWITCHING_PROTOCOLS or (response.skips_body is not None and response.skips_body(response)):
             self._is_complete = True
             raise _StopParsing

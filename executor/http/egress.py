@@ -11,6 +11,7 @@ import ipaddress
 import socket
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 LINK_LOCAL = (ipaddress.IPv4Network("169.254.0.0/16"), ipaddress.IPv6Network("fe80::/10"))
@@ -31,6 +32,7 @@ METADATA = frozenset(
 )
 _LAST_32_BITS = tuple(map(ipaddress.IPv6Network, ("::/96", "::ffff:0:0:0/96", "64:ff9b::/96", "64:ff9b:1::/48")))
 """IPv4-compatible, IPv4-translated (RFC 2765) and NAT64 networks, whose last 32 bits are an IPv4 address."""
+VERDICTS_CACHED_MAX = 1024
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
@@ -112,10 +114,13 @@ class EgressRules:
     def guarded_socket(self, address_info: tuple[Any, ...]) -> socket.socket:
         """Create the socket for a result of `getaddrinfo`. Raises AddressBlocked before anything is sent."""
         family, kind, protocol, _, address = address_info
-        reason = self.block_reason(address[0])
+        reason = _cached_block_reason(self, address[0])
         if reason is not None:
             raise AddressBlocked(reason)
         return socket.socket(family, kind, protocol)
+
+
+_cached_block_reason = lru_cache(maxsize=VERDICTS_CACHED_MAX)(EgressRules.block_reason)
 
 
 def parse_networks(text: str) -> tuple[Network, ...]:

@@ -1,7 +1,7 @@
 """Release timers: hold this node's claims until their attempts are due.
 
-All claims share one heap, so a burst needs no timer per run. Events are only hints: the claims are also reconciled with
-the state periodically (`Reconciled`), so a lost event delays a run but never loses it.
+Claims are grouped by release time, so a burst needs no timer per run. Events are only hints: the claims are also
+reconciled with the state periodically (`Reconciled`), so a lost event delays a run but never loses it.
 
 A claim is identified by (run id, fencing token). A read of the state may lag behind this node's own reports, so a
 finished claim is remembered until a read no longer shows it. Otherwise it would start twice.
@@ -21,8 +21,6 @@ from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
 """Claims returned per step, so that results are reported while the rest of a burst starts."""
-SORTED_MAX = 8 * DUE_MAX
-"""Due claims moved to the per-team queues per step. Exceeds DUE_MAX, so that other teams can overtake a burst."""
 
 
 class ClaimKey(NamedTuple):
@@ -117,15 +115,22 @@ class _Held(msgspec.Struct, gc=False):
     started: bool = False
 
 
+_Entry = tuple[int, int, ClaimKey]
+"""A queued claim, in order of start: (-priority, release_ms, key)."""
+
+
 class ReleaseTimers:
     """Timers for the claims of one session at a time."""
 
     def __init__(self) -> None:
         self.session: int | None = None
         self._held: dict[ClaimKey, _Held] = {}
-        self._heap: list[tuple[int, int, ClaimKey]] = []
-        self._due: OrderedDict[str, list[tuple[int, int, ClaimKey]]] = OrderedDict()
-        """Heaps of (-priority, release_ms, key) by team, in order of turn."""
+        self._future: dict[int, dict[str, list[_Entry]]] = {}
+        """Heaps by release time and team. They are sorted before they are due."""
+        self._release_times: list[int] = []
+        """A heap of the keys of `_future`."""
+        self._due: OrderedDict[str, list[_Entry]] = OrderedDict()
+        """Heaps by team, in order of turn."""
         self._due_ms = 0
         """The latest release time in `_due`."""
         self._done: dict[ClaimKey, int] = {}
@@ -149,7 +154,7 @@ class ReleaseTimers:
         """Return the earliest time at which a claim may be due. Can be too early if that claim was dropped."""
         if self._due:
             return self._due_ms
-        return self._heap[0][0] if self._heap else None
+        return self._release_times[0] if self._release_times else None
 
     def teams_due(self, count: int) -> set[str]:
         """Return the teams with at least `count` due claims that `step` has not returned yet."""
@@ -197,9 +202,16 @@ class ReleaseTimers:
             return
         self._held[key] = _Held(index, claim, started=claim.attempt_lease is not None)
         if claim.attempt_lease is None:
-            heapq.heappush(self._heap, (claim.release_ms, -claim.priority, key))
+            self._schedule(claim.team, (-claim.priority, claim.release_ms, key))
         else:
             self._adopted.append(claim)
+
+    def _schedule(self, team: str, entry: _Entry) -> None:
+        release_ms = entry[1]
+        if release_ms not in self._future:
+            self._future[release_ms] = {}
+            heapq.heappush(self._release_times, release_ms)
+        heapq.heappush(self._future[release_ms].setdefault(team, []), entry)
 
     def _withhold(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
         """Mark the matching unstarted claims so that they never start, and return them for withdrawal."""
@@ -254,21 +266,23 @@ class ReleaseTimers:
 
     def _sort_due(self, now_ms: int) -> None:
         if now_ms < self._due_ms:  # The clock went back: nothing may start early.
-            for heap in self._due.values():
-                for rank, release_ms, key in heap:
-                    heapq.heappush(self._heap, (release_ms, rank, key))
+            for team, heap in self._due.items():
+                for entry in heap:
+                    self._schedule(team, entry)
             self._due.clear()
             self._due_ms = 0
-        for _ in range(SORTED_MAX):
-            if not self._heap or self._heap[0][0] > now_ms:
-                break
-            release_ms, rank, key = heapq.heappop(self._heap)
-            if (held := self._held.get(key)) is not None:
-                heapq.heappush(self._due.setdefault(held.claim.team, []), (rank, release_ms, key))
-                self._due_ms = max(self._due_ms, release_ms)
+        while self._release_times and self._release_times[0] <= now_ms:
+            release_ms = heapq.heappop(self._release_times)
+            self._due_ms = max(self._due_ms, release_ms)
+            for team, heap in self._future.pop(release_ms).items():
+                smaller, larger = sorted((heap, self._due.get(team, [])), key=len)
+                for entry in smaller:
+                    heapq.heappush(larger, entry)
+                self._due[team] = larger
 
     def _clear(self) -> None:
         self._held.clear()
-        self._heap.clear()
+        self._future.clear()
+        self._release_times.clear()
         self._due.clear()
         self._done.clear()

@@ -70,6 +70,8 @@ HAND_OVER_AFTER_S = 3.0
 """Time that commands and containers get to finish at shutdown, so that short ones do not depend on a restart."""
 SHUTDOWN_STEP_S = 1.0
 """Time allowed at shutdown for each of: killed attempts to exit, reports to commit, and the session to end."""
+REPORT_STEPS_MAX = 10
+"""Periods of SHUTDOWN_STEP_S for which reports can delay a shutdown, if they keep committing."""
 SIGKILL_WAIT_S = 3.0
 """Time allowed at shutdown for commands and containers to exit after SIGKILL."""
 FLUSH_REPORTS_S = 1.0
@@ -252,7 +254,7 @@ class Worker:
         return self._sleep_s(now_s)
 
     def _teams_in_burst(self) -> set[str]:
-        if not self._may_start_and_report():
+        if self._keeper.shutting_down or not self._may_start_and_report():
             return set()
         return self._timers.teams_due(BURST_CLAIMS_MIN) | self.attempts.teams_waiting(BURST_CLAIMS_MIN)
 
@@ -523,10 +525,17 @@ class Worker:
         elif not await self.attempts.wait_idle(max(timeout_s, SHUTDOWN_STEP_S)):  # their kill_grace_s
             self.attempts.end_grace_periods()
             await self.attempts.wait_idle(SIGKILL_WAIT_S)
-        await self._reporter.wait_idle(SHUTDOWN_STEP_S)
+        await self._wait_reported()
         if self._keeper.incarnation is not None:
             self._ending_session = True
             await self._session_client.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=SHUTDOWN_STEP_S)
+
+    async def _wait_reported(self) -> None:
+        """Wait for the reports as long as they make progress. A burst can leave tens of thousands."""
+        for _ in range(REPORT_STEPS_MAX):
+            before = len(self._reporter)
+            if await self._reporter.wait_idle(SHUTDOWN_STEP_S) or len(self._reporter) >= before:
+                return
 
     def _ends_with_node(self, attempt: ClaimedAttempt) -> bool:
         """A killed attempt is included, so that its run does not have to wait for this node's next start."""
