@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from chaos.checkers import (
+    archive,
     attempts,
     backfills,
     cluster,
@@ -24,11 +25,13 @@ from chaos.checkers import (
     timing,
 )
 from chaos.history.events import (
+    Archived,
     BackfillCancelled,
     CalendarSet,
     Claimed,
     Completed,
     Detached,
+    FileListed,
     Finished,
     Fired,
     History,
@@ -65,6 +68,7 @@ GUARANTEES: Mapping[str, str] = {
     "placement": "Runs go to matching nodes, and workers only execute",
     "notifications": "Subscribed events are notified at least once, and no others are",
     "retention": "Runs are pruned when they expire, and not before",
+    "history": "No run is lost when it moves to the archive",
     "recovery": "The cluster recovers promptly after faults heal",
     "termination": "Every request, session and target call ends",
     "no-leaks": "No process leaks resources",
@@ -266,6 +270,9 @@ CHECKS: tuple[Check, ...] = (
     Check("retention", retention.no_early_pruning, _entries(Pruned), "pruned runs"),
     Check("retention", retention.pruned_runs_stay_deleted, _entries(Pruned), "pruned runs"),
     Check("retention", retention.expired_runs_are_pruned, _entries(Pruned), "pruned runs"),
+    Check("history", archive.archived_runs_are_kept, _entries(Archived), "archived runs"),
+    Check("history", archive.files_are_durable, _entries(FileListed), "history files"),
+    Check("history", archive.members_have_all_files, _entries(FileListed), "history files"),
     Check("recovery", convergence.leader_is_elected, lambda history: len(history.faults), "faults"),
     Check("recovery", convergence.replicas_catch_up, lambda history: len(history.faults), "faults"),
     Check("recovery", convergence.backlog_drains, _calls, "target calls"),

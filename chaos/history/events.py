@@ -321,6 +321,26 @@ class Pruned:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Archived:
+    """Deletion of a run that a history file holds. `run` is its last record in the database."""
+
+    index: int
+    at_s: float
+    run: Run
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FileListed:
+    """Addition of a history file to the manifest."""
+
+    index: int
+    at_s: float
+    path: str
+    copies: int | None
+    """The members that had stored it by then, if known."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class BackfillStepped:
     """Creation of runs for some of a backfill's ticks."""
 
@@ -370,7 +390,7 @@ class BucketsAssigned:
 
 Truth = (
     Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
-    | Detached | Completed | Released | Redriven | Pruned | BackfillStepped | BackfillCancelled
+    | Detached | Completed | Released | Redriven | Pruned | Archived | FileListed | BackfillStepped | BackfillCancelled
     | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned
 )  # fmt: skip
 """An event in the applied Raft log."""
@@ -523,6 +543,8 @@ class FinalState:
     runs: Mapping[str, Run]
     pruned_ids: Sequence[str] = ()
     """IDs of the pruned runs and jobs. `runs` and `jobs` keep their last records."""
+    missing_files: Sequence[str] = ()
+    """The history files that the node lacks. `runs` includes the runs of every file that any node has."""
     held: Mapping[str, int] = field(default_factory=dict)
     """Recorded quota usage of each team that has jobs."""
     backfills: Mapping[str, Backfill] = field(default_factory=dict)

@@ -26,7 +26,9 @@ from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, open_session
 from chaos.live.network import BridgedNetwork, Cut, name_of
 from chaos.live.node import Exit, LiveNode, before_exec
+from chaos.truth.archived import missing_files
 from chaos.truth.replica_log import Replica, SharedLog
+from node.archive.folder import FOLDER_NAME, ArchiveFolder
 
 RAFT_LOG_MIB = 1
 """The smallest Raft log size, so that a node that was down for long must recover from a snapshot."""
@@ -183,6 +185,7 @@ class LiveCluster:
                 ),
                 *("--cluster-secret-file", str(self.secret_file_of(name)), "--auth", "tokens", "--insecure"),
                 *("--raft-log-mib", str(RAFT_LOG_MIB), "--shutdown-timeout", "5", "--allow-commands"),
+                *("--archive-after-s", "30", "--archive-wait-s", "2"),
                 *(("--bootstrap",) if first else ()),
             )
 
@@ -309,6 +312,21 @@ class LiveCluster:
 
     def replica(self, name: str) -> Replica:
         return self._replicas[name]
+
+    def archive(self, name: str) -> ArchiveFolder:
+        return ArchiveFolder(self.nodes[name].place.data_dir / FOLDER_NAME)
+
+    async def wait_archive(self, name: str, timeout_s: float) -> bool:
+        """Wait until a node has every history file that its state lists. Returns False on timeout."""
+
+        async def has_all() -> bool:
+            reader = self._replicas[name].state()
+            if reader is None:
+                return False
+            with reader.read_view() as view:
+                return not missing_files(view, self.archive(name))
+
+        return await self._until(has_all, timeout_s)
 
     def poll_logs(self) -> None:
         """Read the newly committed entries of every node."""

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import random
+import shutil
 import sys
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
@@ -35,6 +36,7 @@ async def lose_majority(cluster: LiveCluster, planned: PlannedFault, rng: random
     """Kill every node, destroy all disks but one, recover from it, and add the other members back.
 
     The survivor is the node with the most up-to-date log. It has every acknowledged write, so no guarantee is relaxed.
+    It may lack a history file that only the others had, so their files are salvaged, as the runbook describes.
     """
     if not await cluster.wait_ready(READY_S):
         raise FaultFailed("not all nodes were ready")
@@ -51,6 +53,10 @@ async def _recover(cluster: LiveCluster) -> str:
         cluster.replica(survivor.name).record_recovery(cluster.shared, cluster.now())
         lost = [node for node in nodes if node is not survivor]
         for node in lost:
+            with suppress(FileNotFoundError):
+                shutil.copytree(
+                    cluster.archive(node.name).root, cluster.archive(survivor.name).root, dirs_exist_ok=True
+                )
             cluster.wipe(node.name)
             node.build = survivor.build  # Alone, the survivor raises the cluster version to that of its build.
         await _offline(survivor, "recover", "--no-pause")

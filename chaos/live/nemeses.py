@@ -249,6 +249,8 @@ async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
     caught_up = await cluster.wait_applied(node.name, target, REJOIN_S) and await cluster.wait_ready(READY_S)
     if not caught_up:
         cluster.errors.append(f"{node.name} was wiped and had not reached index {target} after {REJOIN_S:g} s")
+    elif not await cluster.wait_archive(node.name, REJOIN_S):
+        cluster.errors.append(f"{node.name} was wiped and had not fetched the history files after {REJOIN_S:g} s")
     yield f"{node.name}"
 
 

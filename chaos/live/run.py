@@ -34,6 +34,7 @@ from chaos.live.client import HttpScheduler, LiveClient
 from chaos.live.cluster import LiveCluster
 from chaos.live.nemeses import READY_S, Nemeses
 from chaos.live.plan import KINDS, draw_schedule
+from chaos.truth.archived import with_archived_args
 from chaos.truth.replica_replay import Replayed, replay_across_upgrade
 from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
@@ -250,7 +251,7 @@ class LiveRun:
                 cluster.errors.append(f"{name} has no state at the end")
                 continue
             with reader.read_view() as view:
-                states.append(final_state(name, view, job_ids))
+                states.append(final_state(name, view, job_ids, {one: cluster.archive(one) for one in cluster.nodes}))
         return states
 
     def _contained_errors(self) -> list[str]:
@@ -269,7 +270,7 @@ class LiveRun:
             calls=calls,
             call_ends=ends,
             faults=sorted(nemeses.injected, key=lambda fault: fault.at_s),
-            states=states,
+            states=[with_archived_args(state, replayed.truth) for state in states],
             healed_s=self._healed_s,
             leader_agreed_s=self._leader_agreed_s,
             end_s=self._end_s,

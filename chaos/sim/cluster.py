@@ -24,6 +24,7 @@ from chaos.sim.plan import HEAL_S, Plan
 from chaos.sim.receiver import RecordingReceiver
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.sim.zombies import race_with_zombie
+from chaos.truth.archived import with_archived_args
 from chaos.truth.recorder import TruthLog
 from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.completions import CompletingTarget
@@ -33,6 +34,7 @@ from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
 from node.base.isolation import error_counts
+from node.interface import HistoryFile
 from raftlog.base.interface import LogStatus
 from statemachine.queries.read_view import ReadView
 
@@ -66,6 +68,7 @@ class SimulatedCluster:
         self.network = Network(self.loop, plan, seed, self.trace_event)
         self.truth = TruthLog(self.loop.time, lambda fact: self.trace_event("applied", fact))
         self.truth.on_claimed = partial(race_with_zombie, self)
+        self.truth.archive.count_copies = self._count_copies
         self.recorder = RecordingTarget(self.loop.time, self.trace_event)
         self.recorder.on_accepted = self._on_accepted
         self.receiver = RecordingReceiver(self.loop.time, self.trace_event)
@@ -128,7 +131,7 @@ class SimulatedCluster:
         for work in workloads[self.plan.workload]():
             self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
         if self.plan.workload != "hostile":
-            self.loop.call_later(3.0, self.faults.start, self._heal, context=NO_PROCESS)
+            self.loop.call_later(self.plan.faults_from_s, self.faults.start, self._heal, context=NO_PROCESS)
         try:
             self._run_both_phases()
         except Exception as error:
@@ -191,7 +194,7 @@ class SimulatedCluster:
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
         rng = random.Random(f"hostile {self.seed}")
         workload = HostileWorkload(
-            lambda name: Requests(name, tuple(self.nodes), self._call_node, self.loop.time, rng),
+            lambda name: Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng),
             sink_url="http://sink.example",
             epoch_ms=self.plan.epoch_ms,
             slots=self.plan.slots * len(self.nodes),
@@ -209,17 +212,20 @@ class SimulatedCluster:
     def _client(self, number: int) -> Client:
         rng = random.Random(f"client {self.seed} {number}")
         return Client(
-            f"c{number}", tuple(self.nodes), self._call_node, self.loop.time, rng, self.plan.epoch_ms, commands=True
+            f"c{number}", tuple(self.nodes), self.call_node, self.loop.time, rng, self.plan.epoch_ms, commands=True
         )
 
-    async def _call_node(self, node: str, call: Call) -> Any:
+    async def call_node(self, node: str, call: Call) -> Any:
         return await self.nodes[node].call(call)
+
+    def _count_copies(self, file: HistoryFile) -> int:
+        return sum(file.path in self.nodes[name].machine.archive.ever_stored for name in self.members)
 
     def _on_accepted(self, call: Assignment) -> None:
         """Start a target that completes the attempt later, even if the calling node crashes."""
         rng = random.Random(f"target {self.seed} {call.run_id} {call.fence_token}")
         name = f"target {len(self.targets)}"
-        target = CompletingTarget(Requests(name, tuple(self.nodes), self._call_node, self.loop.time, rng))
+        target = CompletingTarget(Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng))
         self.targets.append(target)
         beats = call.target.get("heartbeat_s") is not None
         work = target.finish_attempt(call.run_id, call.fence_token, call.timeout_s, beats=beats)
@@ -288,6 +294,12 @@ class SimulatedCluster:
 
     def _history(self, healed_s: float) -> History:
         job_ids = self._job_ids()
+        folders = {name: node.machine.archive for name, node in self.nodes.items()}
+        states = [
+            node.read(partial(final_state, node.name, job_ids=job_ids, folders=folders))
+            for node in self.nodes.values()
+            if node.raft is not None
+        ]
         pruned = [entry.run_id for entry in self.truth.truth if isinstance(entry, Pruned)]
         return History(
             operations=[
@@ -299,11 +311,8 @@ class SimulatedCluster:
             call_ends=list(self.recorder.ends),  # Copied, because `close` appends more.
             faults=self.faults.injected,
             states=[
-                self.truth.pruned_records.restore_into(
-                    node.read(partial(final_state, node.name, job_ids=job_ids)), pruned
-                )
-                for node in self.nodes.values()
-                if node.raft is not None
+                self.truth.pruned_records.restore_into(with_archived_args(state, self.truth.truth), pruned)
+                for state in states
             ],
             healed_s=healed_s,
             leader_agreed_s=self._leader_agreed_s,

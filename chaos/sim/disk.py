@@ -13,6 +13,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from node.archive.folder import FOLDER_NAME, ArchiveFolder
+from node.interface import HistoryFile
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.local import LogFolder
 from node.runlogs.truncated import TruncatedLog
@@ -45,6 +47,7 @@ class SimulatedMachine:
         """True once the disk has been replaced. The node must then rejoin instead of bootstrapping."""
         self.wipe_pending = False
         """True if a fault in progress is about to wipe the disk."""
+        self.archive = SimulatedArchiveFolder(self)
         self._rng = rng
         self._trace_event = trace_event
 
@@ -75,7 +78,7 @@ class SimulatedMachine:
         return self.damaged or self.is_map_full or self.disk_fault is not None
 
     def maybe_fail_log_write(self) -> None:
-        """Raise OSError for a run log write if a disk fault is active."""
+        """Raise OSError for a write of a run log or history file if a disk fault is active."""
         if self.disk_fault is not None:
             self._trace_event("disk error", "log")
             raise OSError(errno.ENOSPC, "No space left on device")
@@ -142,6 +145,21 @@ class SimulatedDisk:
 
     def close(self) -> None:
         self._disk.close()
+
+
+class SimulatedArchiveFolder(ArchiveFolder):
+    """An archive folder that injects its machine's disk faults."""
+
+    def __init__(self, machine: SimulatedMachine) -> None:
+        super().__init__(machine.directory / FOLDER_NAME)
+        self._machine = machine
+        self.ever_stored: set[str] = set()
+        """Paths, including those of files that a wipe has destroyed since."""
+
+    def publish(self, incoming: Path, file: HistoryFile) -> None:
+        self._machine.maybe_fail_log_write()
+        super().publish(incoming, file)
+        self.ever_stored.add(file.path)
 
 
 class SimulatedLogFolder(LogFolder):

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
+from chaos.sim.archive_transport import ArchiveTransport
 from chaos.sim.disk import SimulatedLogFolder, SimulatedMachine
 from chaos.sim.executor import RecordingTarget, ScriptedHttp, ScriptedNoop
 from chaos.sim.network import NO_PROCESS, Network
@@ -20,10 +21,11 @@ from chaos.sim.raft_process import CrashPoint, RaftProcess
 from chaos.sim.receiver import RecordingReceiver, ScriptedReceiver
 from chaos.sim.supervisor import ScriptedCommands, Supervisor
 from chaos.sim.virtual_loop import Process, VirtualLoop
+from chaos.truth.archived import missing_files
 from chaos.truth.recorder import TruthLog
 from chaos.workload.requests import Call, NodeUnreachable
-from node.archive.folder import ArchiveFolder
-from node.base.config import NodeConfig
+from node.base.config import ArchiveSettings, NodeConfig
+from node.base.keyring import Keyring, KeyStore
 from node.composition import Node, NodeDependencies, compose
 from node.interface.access import CALLER, Caller
 from node.runlogs.store import RunLogs
@@ -34,6 +36,7 @@ from raftlog.base.interface import Lane, LogStatus, Role
 from raftlog.base.wire import Message
 from raftlog.ipc.client import LogClient
 from raftlog.storage.meta import MetaStore
+from statemachine.model.limits import ARCHIVE_AFTER_MS
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
@@ -46,6 +49,7 @@ RESTART_S = 0.2
 START_RETRY_S = 1.0
 """Delay before retrying a failed start."""
 SHUTDOWN_TIMEOUT_S = 5.0
+ARCHIVE = ArchiveSettings(after_s=ARCHIVE_AFTER_MS / 1000, wait_s=2.0, file_runs_min=10, merge_files=3, grace_s=5.0)
 STROBE_S = 0.05
 """Interval between the jumps of a strobing clock."""
 
@@ -66,6 +70,8 @@ class Simulation(Protocol):
     def is_healed(self) -> bool: ...
 
     def trace_event(self, *facts: object) -> None: ...
+
+    async def call_node(self, node: str, call: Call) -> Any: ...
 
 
 class SimulatedClock:
@@ -238,7 +244,8 @@ class SimulatedNode:
         plan, rng = self._sim.plan, self._rng("targets")
         http = ScriptedHttp(self, self._sim.recorder, rng, failing=plan.failing)
         dependencies = NodeDependencies(
-            archive_folder=ArchiveFolder(self.machine.directory / "history"),
+            archive_folder=self.machine.archive,
+            archive_transport=ArchiveTransport(self.name, self._sim.network, plan.delay_s, self._sim.call_node),
             log=log,
             reader=reader,
             executors={
@@ -270,6 +277,8 @@ class SimulatedNode:
             tags=self.tags,
             takes_buckets=not self.is_worker,
             shutdown_timeout_s=SHUTDOWN_TIMEOUT_S,
+            archive=ARCHIVE,
+            keys=KeyStore(Keyring.of_secret(b"the secret of a simulated cluster")),
         )
 
     def consists_of(self, process: Process) -> bool:
@@ -317,12 +326,13 @@ class SimulatedNode:
 
     @property
     def is_disk_intact(self) -> bool:
-        """True if the node's disk is intact, or it has rejoined and caught up after a wipe."""
+        """True if the node's disk is intact, or it has rejoined, caught up and fetched the archive after a wipe."""
         if self.machine.damaged or self.machine.wipe_pending:
             return False
         if not self.machine.wiped:
             return True
-        return self.raft is not None and MetaStore(self.raft.disk).joined()
+        has_joined = self.raft is not None and MetaStore(self.raft.disk).joined()
+        return has_joined and not self.read(lambda view: missing_files(view, self.machine.archive))
 
     def repair(self) -> None:
         """Clear all faults and start the node if it is down."""

@@ -24,6 +24,9 @@ PRUNING_RATE = 0.05
 PRUNING_CALM_S = 70.0
 PRUNING_FAULT_EVERY_S = 6.0
 PRUNING_JOBS = 3
+ARCHIVING_RATE = 0.15
+"""Fraction of seeds whose faults start only when the first runs are old enough for the archive."""
+FAULTS_FROM_S, ARCHIVING_FAULTS_FROM_S = 3.0, 33.0
 EPOCHS_MS = (
     1_774_745_970_000,  # 2026-03-29 00:59:30 UTC, before the clocks of Europe go forward
     1_792_889_970_000,  # 2026-10-25 00:59:30 UTC, before they go back
@@ -67,6 +70,7 @@ class Plan:
     snapshot_chunk_bytes: int
     calm_s: float
     """Minimum time from healing to the end."""
+    faults_from_s: float = FAULTS_FROM_S
     has_worker: bool = False
     """True if a non-voting worker joins the cluster."""
     worker_removable: bool = False
@@ -113,11 +117,13 @@ class Plan:
             worker_removable=has_worker and worker_rng.random() < 0.5,
             only=only,
         )
+        if random.Random(f"archive {seed}").random() < ARCHIVING_RATE:
+            plan = replace(plan, faults_from_s=ARCHIVING_FAULTS_FROM_S, jobs=min(plan.jobs, 8))
         return plan._long() if prunes else plan
 
     def brief(self) -> Plan:
         """Return a quick variant: faults in close succession, the lightest load, and the shortest wait at the end."""
-        return replace(self, fault_every_s=0.5, calm_s=CALM_S, jobs=3, call_every_s=2.0)
+        return replace(self, fault_every_s=0.5, faults_from_s=FAULTS_FROM_S, calm_s=CALM_S, jobs=3, call_every_s=2.0)
 
     def hostile(self) -> Plan:
         """Return the hostile-tenant variant, with a good network and clocks, so that any delay is the scheduler's."""

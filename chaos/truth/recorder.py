@@ -34,6 +34,7 @@ from chaos.history.events import (
     Truth,
     Withdrawn,
 )
+from chaos.truth.archived import ArchiveRecorder
 from chaos.truth.pruned import PrunedRecords
 from raftlog.base.interface import Applied, Applier, Event, Proposal, StateSnapshot
 from statemachine.machine import Machine
@@ -57,6 +58,7 @@ class TruthLog:
         self.failures: dict[int, str] = {}
         """Exceptions that the state machine caught while applying an entry, by log index. Each one is a violation."""
         self.pruned_records = PrunedRecords()
+        self.archive = ArchiveRecorder()
         self.on_claimed: Callable[[Claimed], None] = lambda claim: None
         """Called when the first replica applies a claim."""
         self._now = now
@@ -103,6 +105,7 @@ class TruthLog:
                 if isinstance(entry, Claimed):
                     self.on_claimed(entry)
         self.truth.extend(self.pruned_records.events(index, self._now(), applied))
+        self.truth.extend(self.archive.events(index, self._now(), proposal, applied))
 
 
 class RecordingMachine:
@@ -132,7 +135,9 @@ class RecordingMachine:
 
     def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
         self._log.pruned_records.save(self._own, transaction, proposal)
+        self._log.archive.before_apply(self._own, transaction, proposal)
         applied = self._machine.apply(transaction, index=index, proposal=proposal)
+        self._log.archive.after_apply(self._own, transaction)
         self._charge()
         self._log.applied(self._node, index, proposal, applied)
         return applied

@@ -7,6 +7,8 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from chaos.history.events import HOSTILE_TEAM, FinalState
+from chaos.truth.archived import archived_runs, missing_files
+from node.archive.folder import ArchiveFolder
 from node.interface import FINAL_STATES, Job, Run
 from statemachine.queries.read_view import ReadView
 
@@ -20,17 +22,23 @@ class StateSource(Protocol):
     def read_view(self) -> AbstractContextManager[ReadView]: ...
 
 
-def final_state(node: str, view: ReadView, job_ids: Iterable[str]) -> FinalState:
-    """Return a node's state. `job_ids` adds jobs that are no longer listed because they were deleted."""
+def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapping[str, ArchiveFolder]) -> FinalState:
+    """Return a node's state. `job_ids` adds jobs that are no longer listed because they were deleted.
+
+    `folders` holds the archive folder of every node, because a node may not have fetched the newest file yet.
+    """
     known = _checked_jobs(view, job_ids)
     jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := view.job(job_id)) is not None}
+    archived = archived_runs(view, [folders[node], *folders.values()])
     return FinalState(
         node=node,
         applied_index=view.applied_index(),
         digest=view.digest(),
         jobs=jobs,
         next_ms={job_id: view.next_run_ms(job_id) for job_id in known},
-        runs={run.run_id: run for job_id in known for run in runs_of(view, job_id)},
+        runs={run_id: run for run_id, run in archived.items() if run.job_id in known}
+        | {run.run_id: run for job_id in known for run in runs_of(view, job_id)},
+        missing_files=missing_files(view, folders[node]),
         backfills={one.backfill_id: one for job_id in known for one in view.backfills_of(job_id)},
         held={team: view.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
         hostile_jobs=[job.job_id for job in view.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],

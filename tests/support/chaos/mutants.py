@@ -145,6 +145,12 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._capacity_for", "len(need) > 1", "False"),
     "no-headroom": Mutant("statemachine.model.headroom:admits", "headroom(capacity)", "0", HOSTILE),
+    # The history archive
+    "archived-before-replication": Mutant(
+        "node.archive.manifest:Manifest._make_durable", "await self._copy_to_majority(file)", "pass"
+    ),
+    "merge-drops-a-file": Mutant("node.archive.archiver:_merge", "for file in sources", "for file in sources[1:]"),
+    "missing-file-not-fetched": Mutant("node.archive.replica:Replica.step", "await self._fetch(missing)", "0"),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
         "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"
