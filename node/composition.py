@@ -139,7 +139,7 @@ def compose(
         allow_link_local=allow_link_local,
         backup_interval_s=backup_interval_s,
     )
-    archive = Archive(shared, config)
+    archive = Archive(shared, config, deps.logs)
     for loop in (archive.archiver.archive_forever, archive.archiver.maintain_forever, archive.replica.run):
         runtime.add_loop("archive", loop)
     history = RunHistory(shared, keep_days=config.runs_keep_days)

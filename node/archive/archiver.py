@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -19,9 +19,12 @@ from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.interface import Unavailable
+from node.runlogs.remote import StoreError
+from node.runlogs.store import RunLogs
 from raftlog.base.interface import Log, Role
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import ARCHIVED_RUNS_MAX, HISTORY_FILES_REMOVED_MAX
+from statemachine.model.records import Run
 from statemachine.protocol.commands import ArchiveRuns
 from statemachine.reader import StateReader
 
@@ -31,9 +34,12 @@ logger = logging.getLogger(__name__)
 class Archiver:
     """Idle on followers, before cluster version 2, and in a restored cluster until it is resumed."""
 
-    def __init__(self, config: NodeConfig, store: ArchiveStore, log: Log, reader: StateReader, clock: Clock) -> None:
+    def __init__(
+        self, config: NodeConfig, store: ArchiveStore, run_logs: RunLogs, log: Log, reader: StateReader, clock: Clock
+    ) -> None:
         self._config = config
         self._store = store
+        self._run_logs = run_logs
         self._log = log
         self._reader = reader
         self._clock = clock
@@ -115,6 +121,8 @@ class Archiver:
             return False
         files = await self._manifest.files()
         if expired := expired_files(files, now_ms, self._config.runs_keep_days)[:HISTORY_FILES_REMOVED_MAX]:
+            for file in expired:
+                await self._delete_logs(file)
             async with self._changing:
                 await self._manifest.remove(expired)
             logger.info("removed %d expired history files", len(expired))
@@ -128,6 +136,12 @@ class Archiver:
             except (Unavailable, ValueError) as error:  # One lost or damaged file must not stop all compaction.
                 logger.warning("failed to merge history files: %s", error)
         return False
+
+    async def _delete_logs(self, file: HistoryFile) -> None:
+        try:
+            await self._run_logs.remove_from_store(_read(self._store, file))
+        except (StoreError, OSError, ValueError, Unavailable) as error:
+            logger.warning("failed to delete the run logs of %s from the log store: %s", file.path, error)
 
     async def _merge(self, sources: Sequence[HistoryFile]) -> None:
         for file in sources:
@@ -155,6 +169,12 @@ def _write(path: Path, batch: Batch) -> None:
     from node.history.parquet import write_tables  # pyarrow is large, and a small cluster rarely needs it
 
     write_tables(path, batch.tables())
+
+
+def _read(store: ArchiveStore, file: HistoryFile) -> Iterator[Run]:
+    from node.history.parquet import read_runs
+
+    yield from read_runs(store.source(file))
 
 
 def _merge(store: ArchiveStore, sources: Sequence[HistoryFile], path: Path) -> int:

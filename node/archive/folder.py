@@ -17,8 +17,8 @@ from statemachine.model.history_files import HistoryFile
 FOLDER_NAME = "history"
 """The archive's folder within a data directory or a backup store."""
 INCOMING_NAME = ".incoming"
-RESERVE_BYTES = 32 * 1024 * 1024
-"""Free space that a new file must leave for the Raft log."""
+RESERVE_BYTES = 128 * 1024 * 1024
+"""Free space that a new file must leave, or a twentieth of a small disk: twice that at which Raft disconnects."""
 _PATH = re.compile(r"day=[0-9-]+/([0-9]+)-[0-9a-f]+\.parquet")
 
 
@@ -61,7 +61,8 @@ class ArchiveFolder:
         """Return an unused temporary path for a file of about this size."""
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         (self.root / INCOMING_NAME).mkdir(exist_ok=True)
-        if shutil.disk_usage(self.root).free < size_bytes + RESERVE_BYTES:
+        disk = shutil.disk_usage(self.root)
+        if disk.free < size_bytes + min(RESERVE_BYTES, disk.total // 20):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return self.root / INCOMING_NAME / os.urandom(8).hex()
 

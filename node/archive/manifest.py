@@ -21,6 +21,8 @@ from statemachine.protocol.commands import ChangeHistoryFiles, Command
 from statemachine.reader import StateReader
 
 PROPOSE_S = 10.0
+STRAGGLER_S = 1.0
+"""Further time for the members beyond a majority, so that normally every member can read a file once it is listed."""
 COPY_S_MIN = 10.0
 COPY_BYTES_PER_S_MIN = 1024 * 1024
 
@@ -90,7 +92,7 @@ class Manifest:
     async def _copy_to_majority(self, file: HistoryFile) -> None:
         """Return once a majority of the members has the file. The others fetch it when they see it in the manifest."""
         own, members = self._log.status.node, self._log.status.members
-        holders, errors, progress = {own}, list[str](), asyncio.Queue[None]()
+        holders, errors = {own}, list[str]()
 
         async def copy_to(node: str) -> None:
             try:
@@ -99,13 +101,13 @@ class Manifest:
                         holders.add(node)
             except OSError as error:
                 errors.append(f"{node}: {str(error) or 'timed out'}")
-            progress.put_nowait(None)
 
         async with asyncio.TaskGroup() as group:
             copies = [group.create_task(copy_to(node)) for node in members if node != own]
-            for _ in copies:
-                if not self._is_majority(holders):
-                    await progress.get()
+            while not (self._is_majority(holders) or all(copy.done() for copy in copies)):
+                await asyncio.wait([copy for copy in copies if not copy.done()], return_when=asyncio.FIRST_COMPLETED)
+            if copies:
+                await asyncio.wait(copies, timeout=STRAGGLER_S)
             for copy in copies:
                 copy.cancel()
         if not self._is_majority(holders):

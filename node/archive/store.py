@@ -16,7 +16,8 @@ from node.interface import Unavailable
 from statemachine.model.history_files import HistoryFile
 
 PART_BYTES = 1024 * 1024
-INVENTORY_S = 5.0
+SILENCE_S = 5.0
+"""Time without data after which a node is given up."""
 
 logger = logging.getLogger(__name__)
 
@@ -92,7 +93,7 @@ class ArchiveStore:
                 try:
                     return await self._download(file, node)
                 except OSError as error:
-                    errors.append(f"{node}: {error.strerror or error}")
+                    errors.append(f"{node}: {error.strerror or str(error) or 'timed out'}")
         logger.warning("failed to fetch the history file %s: %s", file.path, "; ".join(errors) or "no other node")
         raise _unavailable(file)
 
@@ -101,10 +102,8 @@ class ArchiveStore:
         try:
             with await asyncio.to_thread(incoming.open, "wb") as output:
                 async with aclosing(self.peers.stream(node, Download(file))) as parts:
-                    async for part in parts:
+                    while output.tell() < file.size_bytes and (part := await _next_part(parts)):
                         await asyncio.to_thread(output.write, part)
-                        if output.tell() > file.size_bytes:
-                            break
             await asyncio.to_thread(self.folder.publish, incoming, file)
             self._damaged.discard(file.path)
         finally:
@@ -122,7 +121,7 @@ class ArchiveStore:
 
         async def held_by(node: str) -> set[str] | None:
             try:
-                async with asyncio.timeout(INVENTORY_S):
+                async with asyncio.timeout(SILENCE_S):
                     is_own = node == self._node
                     data = await (self._encoded_inventory() if is_own else self.peers.call(node, Inventory()))
             except OSError:
@@ -164,6 +163,11 @@ class ArchiveStore:
                     yield await self._encoded_inventory()
         except OSError as error:
             raise Unavailable(f"Cannot read the archive: {error.strerror or error}.") from None
+
+
+async def _next_part(parts: AsyncGenerator[bytes]) -> bytes:
+    async with asyncio.timeout(SILENCE_S):
+        return await anext(parts, b"")
 
 
 def _unavailable(file: HistoryFile) -> Unavailable:

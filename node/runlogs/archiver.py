@@ -104,9 +104,10 @@ class LogArchive:
         for attempt in range(1, attempts + 1):
             self._folder.dequeue_upload(f"{run_id}.{attempt}{SUFFIX}")
 
-    async def remove(self, run_id: str, attempts: int) -> None:
-        """Delete the logs of a run's attempts from the store. Raises StoreError."""
-        await self._store.delete([_key(f"{run_id}.{attempt}{SUFFIX}") for attempt in range(1, attempts + 1)])
+    async def remove(self, runs: Sequence[tuple[str, int]]) -> None:
+        """Delete the logs of runs, given as (run ID, attempt count) pairs, from the store. Raises StoreError."""
+        names = (f"{run_id}.{attempt}{SUFFIX}" for run_id, attempts in runs for attempt in range(1, attempts + 1))
+        await self._store.delete(list(map(_key, names)))
 
     @property
     def stats(self) -> ArchiveStats:

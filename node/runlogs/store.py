@@ -10,6 +10,7 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence, Set
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
 from node.interface import HoraeError, LogPiece, LogStoreUnavailable, NotFound
@@ -19,9 +20,11 @@ from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
 from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
 from node.runlogs.remote import LogStore, StoreError
 from node.runlogs.truncated import CorruptLog, TruncatedLog
+from statemachine.model.records import Run
 
 DISCARD_WAIT_S = 1.0
 """Time allowed for a log to be stored before it is deleted again."""
+REMOVE_RUNS_MAX = 500
 
 logger = logging.getLogger(__name__)
 
@@ -250,7 +253,14 @@ class RunLogs:
         if self._archive is not None:
             await self._archive.cancel_uploads(run_id, attempts)
             if in_store:
-                await self._archive.remove(run_id, attempts)
+                await self._archive.remove([(run_id, attempts)])
+
+    async def remove_from_store(self, runs: Iterator[Run]) -> None:
+        """Delete runs' logs from the log store, if there is one. `runs` may block. Raises StoreError."""
+        while self._archive is not None and (batch := await asyncio.to_thread(list, islice(runs, REMOVE_RUNS_MAX))):
+            with_output = [run for run in batch if any(attempt.log_bytes != 0 for attempt in run.attempts)]
+            if with_output:
+                await self._archive.remove([(run.run_id, run.attempt) for run in with_output])
 
     def remove_in_background(self, runs: Sequence[tuple[str, int]], *, in_store: bool) -> None:
         """Delete the logs of deleted runs, given as (run ID, attempt count) pairs.

@@ -11,6 +11,7 @@ from node.archive.manifest import read_manifest
 from node.archive.replica import Replica
 from node.base.config import NodeConfig
 from node.interface import ArchiveStatus, Conflict, HistoryFile, NotFound, Unavailable
+from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
 from raftlog.base.interface import Lane
@@ -21,10 +22,10 @@ from statemachine.protocol.commands import ChangeHistoryFiles
 class Archive(BaseService):
     """Implements ArchiveService. The caller runs the loops of `archiver` and `replica`."""
 
-    def __init__(self, deps: Dependencies, config: NodeConfig) -> None:
+    def __init__(self, deps: Dependencies, config: NodeConfig, run_logs: RunLogs) -> None:
         super().__init__(deps)
         self._store = deps.archive
-        self.archiver = Archiver(config, deps.archive, deps.log, deps.reads.reader, deps.clock)
+        self.archiver = Archiver(config, deps.archive, run_logs, deps.log, deps.reads.reader, deps.clock)
         self.replica = Replica(config.archive, deps.archive, deps.log, deps.reads.reader, deps.clock)
 
     def serve_peer(self, signed: bytes) -> AsyncGenerator[bytes]:

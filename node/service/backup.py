@@ -5,24 +5,28 @@
     ...
     0, digest                   BLAKE2b of all preceding bytes
 
-Run logs are not included; they are in the nodes' files or the log store.
+The header lists the files of the history archive. They are immutable and large, so all backups of a cluster share one
+copy of each, in a folder next to them. Run logs are not included; they are in the nodes' files or the log store.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import struct
 import tempfile
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from contextlib import closing
-from hashlib import blake2b
+from hashlib import blake2b, sha256
+from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO
 
 import msgspec
 
+from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
 from node.interface import Overloaded
 from raftlog.base.interface import LogStatus
@@ -32,6 +36,7 @@ from raftlog.storage.disk import LmdbDisk, map_bytes_for
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import BACKUP_MS_MAX
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.reader import StateReader
@@ -65,6 +70,21 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     applied_index: int
     term: int
     created_at: str
+    history: tuple[HistoryFile, ...] = ()
+
+
+ReadHistory = Callable[[BackupHeader, HistoryFile], Iterable[bytes]]
+"""A function that yields the content of one of a backup's history files."""
+
+
+def history_folder_of(cluster_id: str) -> str:
+    """Return the name of the folder, next to a cluster's backups, that holds their history files."""
+    return f"horae-{re.sub('[^0-9A-Za-z]', '', cluster_id)}-history"
+
+
+def read_header(first_part: bytes) -> BackupHeader:
+    """Return the header from the start of a backup. Raise BadBackup."""
+    return read_backup(BytesIO(first_part))[0]
 
 
 class Backups:
@@ -103,6 +123,7 @@ def backup_parts(snapshot: StateCopy, cluster_id: str, term: int, now_ms: int) -
         applied_index=snapshot.index,
         term=term,
         created_at=rfc3339(now_ms),
+        history=tuple(snapshot.history_files()),
     )
     check = blake2b(digest_size=DIGEST_BYTES)
     for part in _parts(snapshot, header):
@@ -168,12 +189,13 @@ def _framed(data: bytes) -> bytes:
     return _LENGTH.pack(len(data)) + data
 
 
-def restore(backup: Path, data_dir: Path) -> BackupHeader:
+def restore(backup: Path, data_dir: Path, read_history: ReadHistory | None = None) -> BackupHeader:
     """Create a node's data directory from a backup, atomically. Raise BadBackup, NotEmpty or OSError.
 
     `data_dir` must be missing or empty. Every member of the new cluster must be restored from the same backup.
+    Without `read_history`, the node has to fetch the history files from another member.
     """
-    ignored = (STAGING_NAME, "lost+found")
+    ignored = (STAGING_NAME, FOLDER_NAME, "lost+found")
     if data_dir.exists() and (not data_dir.is_dir() or any(path.name not in ignored for path in data_dir.iterdir())):
         raise NotEmpty(f"{data_dir} is not empty; move its contents away, or give another directory")
     check(backup)
@@ -183,12 +205,27 @@ def restore(backup: Path, data_dir: Path) -> BackupHeader:
     data_dir.chmod(0o700)
     try:
         header = _write_state(backup, staging)
+        if read_history is not None:
+            folder = ArchiveFolder(data_dir / FOLDER_NAME)
+            for file in header.history:
+                if not folder.is_intact(file):  # An interrupted restore continues.
+                    folder.add(file, checked(file, read_history(header, file)))
         sync_path(staging)
         staging.rename(database_path(data_dir))
         sync_path(data_dir)
     finally:
         shutil.rmtree(staging, ignore_errors=True)
     return header
+
+
+def checked(file: HistoryFile, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the parts of a history file, and then raise BadBackup if its checksum is wrong."""
+    digest = sha256()
+    for part in parts:
+        digest.update(part)
+        yield part
+    if digest.digest() != file.sha256:
+        raise BadBackup(f"the history file {file.name} is corrupt")
 
 
 def trial_restore(backup: Path) -> tuple[BackupHeader, int, list[str]]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
+from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
 from node.service.backup import backup_parts
 from raftlog.base.interface import Applier
@@ -86,3 +87,10 @@ def _verified(store: StoppedStore, machine: Machine) -> Survivor:
         jobs=jobs,
         last_write_at=None if clock_ms is None else rfc3339(clock_ms),
     )
+
+
+def count_missing_history(data_dir: Path, *, ignore_alarm: bool = False) -> int:
+    """Return the number of history files that belong on the node's disk and are not there."""
+    with _opened(data_dir, ignore_alarm) as (store, _), StateReader(store.environment).read_view() as view:
+        sizes = ArchiveFolder(data_dir / FOLDER_NAME).sizes()
+        return sum(file.store is None and sizes.get(file.path) != file.size_bytes for file in view.history_files())

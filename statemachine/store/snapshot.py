@@ -13,7 +13,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from statemachine.model.history_files import HistoryFile
 from statemachine.store.checksums import CHECKSUM_BYTES, SUM_MODULUS, Table, Transaction
+from statemachine.store.manifest import history_files
 from statemachine.store.tables import TABLE_NAMES, State, Tables, pages_of, read_applied_index
 
 CLEARED_PAGES_MAX = 32_768
@@ -48,6 +50,11 @@ class StateCopy:
             self._transaction = state.active(environment.begin())
             self.index = read_applied_index(self._transaction, self._transaction.tables)
             """The applied index of the snapshot."""
+
+    def history_files(self) -> list[HistoryFile]:
+        """Return the files of the archive that belong to this state."""
+        with self._state.recording_damage():
+            return list(history_files(self._transaction, self._transaction.tables, None, None))
 
     def read(self, position: bytes, bytes_max: int) -> ChunkRead:
         """Return the chunk at `position` (b"" for the start), exceeding `bytes_max` by at most one row.

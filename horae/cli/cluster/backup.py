@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -14,6 +14,10 @@ from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import fields, output_option, plural, sanitize, show
+
+if TYPE_CHECKING:
+    from node.interface import HistoryFile
+    from node.service.backup import BackupHeader, ReadHistory
 
 endpoint_option = click.option(
     "--endpoint",
@@ -23,20 +27,25 @@ endpoint_option = click.option(
     help="Endpoint of an S3-compatible server, if FILE is an s3:// address.",
 )
 
+no_history_option = click.option("--no-history", is_flag=True, help="Leave out the files of the history archive.")
+
 
 @click.command()
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @click.option(
     "--data-dir", type=click.Path(path_type=Path), help="Read a stopped node's data directory instead of the cluster."
 )
+@no_history_option
 @server_option
 @output_option
-def backup(file: Path, data_dir: Path | None, server: str, output: str | None) -> None:
+def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, output: str | None) -> None:
     """Write a consistent backup of the cluster to FILE.
 
     The backup includes jobs, runs, teams and calendars. It contains job secrets, so FILE is readable only by its owner.
     FILE is created only after the backup is complete and verified. For regular backups, see `horae serve
     --backup-store`.
+
+    Archived runs go to the folder horae-CLUSTER_ID-history next to FILE. Only new files are copied.
 
     \b
     Examples:
@@ -58,6 +67,8 @@ def backup(file: Path, data_dir: Path | None, server: str, output: str | None) -
                     _copy_stopped_node(data_dir, opened)
                 opened.flush()
                 header = check(partial)
+                if not no_history:
+                    _copy_history(header, file.parent, data_dir, server)
                 publish(opened, partial, file)
             finally:
                 partial.unlink(missing_ok=True)
@@ -77,6 +88,30 @@ def _check_replaceable(file: Path) -> None:
     with suppress(FileNotFoundError), file.open("rb") as existing:
         if existing.read(len(MAGIC)) not in (b"", MAGIC):
             raise CommandFailed(f"{file} exists and is not a backup, so it was not replaced. Choose another file.")
+
+
+def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, server: str) -> None:
+    import asyncio
+
+    from node.archive.folder import FOLDER_NAME
+    from node.runlogs.remote import StoreError
+    from node.service.backup import history_folder_of
+    from node.service.scheduled_backups.history import copy_history
+    from node.service.scheduled_backups.stores import FolderBackupStore
+
+    target = FolderBackupStore(parent / history_folder_of(header.cluster_id))
+
+    async def read_local(file: HistoryFile) -> AsyncIterator[bytes]:
+        for part in FolderBackupStore(Path(data_dir or "", FOLDER_NAME)).read(file.path):
+            yield part
+
+    try:
+        if data_dir is not None:
+            asyncio.run(copy_history(header.history, target, read_local))
+        elif header.history:
+            call(server, lambda client: copy_history(header.history, target, lambda one: client.history_file(one.name)))
+    except StoreError as error:
+        raise CommandFailed(f"The backup was not written: {error}. Retry, or pass --no-history.") from None
 
 
 async def _download(parts: AsyncIterator[bytes], file: BinaryIO) -> None:
@@ -109,22 +144,29 @@ def _copy_stopped_node(data_dir: Path, file: BinaryIO) -> None:
     type=click.Path(path_type=Path),
     help="Also check that this file has the encryption keys that the backup's secrets need.",
 )
+@no_history_option
 @endpoint_option
 @output_option
-def verify_backup(file: str, cluster_secret_file: Path | None, endpoint: str | None, output: str | None) -> None:
+def verify_backup(
+    file: str, cluster_secret_file: Path | None, no_history: bool, endpoint: str | None, output: str | None
+) -> None:
     """Check that a backup can be restored.
 
     FILE is a path or an s3:// address. It is restored into a temporary directory (under TMPDIR), which verifies every
-    record. The output lists the fingerprints of the encryption keys that its secrets need.
+    record, and the checksums of its history files are verified. The output lists the fingerprints of the encryption
+    keys that its secrets need.
 
     \b
     Example:
       horae cluster verify-backup horae.backup --cluster-secret-file horae-cluster/secret
     """
-    from node.service.backup import trial_restore
+    from node.service.backup import checked, trial_restore
 
     with _backup_file(file, endpoint, f"Cannot verify {file}") as path:
         header, jobs, keys = trial_restore(path)
+        for one in () if no_history else header.history:
+            for _ in checked(one, _history_reader(file, endpoint)(header, one)):
+                pass
     if cluster_secret_file is not None:
         _check_keys(cluster_secret_file, keys)
     summary = {"cluster_id": header.cluster_id, "created_at": header.created_at, "applied_index": header.applied_index}
@@ -154,14 +196,15 @@ def _check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
     type=click.Path(path_type=Path),
     help="The node's data_dir setting, exactly. Must be empty or not exist.",
 )
+@no_history_option
 @endpoint_option
 @output_option
-def restore(file: str, data_dir: Path, endpoint: str | None, output: str | None) -> None:
+def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, output: str | None) -> None:
     """Restore a backup into a data directory for a new cluster.
 
     FILE is a path or an s3:// address. Stop all nodes, restore the same FILE for every member, then start them with
     `horae serve`. Before the first start, every node needs the cluster secret file from the time of the backup. The new
-    cluster starts paused.
+    cluster starts paused. A member that is restored with --no-history fetches the history files from the others.
 
     To replace one node of a running cluster, do not restore: start it with an empty data directory and it catches up
     from the others.
@@ -174,7 +217,7 @@ def restore(file: str, data_dir: Path, endpoint: str | None, output: str | None)
     from node.service.backup import restore as restore_backup
 
     with _backup_file(file, endpoint, f"Cannot restore {file}") as path:
-        header = restore_backup(path, data_dir)
+        header = restore_backup(path, data_dir, None if no_history else _history_reader(file, endpoint))
         keys = needed_keys(data_dir)
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
     with_keys = f", with encryption key {sanitize(', '.join(keys))}" if keys else ""
@@ -185,6 +228,27 @@ def restore(file: str, data_dir: Path, endpoint: str | None, output: str | None)
         "  3. Repeat for the other members, start them all, and run `horae cluster resume --dry-run`."
     )
     show(summary | {"encryption_keys": keys}, output, lambda _: text)
+
+
+def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
+    """Return the function that reads the history files next to the backup `file`."""
+    from node.runlogs.remote import StoreError
+    from node.service.backup import BadBackup, history_folder_of
+    from node.service.scheduled_backups.stores import S3_SCHEME, open_backup_store
+
+    parent = file.rpartition("/")[0] if file.startswith(S3_SCHEME) else str(Path(file).absolute().parent)
+
+    def read(header: BackupHeader, one: HistoryFile) -> Iterator[bytes]:
+        store = open_backup_store(parent, endpoint).child(history_folder_of(header.cluster_id))
+        try:
+            yield from store.read(one.name)
+        except StoreError as error:
+            raise BadBackup(
+                f"cannot read the history file {store.address}/{one.name}: {error}; keep that folder next to the "
+                "backup, or pass --no-history"
+            ) from None
+
+    return read
 
 
 @contextmanager

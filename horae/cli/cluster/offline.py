@@ -46,6 +46,13 @@ def recover(data_dir: Path, dry_run: bool, no_pause: bool, ignore_alarm: bool, o
             survivor, new_id = offline.inspect(data_dir, ignore_alarm=ignore_alarm), None
         else:
             survivor, new_id = offline.recover(data_dir, pause=not no_pause, ignore_alarm=ignore_alarm)
+        missing = offline.count_missing_history(data_dir, ignore_alarm=ignore_alarm)
+    if missing:
+        click.echo(
+            f"Warning: this node lacks {plural(missing, 'history file')}. Keep the history folders of the other nodes; "
+            "see docs/runbooks/archive.md.",
+            err=True,
+        )
     summary = asdict(survivor.position) | {"jobs": survivor.jobs, "last_write_at": survivor.last_write_at}
     show(summary | {"new_cluster_id": new_id}, output, lambda result: _recovery(result, paused=not no_pause))
 

@@ -8,18 +8,21 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
+from node.archive.manifest import read_manifest
 from node.base.clock import rfc3339
 from node.interface import HoraeError
 from node.runlogs.remote import StoreError
-from node.service.backup import Backups
+from node.service.backup import Backups, history_folder_of, read_header
 from node.service.core.base import BaseService, Dependencies
+from node.service.scheduled_backups.history import copy_history, delete_unused_history
 from node.service.scheduled_backups.stores import PARTIAL, BackupStore
 from raftlog.base.interface import Lane, Role
 from statemachine.model.clock import is_clock_skewed
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import BACKUP_MS_MAX, DETAIL_LENGTH_MAX
 from statemachine.protocol.commands import ClaimBackup, ReportBackup
 
@@ -99,14 +102,30 @@ class ScheduledBackups(BaseService):
         return True
 
     async def _write(self, name: str) -> None:
+        """Write the history files and then the backup, so that a backup with its final name is complete."""
+
         async def counted() -> AsyncIterator[bytes]:
             async for part in parts:
+                if not self._bytes:
+                    await self._copy_history(read_header(part).history)
                 self._bytes += len(part)
                 yield part
 
         self._bytes = 0
+        # Copy most files first, because the snapshot keeps LMDB from reusing pages while it is open.
+        await self._copy_history((await read_manifest(self._reads.reader))[1], best_effort=True)
         async with aclosing(self._backups.stream(self._reads.reader, self._log.status)) as parts:
             await self._store.put(name, counted())
+
+    async def _copy_history(self, files: Sequence[HistoryFile], *, best_effort: bool = False) -> None:
+        target = self._store.child(history_folder_of(self._log.status.cluster_id))
+        await copy_history(files, target, self._read_history, best_effort=best_effort)
+
+    async def _read_history(self, file: HistoryFile) -> AsyncIterator[bytes]:
+        await self._deps.archive.verify(file)
+        await self._deps.archive.fetch([file])
+        async for part in self._deps.archive.stream(file):
+            yield part
 
     async def _own_files(self, suffix: str) -> list[str]:
         """Return this cluster's files, oldest first. Other clusters, including its predecessor, have other IDs."""
@@ -122,6 +141,7 @@ class ScheduledBackups(BaseService):
         others = [name for name in await self._own_files("") if name != newest]
         if expired := others[: max(len(others) + 1 - self._schedule.keep, 0)]:
             await self._store.delete(expired)
+        await delete_unused_history(self._store, self._log.status.cluster_id)
 
     async def _report(self, due_ms: int, location: str | None, error: str | None) -> None:
         """Record the outcome. If that fails, the backup is repeated under the same name."""

@@ -35,6 +35,14 @@ class BackupStore(Protocol):
 
     async def delete(self, names: Sequence[str]) -> None: ...
 
+    def read(self, name: str) -> Iterator[bytes]:
+        """Yield a file in parts. Blocks."""
+        ...
+
+    def child(self, name: str) -> BackupStore:
+        """Return the store for a folder within this one."""
+        ...
+
 
 def open_backup_store(address: str, endpoint: str | None) -> BackupStore:
     """Return the store for a folder or 's3://bucket/prefix', without accessing it. Raises ConfigError."""
@@ -73,6 +81,13 @@ class FolderBackupStore:
             for name in names:
                 await asyncio.to_thread((self._folder / name).unlink, missing_ok=True)
 
+    def read(self, name: str) -> Iterator[bytes]:
+        with _file_errors(), (self._folder / name).open("rb") as file:
+            yield from iter(lambda: file.read(PART_BYTES), b"")
+
+    def child(self, name: str) -> FolderBackupStore:
+        return FolderBackupStore(self._folder / name)
+
 
 class S3BackupStore:
     """A prefix in an S3 bucket. `setting` names the option in errors. The constructor raises ConfigError."""
@@ -80,6 +95,10 @@ class S3BackupStore:
     def __init__(self, address: str, endpoint: str | None, setting: str) -> None:
         self._bucket = open_bucket(address, endpoint, setting=setting, request_s=PART_TIMEOUT_S)
         self.address = address.rstrip("/")
+        self._options = endpoint, setting
+
+    def child(self, name: str) -> S3BackupStore:
+        return S3BackupStore(f"{self.address}/{name}", *self._options)
 
     async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
         with _s3_errors():
@@ -94,7 +113,6 @@ class S3BackupStore:
             await self._bucket.delete_async(list(names))
 
     def read(self, name: str) -> Iterator[bytes]:
-        """Yield a file in parts. Blocks."""
         with _s3_errors():
             size = self._bucket.head(name)["size"]
             for start in range(0, size, PART_BYTES):

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from executor import WebhookSender
 from httpapi.app import build_app
+from httpapi.web.forwarding import Peers
 from httpapi.wire.decode import build
 from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig
@@ -119,6 +120,7 @@ class Backend:
         self._incarnation = self._renewal = 0
         dependencies = NodeDependencies(
             archive_folder=ArchiveFolder(directory / f"{name}-history"),
+            archive_transport=Peers(name).archive_request,
             log=self.log,
             reader=self.reader,
             executors={},

@@ -1,0 +1,64 @@
+"""Backups share incremental copies of the history files, and a restore brings them back."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+
+from aiohttp.test_utils import TestClient
+from click.testing import CliRunner, Result
+
+from horae.cli.cluster.group import cluster
+from node.archive.folder import ArchiveFolder
+from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
+from node.service.scheduled_backups.stores import FolderBackupStore
+from tests.support.httpapi.backend import Backend
+from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of
+
+
+def copies_in(folder: Path) -> dict[str, int]:
+    return {path.name: path.stat().st_ino for path in folder.glob("horae-*-history/*")}
+
+
+async def run_cli(*arguments: object) -> Result:
+    return await asyncio.to_thread(CliRunner().invoke, cluster, list(map(str, arguments)))
+
+
+async def test_scheduled_backups_copy_each_file_once_and_keep_it_while_listed(backend: Backend, tmp_path: Path) -> None:
+    schedule = BackupSchedule(store=FolderBackupStore(tmp_path), interval_s=3600, keep=2)
+    backups = ScheduledBackups(archive_of(backend)._deps, schedule)
+    await archive_runs(backend, keep_days=2)
+    assert await backups.step()
+    first = copies_in(tmp_path)
+    await archive_runs(backend)
+    assert await backups.step()
+    both = copies_in(tmp_path)
+    assert len(first) == 1 and len(both) == 2 and first.items() <= both.items()
+    for expected in (both, {name: both[name] for name in both.keys() - first}):
+        advance([backend], 3 * DAY_MS)
+        await archive_of(backend).archiver.maintain()
+        assert await backups.step()
+        assert copies_in(tmp_path) == expected
+
+
+async def test_manual_backup_is_verified_and_restored_with_its_history(
+    backend: Backend, api: TestClient, tmp_path: Path
+) -> None:
+    await archive_runs(backend)
+    [file], backup = files_of(backend), tmp_path / "a.backup"
+    for arguments in (
+        ("backup", backup, "--server", api.make_url("/")),
+        ("verify-backup", backup),
+        ("restore", backup, "--data-dir", tmp_path / "data"),
+    ):
+        result = await run_cli(*arguments)
+        assert result.exit_code == 0, result.output
+    assert ArchiveFolder(tmp_path / "data" / "history").is_intact(file)
+
+    [copy] = await asyncio.to_thread(lambda: list(tmp_path.glob("horae-*-history/*")))
+    copy.write_bytes(bytes(file.size_bytes))
+    assert "is corrupt" in (await run_cli("verify-backup", backup)).output
+    shutil.rmtree(copy.parent)
+    assert "--no-history" in (await run_cli("restore", backup, "--data-dir", tmp_path / "other")).output
+    assert (await run_cli("restore", backup, "--data-dir", tmp_path / "other", "--no-history")).exit_code == 0

@@ -1,0 +1,189 @@
+"""The archive on three nodes that share one state, keep their own files and talk over HTTP."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from aiohttp.test_utils import TestClient
+
+from node.archive import selection
+from node.archive.bucket import ArchiveBucket
+from node.archive.manifest import ArchiveError
+from node.archive.store import ArchiveStore
+from node.base.keyring import Keyring
+from node.history.parquet import read_runs
+from node.interface import Conflict
+from raftlog.base.errors import OutcomeUnknown
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import serve
+from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of, finish_runs
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+
+Nodes = list[Backend]
+
+
+@pytest.fixture
+async def nodes(backend: Backend, api: TestClient) -> AsyncIterator[Nodes]:
+    async with AsyncExitStack() as stack:
+        peers = [backend.add_peer(name) for name in ("n2", "n3")]
+        for peer in peers:
+            await stack.enter_async_context(serve(peer))
+        yield [backend, *peers]
+
+
+def store_of(node: Backend) -> ArchiveStore:
+    return archive_of(node)._store
+
+
+def paths_on(node: Backend) -> set[str]:
+    return set(store_of(node).folder.sizes())
+
+
+def archived_ids(node: Backend) -> list[str]:
+    return sorted(run.run_id for file in files_of(node) for run in read_runs(store_of(node).source(file)))
+
+
+def disconnect(*nodes: Backend) -> None:
+    for node in nodes:
+        node.open_session("127.0.0.1:1")
+
+
+async def collect_garbage(node: Backend) -> None:
+    """Run the replica before and after the grace period."""
+    await archive_of(node).replica.step()
+    later_s = node.clock.monotonic() + 601
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(archive_of(node).replica._clock, "monotonic", lambda: later_s)
+        await archive_of(node).replica.step()
+
+
+async def test_runs_move_to_a_file_on_every_member(nodes: Nodes) -> None:
+    run_ids = await archive_runs(*nodes, count=3)
+    assert [nodes[0].run(run_id) for run_id in run_ids] == [None] * 3
+    assert [archived_ids(node) for node in nodes] == [run_ids] * 3
+
+
+async def test_few_runs_wait_for_more(nodes: Nodes) -> None:
+    await finish_runs(nodes[0], 3)
+    advance(nodes, 3_600_000)
+    await archive_of(nodes[0]).archiver.archive()
+    assert files_of(nodes[0]) == []
+
+
+async def test_backlog_is_archived_in_bounded_passes(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(selection, "SLICE_ROWS", 2)
+    monkeypatch.setattr(selection, "PASS_RUNS_MAX", 4)
+    monkeypatch.setattr(selection, "PASS_KEPT_MAX", 2)
+    kept = await finish_runs(backend, 3, keep_runs=5)
+    run_ids = await archive_runs(backend, count=9)
+    for _ in range(3):
+        await archive_of(backend).archiver.archive()
+    assert sorted(file.runs for file in files_of(backend)) == [4, 5]
+    assert archived_ids(backend) == run_ids and all(map(backend.run, kept))
+
+
+async def test_runs_stay_until_a_majority_has_the_file(nodes: Nodes) -> None:
+    disconnect(*nodes[1:])
+    with pytest.raises(ArchiveError, match="majority"):
+        await archive_runs(*nodes)
+    assert files_of(nodes[0]) == [] and len(paths_on(nodes[0])) == 1
+    await collect_garbage(nodes[0])
+    assert paths_on(nodes[0]) == set()
+    async with serve(nodes[1]):
+        await archive_of(nodes[0]).archiver.archive()
+    assert [len(paths_on(node)) for node in nodes] == [1, 1, 0]
+
+
+async def test_interrupted_pass_leaves_a_duplicate_that_a_merge_drops(nodes: Nodes) -> None:
+    leader = nodes[0]
+    run_ids = await finish_runs(leader, 2)
+    advance(nodes, 3 * DAY_MS)
+    leader.log.shared.error_after_apply = OutcomeUnknown()
+    with pytest.raises(ArchiveError):
+        await archive_of(leader).archiver.archive()
+    leader.log.shared.error_after_apply = None
+    await archive_of(nodes[1]).archiver.archive()
+    assert archived_ids(leader) == sorted(2 * run_ids)
+    assert await archive_of(leader).archiver.maintain()
+    await collect_garbage(nodes[2])
+    assert archived_ids(nodes[2]) == run_ids and len(paths_on(nodes[2])) == 1
+
+
+async def test_each_retention_class_expires_on_its_own_with_its_logs(nodes: Nodes) -> None:
+    leader = nodes[0]
+    await finish_runs(leader, output=b"output", keep_days=5)
+    await leader.archive_logs()
+    longest = await finish_runs(leader, keep_days=400)
+    default = await archive_runs(*nodes)
+    for days, expected, logs in ((6, longest + default, 1), (2, longest + default, 0), (83, longest, 0)):
+        advance(nodes, days * DAY_MS)
+        await archive_of(leader).archiver.maintain()
+        assert set(expected) <= set(archived_ids(leader)) and len(leader.log_store.objects) == logs
+    assert archived_ids(leader) == longest
+
+
+async def test_wiped_and_corrupt_copies_are_repaired(nodes: Nodes) -> None:
+    run_ids = await archive_runs(*nodes)
+    [file] = files_of(nodes[0])
+    shutil.rmtree(store_of(nodes[2]).folder.root)
+    store_of(nodes[0]).folder.path_of(file).write_bytes(bytes(file.size_bytes))
+    for node in (nodes[2], nodes[0]):
+        await archive_of(node).replica.step()
+        assert archived_ids(node) == run_ids and archive_of(node).status().files_missing == 0
+
+
+async def test_last_copy_blocks_a_removal_and_a_lost_file_can_be_forgotten(nodes: Nodes, api: TestClient) -> None:
+    await archive_runs(*nodes)
+    [file] = files_of(nodes[0])
+    await archive_of(nodes[0]).check_removal("n3")
+    for node in nodes[:2]:
+        shutil.rmtree(store_of(node).folder.root)
+    with pytest.raises(Conflict, match="too few copies"):
+        await nodes[0].service.cluster.remove_member("n3")
+    assert await archive_of(nodes[0]).forget_lost() == ([], [])
+    disconnect(nodes[2])
+    await archive_of(nodes[0]).replica.step()
+    assert "horae_archive_files_missing 1.0" in await (await api.get("/metrics")).text()
+    for dry_run, left in ((True, [file]), (False, [])):
+        response = await api.post("/v1/cluster/history:forget", json={"dry_run": dry_run})
+        assert await response.json() == {"files": [file.path], "runs": 1, "unreachable": ["n3"]}
+        assert files_of(nodes[0]) == left
+
+
+async def test_peer_requests_need_the_cluster_secret(nodes: Nodes, api: TestClient) -> None:
+    for headers in ({}, {"Horae-Archive-Request": "zz"}, {"Horae-Archive-Request": "00" * 40}):
+        assert (await api.get("/internal/archive", headers=headers)).status == 401
+    nodes[0].use_keyring(Keyring.of_secret(b"the secret of another cluster"))
+    with pytest.raises(ArchiveError, match="Only the nodes of this cluster"):
+        await archive_runs(*nodes)
+
+
+@pytest.mark.slow
+async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+    leader = nodes[0]
+    leader.log.status_changes["cluster_id"] = "c1"
+    run_ids = await archive_runs(*nodes)
+    with s3_server(tmp_path) as endpoint:
+        bucket = ArchiveBucket(f"s3://{BUCKET}/history", endpoint)
+        for node in nodes:
+            store_of(node).bucket = bucket
+        run_ids += await archive_runs(*nodes, count=2)
+        assert sorted(str(file.store) for file in files_of(leader)) == ["None", "c1"]
+        advance(nodes, 3 * DAY_MS)
+        while await archive_of(leader).archiver.maintain():
+            pass
+        await collect_garbage(leader)
+        assert archived_ids(nodes[1]) == run_ids
+        assert set(bucket.sizes("c1")) == {file.path for file in files_of(leader) if file.store}
+        assert await archive_of(leader).forget_lost() == ([], [])
+    [run_id] = await finish_runs(leader)
+    advance(nodes, DAY_MS)
+    with pytest.raises(OSError, match="archive store"):
+        await archive_of(leader).archiver.archive()
+    assert leader.run(run_id) is not None
