@@ -7,6 +7,7 @@ rejected. Clients other than browsers send no Origin header and are not affected
 
 from __future__ import annotations
 
+from functools import lru_cache
 from urllib.parse import urlsplit
 
 from aiohttp import web
@@ -25,10 +26,14 @@ def origin_checked(address: str, advertised: str | None = None, public_url: str 
     netloc = public.netloc.removesuffix(":443" if public.scheme == "https" else ":80")
     public_origin = public_url and f"{public.scheme}://{netloc}"
 
+    @lru_cache(maxsize=16)
+    def is_own_host(host: str) -> bool:
+        return is_loopback(name := _host_of(host)) or name in known_hosts
+
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         host, origin = request.headers.get("Host"), request.headers.get("Origin")
-        if on_loopback and host is not None and not is_loopback(name := _host_of(host)) and name not in known_hosts:
+        if on_loopback and host is not None and not is_own_host(host):
             raise Forbidden(
                 "The Host header is neither this node's address nor a loopback address. "
                 "If you use a reverse proxy, set --public-url to its URL."

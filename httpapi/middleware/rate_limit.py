@@ -10,6 +10,7 @@ import ipaddress
 import math
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import lru_cache
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
@@ -48,6 +49,7 @@ class RateLimit:
         return wait_s
 
 
+@lru_cache(maxsize=1024)
 def client_of(address: str | None) -> str | None:
     """Return the rate limit key for an IP address, or None for loopback."""
     try:

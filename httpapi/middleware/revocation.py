@@ -30,11 +30,15 @@ async def until_revoked(request: web.Request, handler: Handler) -> web.StreamRes
         return await handler(request)
     try:
         async with asyncio.timeout(None) as scope:
-            watcher = asyncio.create_task(_watch(request, scope))
+            watchers: list[asyncio.Task[None]] = []
+            timer = asyncio.get_running_loop().call_later(  # Most requests end before they need a task.
+                RECHECK_S, lambda: watchers.append(asyncio.create_task(_watch(request, scope)))
+            )
             try:
                 return await handler(request)
             finally:
-                watcher.cancel()
+                for pending in (timer, *watchers):
+                    pending.cancel()
     except TimeoutError:
         if not scope.expired():
             raise
@@ -44,8 +48,6 @@ async def until_revoked(request: web.Request, handler: Handler) -> web.StreamRes
 
 
 async def _watch(request: web.Request, scope: asyncio.Timeout) -> None:
-    while True:
+    while await is_still_authorized(request):  # noqa: ASYNC110  (there is no event to wait for)
         await asyncio.sleep(RECHECK_S)
-        if not await is_still_authorized(request):
-            scope.reschedule(0)
-            return
+    scope.reschedule(0)

@@ -23,6 +23,8 @@ UPCOMING = "upcoming"
 """The list name that cursors are bound to."""
 JOBS_MAX = 20_000
 """Jobs examined per page: those with a tick before the page's last item, or all jobs of the requested team."""
+TICKS_MAX = 200_000
+"""Rows of the tick index read per page for a team that has more than JOBS_MAX jobs."""
 RUNS_MAX = 20_000
 """Runs examined from each source: timers, claims and the ready queue."""
 NOT_STARTED = frozenset({RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED, RunState.RETRYING})
@@ -96,9 +98,7 @@ async def _ticks(view: ReadView, since_ms: int, until_ms: int, team: str | None)
                 yield tick
         examined += 1
         if examined > JOBS_MAX:
-            raise Invalid.of_field(
-                "within", f"more than {JOBS_MAX} jobs have ticks in that period; shorten it or filter by team"
-            )
+            raise _too_many(JOBS_MAX)
         plan = _plan(view, job)
         if plan is not None:
             _push(heap, plan, max(due_ms, since_ms - plan.jitter_ms) - 1, until_ms)
@@ -108,14 +108,18 @@ async def _ticks(view: ReadView, since_ms: int, until_ms: int, team: str | None)
 
 async def _jobs(view: ReadView, until_ms: int, team: str | None) -> AsyncIterator[tuple[int, Job]]:
     """Yield (next tick, job) in tick order."""
-    if team is None:
-        async for due_ms, _, job_id, _ in in_turns(view.due_until(until_ms)):
-            job = view.job(job_id)
-            assert job is not None, "a job that is due must exist"
-            yield due_ms, job
+    if team is None or view.team_use(team).jobs > JOBS_MAX:
+        scanned = 0
+        async for due_ms, _, job_id, entry in in_turns(view.due_until(until_ms)):
+            if (scanned := scanned + 1) > TICKS_MAX:
+                raise _too_many(TICKS_MAX)
+            if team in (None, entry.team):
+                job = view.job(job_id)
+                assert job is not None, "a job that is due must exist"
+                yield due_ms, job
         return
     due: list[tuple[int, str]] = []
-    async for job in in_turns(islice(view.jobs_after(team), JOBS_MAX + 1)):
+    async for job in in_turns(view.jobs_after(team)):
         next_ms = view.next_run_ms(job.job_id)
         if next_ms is not None and next_ms <= until_ms:
             due.append((next_ms, job.job_id))
@@ -123,6 +127,10 @@ async def _jobs(view: ReadView, until_ms: int, team: str | None) -> AsyncIterato
         job = view.job(job_id)
         assert job is not None, "a listed job must exist"
         yield next_ms, job
+
+
+def _too_many(limit: int) -> Invalid:
+    return Invalid.of_field("within", f"more than {limit} jobs have ticks in that period; shorten it or filter by team")
 
 
 def _plan(view: ReadView, job: Job) -> Plan | None:

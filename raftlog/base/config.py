@@ -60,6 +60,13 @@ class RaftConfig:
     """Maximum size of a batch of several commands. An entry is applied without interruption, so a large one delays
     heartbeats and urgent proposals.
     """
+    client_linger_s: float = 0.02
+    """Longest wait of client commands for the result of the previous batch, unless they fill `client_linger_bytes`.
+    An entry costs every node far more than a command, so concurrent requests should share one.
+    """
+    client_gather_s: float = 0.004
+    """Further wait after that result while several clients are writing, so that their next requests can join."""
+    client_linger_bytes: int = 16 * 1024
     lane_bytes_min: int = 64 * 1024
     """Lower bound of a lane's flow control window. Three nodes' windows of this size take about 0.1 s to apply."""
     lane_bytes_max: int = 384 * 1024

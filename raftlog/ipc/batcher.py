@@ -18,6 +18,8 @@ from raftlog.ipc.flow_control import FlowControlWindow
 HEADER_BYTES: Final = 512
 """Bytes reserved in each log entry for the proposal's ID and other header fields."""
 COMMAND_HEADER_BYTES: Final = 5
+BUSY_COMMANDS: Final = 3
+"""Concurrent client commands from which it pays to wait for more."""
 FLOW_TURN_BYTES: Final = 16 * 1024
 
 
@@ -67,6 +69,8 @@ class _Queue:
         self.waiting_bytes = 0
         self.batches_in_flight = 0
         self.bytes_in_flight = 0
+        self._lingers = lane is Lane.CLIENT
+        self._linger_until_s = float("-inf")
 
     def add(self, waiting: PendingCommand) -> None:
         if len(self.waiting) >= self._config.proposals_waiting_max or self.waiting_bytes > self._waiting_bytes_max:
@@ -82,6 +86,10 @@ class _Queue:
         """Return True if a command is queued and the lane is below its limits on batches and bytes in flight."""
         capacity = self.batches_in_flight < self._config.proposals_in_flight_max
         return bool(self.waiting) and capacity and self.bytes_in_flight < self.window.bytes
+
+    def held_until_s(self) -> float:
+        """Return the time until which the queued commands wait for more, as in Nagle's algorithm."""
+        return self._linger_until_s if self.waiting_bytes < self._config.client_linger_bytes else float("-inf")
 
     def take_batch(self) -> list[PendingCommand]:
         """Dequeue a batch of at most half the flow control window, so that two batches can be in flight at once."""
@@ -99,12 +107,21 @@ class _Queue:
         return items
 
     def sent(self, batch: Batch) -> None:
+        if self._lingers:
+            self._linger_until_s = batch.sent_s + self._config.client_linger_s
         self.batches_in_flight += 1
         self.bytes_in_flight += batch.size
 
     def ended(self, batch: Batch) -> None:
         self.batches_in_flight -= 1
         self.bytes_in_flight -= batch.size
+        if not self.batches_in_flight:
+            self._linger_until_s = float("-inf")
+
+    def resolved(self, batch: Batch, now_s: float) -> None:
+        self.window.on_result(sent_s=batch.sent_s, now_s=now_s, has_backlog=bool(self.waiting))
+        if self._lingers and not self.batches_in_flight and len(batch.items) + len(self.waiting) >= BUSY_COMMANDS:
+            self._linger_until_s = now_s + self._config.client_gather_s
 
 
 class Batcher:
@@ -134,17 +151,20 @@ class Batcher:
     def next_batch(self, now_s: float) -> Batch | None:
         """Return the next batch from the highest-priority lane that can send, or None."""
         for lane, queue in self._lanes.items():
-            if queue.can_send():
+            if queue.can_send() and now_s >= queue.held_until_s():
                 return self._send(lane, queue, now_s)
         return None
+
+    def next_batch_s(self) -> float | None:
+        """Return when to call `next_batch` again, after it returned None, or None if only a result can change that."""
+        return min((queue.held_until_s() for queue in self._lanes.values() if queue.can_send()), default=None)
 
     def resolve(self, seq: int, now_s: float) -> Sequence[PendingCommand]:
         """Complete a proposal and return its commands in order, or nothing if it was abandoned."""
         batch = self._ended(seq)
         if batch is None:
             return ()
-        queue = self._lanes[batch.lane]
-        queue.window.on_result(sent_s=batch.sent_s, now_s=now_s, has_backlog=bool(queue.waiting))
+        self._lanes[batch.lane].resolved(batch, now_s)
         return batch.items
 
     def abandon(self, waiting: PendingCommand) -> int | None:

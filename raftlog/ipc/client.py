@@ -23,6 +23,7 @@ from raftlog.ipc.unix_socket import short_address
 logger = logging.getLogger(__name__)
 
 HELLO_TIMEOUT_S: Final = 10.0
+TIMER_RESOLUTION_S: Final = 0.001
 READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
 
@@ -58,6 +59,7 @@ class LogClient(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._parser = FrameParser(LOCAL_FRAME_BYTES_MAX)
         self._batcher = Batcher(config)
+        self._linger_timer: asyncio.TimerHandle | None = None
         self._pump_scheduled = False
         self._incarnation = 0
         self._status: LogStatus | None = None
@@ -237,6 +239,10 @@ class LogClient(asyncio.Protocol):
         self._pump_scheduled = False
         while (batch := self._batcher.next_batch(self._loop.time())) is not None:
             self._send(protocol.PROPOSE, batch.seq, batch.acknowledged, batch.commands)
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+        if (at_s := self._batcher.next_batch_s()) is not None:
+            self._linger_timer = self._loop.call_later(max(at_s - self._loop.time(), TIMER_RESOLUTION_S), self._pump)
 
     def _on_timeout(self, pending: Sequence[PendingCommand], timeout_s: float) -> None:
         for waiting in pending:

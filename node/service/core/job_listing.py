@@ -48,9 +48,11 @@ def listing_of(sort: JobSort | None) -> str:
 async def find_jobs(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None, limit: int) -> Found:
     """Return the page after `place`. Raise Malformed for an invalid position."""
     entries = await (_search if where.text else _in_order)(view, where, sort, place)
-    found, last, scanned, size = Found(), None, 0, 0
+    found, last, scanned, size = Found(), "", 0, 0
     async for position, job in in_turns(entries):
-        if len(found.jobs) == limit or scanned == JOBS_SCAN_MAX or size >= PAGE_BYTES_MAX:
+        # A search that has found names in the index does not make the client wait for a scan.
+        leaves_index = where.text and found.jobs and last[:1] == STARTS_WITH and position[:1] == CONTAINS
+        if len(found.jobs) == limit or scanned == JOBS_SCAN_MAX or size >= PAGE_BYTES_MAX or leaves_index:
             found.place = last
             break
         scanned, last = scanned + 1, position

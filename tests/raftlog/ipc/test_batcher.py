@@ -13,7 +13,7 @@ from raftlog.base.interface import Lane, Proposal
 from raftlog.ipc.batcher import Batch, Batcher, PendingCommand
 from raftlog.storage.envelope import encode
 
-CONFIG = RaftConfig()
+CONFIG = RaftConfig(client_linger_s=0, client_gather_s=0)
 
 
 def batcher_with(*commands: bytes, config: RaftConfig = CONFIG) -> Batcher:
@@ -258,3 +258,26 @@ def test_one_flows_backlog_does_not_delay_another_flow() -> None:
     commands = next_of(batcher).commands
     commands.remove(b"quiet")
     assert commands == backlog[: len(commands)]
+
+
+def test_small_client_commands_wait_for_the_batch_in_flight() -> None:
+    config = RaftConfig()
+    batcher = batcher_with(b"1", config=config)
+    next_of(batcher)
+    batcher.add(b"2", None)
+    batcher.add(b"work", None, Lane.WORK)
+    assert next_of(batcher).commands == [b"work"]
+    assert (batcher.next_batch(0.0), batcher.next_batch_s()) == (None, config.client_linger_s)
+    assert batcher.next_batch(config.client_linger_s) is not None, "a lost batch does not block the lane"
+    batcher.add(bytes(config.client_linger_bytes), None)
+    assert batcher.next_batch(config.client_linger_s) is not None
+
+
+@pytest.mark.parametrize(("clients", "waits"), [(1, False), (2, False), (3, True)])
+def test_only_a_busy_client_lane_waits_after_a_result(clients: int, waits: bool) -> None:
+    config = RaftConfig()
+    batcher = batcher_with(*[b"1"] * clients, config=config)
+    batcher.resolve(next_of(batcher).seq, 0.0)
+    batcher.add(b"2", None)
+    assert (batcher.next_batch(0.0) is None) == waits
+    assert batcher.next_batch_s() == (config.client_gather_s if waits else None)
