@@ -118,8 +118,10 @@ class RaftConfig:
     """A transfer is abandoned when the follower has not responded for this long. Until then, it can resume after a lost
     connection.
     """
-    snapshot_lifetime_s: float = 1800.0
-    """Maximum time that a snapshot stays open. Its read transaction prevents LMDB from reusing freed pages."""
+    snapshot_lifetime_s: float = 4 * 3600.0
+    """Maximum time that a snapshot stays open. Its read transaction prevents LMDB from reusing freed pages. It must
+    cover the transfer of the largest state over a slow link, or a wiped node would never rejoin.
+    """
 
     def validate(self) -> None:
         """Raise ValueError naming the first violated constraint."""

@@ -179,6 +179,19 @@ class Transaction:
             if key <= scrubbed_key:
                 self._scrub_change += change
 
+    def append_stored(self, keys: list[bytes], values: list[bytes], *, db: Table) -> bool:
+        """Append rows whose values end with their checksums, to a table that is not being scrubbed.
+
+        Return False if a row is damaged or out of order; the table must then be cleared. LMDB fills its pages
+        completely in this mode.
+        """
+        seed, rows = db.seed, list(zip(keys, values, strict=True))
+        if any(crc32(stored, crc32(key, seed ^ len(key))) != _VALID for key, stored in rows):
+            return False
+        self._changes[db.name] += sum(int.from_bytes(stored[-CHECKSUM_BYTES:], "little") for stored in values)
+        _, added = self.raw.cursor(db.handle).putmulti(rows, overwrite=False, append=True)
+        return bool(added == len(rows))
+
     def pop_first(self, count: int, *, db: Table) -> list[bytes]:
         """Delete the first `count` rows, or all if there are fewer, and return their values."""
         cursor = self.raw.cursor(db.handle)
@@ -211,7 +224,9 @@ class Transaction:
         cursor = self.raw.cursor(db.handle)
         if cursor.set_range(after) and (not after or cursor.key() != after or cursor.next()):
             for key, stored in cursor:
-                total += db.verify(key, stored)
+                if crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID:
+                    raise db.corrupt("wrong checksum", key)
+                total += _unpack_from(stored, -CHECKSUM_BYTES)[0]
                 if key <= after:
                     raise db.corrupt("keys are out of order", key)
                 after = key

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from statemachine.model.history_files import HistoryFile
-from statemachine.store.checksums import CHECKSUM_BYTES, SUM_MODULUS, Table, Transaction
+from statemachine.store.checksums import SUM_MODULUS, Table, Transaction
 from statemachine.store.manifest import history_files
 from statemachine.store.tables import TABLE_NAMES, State, Tables, pages_of, read_applied_index
 
@@ -99,13 +99,8 @@ def write_chunk(standby: Transaction, data: bytes) -> bool:
 
 
 def _append(standby: Transaction, table: Table, pairs: list[bytes]) -> bool:
-    """Append rows. LMDB fills pages completely in this mode, and rejects keys that are out of order."""
-    for key, stored in zip(pairs[::2], pairs[1::2], strict=True):
-        value = stored[:-CHECKSUM_BYTES]
-        is_valid = 0 < len(key) <= KEY_BYTES_MAX and table.seal(key, value) == stored
-        if not (is_valid and standby.put(key, value, append=True, db=table)):
-            return False
-    return True
+    keys = pairs[::2]
+    return all(0 < len(key) <= KEY_BYTES_MAX for key in keys) and standby.append_stored(keys, pairs[1::2], db=table)
 
 
 def is_complete(standby: Transaction, index: int) -> bool:

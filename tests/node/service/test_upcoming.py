@@ -112,6 +112,15 @@ async def test_too_many_jobs_are_rejected(idle: LiveNode, monkeypatch: pytest.Mo
         assert [error.path for error in rejected.value.errors] == ["within"]
 
 
+async def test_all_jobs_of_a_large_team_are_considered(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node.service.upcoming, "JOBS_MAX", 1)
+    for name in ("a", "b"):
+        await idle.service.jobs.create(JobRequest(name=name, run_at="2999-01-01T00:00:00Z", target=NoopTarget()))
+    await idle.service.jobs.create(JobRequest(name="soon", schedule="@every 10s", target=NoopTarget()))
+    page = await idle.service.jobs.upcoming(within_s=60, team="default")
+    assert {item.name for item in page.items} == {"soon"}
+
+
 async def test_cursor_with_an_invalid_position_is_rejected(idle: LiveNode) -> None:
     with pytest.raises(Malformed):
         await idle.service.jobs.upcoming(within_s=60, cursor=encode_cursor(UPCOMING, "x:y"))

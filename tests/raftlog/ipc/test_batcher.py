@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -37,7 +39,7 @@ def test_queued_commands_are_batched_in_order() -> None:
 
 
 def test_batch_is_limited_by_command_count() -> None:
-    config = RaftConfig(envelope_commands_max=2)
+    config = replace(CONFIG, envelope_commands_max=2)
     batcher = batcher_with(b"1", b"2", b"3", config=config)
     assert [next_of(batcher).commands, next_of(batcher).commands] == [[b"1", b"2"], [b"3"]]
 
@@ -58,7 +60,7 @@ def test_every_batch_fits_in_an_envelope(sizes: list[int]) -> None:
 
 
 def test_batches_in_flight_are_limited() -> None:
-    config = RaftConfig(proposals_in_flight_max=2, envelope_commands_max=1)
+    config = replace(CONFIG, proposals_in_flight_max=2, envelope_commands_max=1)
     batcher = batcher_with(b"1", b"2", b"3", config=config)
     first = next_of(batcher)
     next_of(batcher)
@@ -68,7 +70,7 @@ def test_batches_in_flight_are_limited() -> None:
 
 
 def test_acknowledged_stops_before_the_oldest_unresolved_batch() -> None:
-    config = RaftConfig(envelope_commands_max=1)
+    config = replace(CONFIG, envelope_commands_max=1)
     batcher = batcher_with(b"1", b"2", b"3", b"4", config=config)
     one, two = next_of(batcher), next_of(batcher)
     batcher.resolve(two.seq, 0.0)
@@ -127,7 +129,7 @@ def test_abandoning_a_resolved_command_cancels_nothing() -> None:
 
 
 def test_take_all_separates_queued_from_sent_commands() -> None:
-    config = RaftConfig(proposals_in_flight_max=1, envelope_commands_max=1)
+    config = replace(CONFIG, proposals_in_flight_max=1, envelope_commands_max=1)
     batcher = batcher_with(b"1", b"2", config=config)
     next_of(batcher)
     unsent, sent = batcher.take_all()
@@ -195,7 +197,7 @@ class BatcherMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.config = RaftConfig(proposals_in_flight_max=3, envelope_commands_max=2, proposals_waiting_max=5)
+        self.config = replace(CONFIG, proposals_in_flight_max=3, envelope_commands_max=2, proposals_waiting_max=5)
         self.batcher = Batcher(self.config)
         self.added = 0
         self.sent: list[int] = []
