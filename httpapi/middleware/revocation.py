@@ -37,8 +37,9 @@ async def until_revoked(request: web.Request, handler: Handler) -> web.StreamRes
             try:
                 return await handler(request)
             finally:
-                for pending in (timer, *watchers):
-                    pending.cancel()
+                timer.cancel()
+                for watcher in watchers:
+                    watcher.cancel()
     except TimeoutError:
         if not scope.expired():
             raise

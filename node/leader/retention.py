@@ -38,10 +38,10 @@ logger = logging.getLogger(__name__)
 class RetentionScan:
     """One pass over all live jobs, then all deleted jobs."""
 
-    def __init__(self, *, keep_days: float, disk_low: bool = False) -> None:
+    def __init__(self, *, keep_days: float, disk_low: bool = False, only_deleted: bool = False) -> None:
         self._disk_low = disk_low
         self._keep_days = keep_days
-        self._scanning_deleted = False
+        self._scanning_deleted = only_deleted
         self._after_id = ""
         self.is_finished = False
 
@@ -96,6 +96,7 @@ class RetentionLoop:
         self._source = source
         self._clock = clock
         self._scan: RetentionScan | None = None
+        self._purge: RetentionScan | None = None
 
     async def run(self) -> None:
         sleep_s = SCAN_EVERY_S
@@ -109,8 +110,10 @@ class RetentionLoop:
     async def step(self) -> bool:
         """Run one step of the scan. Return whether the scan has more to do."""
         if self._log.status.role is not Role.LEADER:
-            self._scan = None
+            self._scan = self._purge = None
             return False
+        if self._scan is not None and self._log.status.rejects_clients:
+            await self._purge_deleted()
         scan = self._scan or RetentionScan(
             keep_days=self._config.runs_keep_days, disk_low=self._log.status.rejects_clients
         )
@@ -122,6 +125,15 @@ class RetentionLoop:
             await self._prune(items)
         self._scan = None if scan.is_finished else scan
         return not scan.is_finished
+
+    async def _purge_deleted(self) -> None:
+        """Free the space of deleted jobs beside the scan, which reaches them only after hours in a large table."""
+        if self._purge is None or self._purge.is_finished:
+            self._purge = RetentionScan(keep_days=self._config.runs_keep_days, disk_low=True, only_deleted=True)
+        with self._source.view() as view:
+            items = [] if view.scheduling().is_restored else self._purge.step(view)
+        if items:
+            await self._prune(items)
 
     async def _prune(self, items: Sequence[PruneItem]) -> None:
         command = PruneRuns(now_ms=self._clock.wall_ms(), items=tuple(items))

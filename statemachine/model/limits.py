@@ -178,8 +178,8 @@ RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
 ROLLUP_MAX = 2048
 """Results rolled up per renewal: about 40 ms. A three-node cluster renews six times a second."""
-MIGRATED_JOBS_MAX = 1024
-"""Jobs moved to the indexes of cluster version 2 per renewal: about 20 ms."""
+MIGRATED_JOBS_MAX = 256
+"""Jobs moved to the indexes of cluster version 2 per renewal: about 5 ms."""
 NAME_SORTED_BYTES_MAX = 200
 """Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
 PRUNED_RUNS_MAX = 512

@@ -15,6 +15,7 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import DeleteJob, PruneItem, RenewSession
 from tests.support.node.fixtures import CONFIG, LiveNode
 from tests.support.node.leader import create_dead_runs
+from tests.support.statemachine.driver import put_job
 
 DAY_MS = 24 * 3_600_000
 NOW_MS = 1000 * DAY_MS
@@ -139,6 +140,19 @@ async def test_deleted_job_loses_its_history_and_then_its_definition(idle: LiveN
     with idle.read_view() as view:
         assert view.job("A") is None
         assert view.counters().runs_pruned == 1
+
+
+async def test_low_disk_frees_deleted_jobs_before_the_scan_reaches_them(idle: LiveNode) -> None:
+    loop = loop_of(idle)
+    create_dead_runs(idle, "A")
+    delete_and_wait(idle, "A")
+    now_ms = idle.clock.wall_ms()
+    idle.log.apply([encode_command(put_job(f"J{number}", now_ms=now_ms)) for number in range(300)])
+    assert await loop.step()
+    idle.log.disk_low = True
+    assert await loop.step()
+    with idle.read_view() as view:
+        assert view.runs_of_job("A").items == []
 
 
 async def test_follower_prunes_nothing(idle: LiveNode) -> None:
