@@ -48,5 +48,6 @@ def replay_idempotent(ctx: ApplyContext, team: str, command: Repeatable) -> JobR
 
 def store_idempotency_key(ctx: ApplyContext, job: Job, command: Repeatable) -> None:
     """Associate the command's idempotency key, if any, with the job."""
-    entry = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms)
-    store_idempotency_entry(ctx, job.team, command.idempotency_key, entry)
+    if command.idempotency_key is not None:
+        entry = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms)
+        store_idempotency_entry(ctx, job.team, command.idempotency_key, entry)

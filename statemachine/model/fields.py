@@ -102,8 +102,6 @@ def _size_check(limits: Mapping[str, int]) -> _Check:
 
     def check(path: str, value: Any, errors: list[ErrorAt]) -> None:
         size = len(value)
-        if least <= size <= most and not (item_length and size):
-            return
         if size < least:
             errors.append((path, f"is shorter than {least}" if size else "must not be empty"))
         elif isinstance(value, str):

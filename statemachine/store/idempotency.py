@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Any
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
@@ -32,6 +33,7 @@ def read_idempotency_entry(transaction: Any, tables: Tables, team: str, key: str
     return None if value is None else decode_idempotency(value)
 
 
+@lru_cache(maxsize=1)  # A key is looked up and then stored.
 def _line_key(team: str, key: str) -> bytes | None:
     """Return the row key for KEY:LINE, as batches use it, from cluster version 2 on.
 

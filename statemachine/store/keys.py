@@ -199,6 +199,7 @@ def folded_name(name: str) -> bytes:
     return name.encode().lower()[:NAME_SORTED_BYTES_MAX]
 
 
+@lru_cache(maxsize=1)  # A name is looked up and then stored.
 def name_key(name: str) -> bytes:
     """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
     folded = folded_name(name)
