@@ -115,7 +115,7 @@ def _write(folder: ArchiveFolder, sequence: int, rows: pa.Table, day: int) -> Hi
     """Move rows from 1970-01-01 to `day`, and store them as a file."""
     due_at = pc.add(rows["due_at"], pa.scalar(day * DAY_MS, pa.duration("ms")))
     rows = rows.set_column(rows.schema.get_field_index("due_at"), "due_at", due_at)
-    write_sorted(path := folder.incoming(0), [rows])
+    write_sorted(path := folder.incoming(0), [rows], len(rows))
     file = HistoryFile(
         sequence=sequence,
         keep_hours=None,

@@ -24,7 +24,9 @@ Source = Path | BinaryIO
 """A local file, or an open file that supports `seek`."""
 
 GROUP_ROWS = 16_384
-"""Rows per row group. A query decodes whole groups, but each group makes the footer larger."""
+"""Maximum rows per row group. A query decodes whole groups, but each group makes the footer larger."""
+GROUP_ROWS_MIN, GROUPS = 4_096, 32
+"""A small file has smaller groups: about GROUPS of them."""
 GROUP_BYTES_MAX = 8 * 1024 * 1024
 """Approximate limit on the decoded size of a row group, for runs with many attempts or long details."""
 MERGE_BATCHES = 8
@@ -46,7 +48,7 @@ def write_runs(path: Path, runs: Sequence[Run]) -> None:
 
 def write_tables(path: Path, parts: Sequence[pa.Table]) -> None:
     """Write the results of `table_of`, given in any order, to a new file."""
-    write_sorted(path, [_sorted(pa.concat_tables(parts))])
+    write_sorted(path, [_sorted(pa.concat_tables(parts))], sum(map(len, parts)))
 
 
 def merge_files(sources: Sequence[Source], path: Path) -> int:
@@ -55,7 +57,9 @@ def merge_files(sources: Sequence[Source], path: Path) -> int:
     Memory grows with the number of sources, not with their size.
     """
     with ExitStack() as stack:
-        return write_sorted(path, _merged([_batches(stack.enter_context(open_parquet(item))) for item in sources]))
+        files = [stack.enter_context(open_parquet(source)) for source in sources]
+        rows_max = sum(file.metadata.num_rows for file in files)
+        return write_sorted(path, _merged([_batches(file) for file in files]), rows_max)
 
 
 def read_runs(source: Source) -> Iterator[Run]:
@@ -70,8 +74,8 @@ def open_parquet(source: Source, dictionaries: Sequence[str] = ()) -> pq.Parquet
     return pq.ParquetFile(source, read_dictionary=dictionaries, page_checksum_verification=True, pre_buffer=False)
 
 
-def write_sorted(path: Path, parts: Iterable[pa.Table]) -> int:
-    """Write rows that are already in file order to a new file, and return their number."""
+def write_sorted(path: Path, parts: Iterable[pa.Table], rows_max: int) -> int:
+    """Write up to `rows_max` rows that are already in file order to a new file, and return their number."""
     index, rows = IndexBuilder(), 0
     with pq.ParquetWriter(
         path,
@@ -84,7 +88,7 @@ def write_sorted(path: Path, parts: Iterable[pa.Table]) -> int:
         write_page_checksum=True,
         store_schema=False,
     ) as writer:
-        for group in _row_groups(parts):
+        for group in _row_groups(parts, min(GROUP_ROWS, max(GROUP_ROWS_MIN, rows_max // GROUPS))):
             writer.write_table(group)
             due, dead = pc.min_max(group["due_at"]), group["team"].filter(pc.equal(group["state"], RunState.DEAD))
             job_ids, states, teams = (pc.unique(item).to_pylist() for item in (group["job_id"], group["state"], dead))
@@ -92,15 +96,16 @@ def write_sorted(path: Path, parts: Iterable[pa.Table]) -> int:
             rows += len(group)
     with path.open("r+b") as file:
         index.insert_into(file)
+    pa.default_memory_pool().release_unused()
     return rows
 
 
-def _row_groups(parts: Iterable[pa.Table]) -> Iterator[pa.Table]:
+def _row_groups(parts: Iterable[pa.Table], group_rows: int) -> Iterator[pa.Table]:
     pending = SCHEMA.empty_table()
     for part in parts:
         pending = pa.concat_tables([pending, part])
-        while len(pending) >= GROUP_ROWS or pending.nbytes > GROUP_BYTES_MAX:
-            rows = GROUP_ROWS
+        while len(pending) >= group_rows or pending.nbytes > GROUP_BYTES_MAX:
+            rows = group_rows
             while rows > 1 and pending.slice(0, rows).nbytes > GROUP_BYTES_MAX:
                 rows //= 2
             yield pending.slice(0, rows)
