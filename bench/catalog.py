@@ -12,6 +12,7 @@ from bench.harness.targets import at_least, at_most
 from bench.history.benchmarks import HistoryGrowth, HistoryPages
 from bench.large_table import LargeTable
 from bench.latency import Latency
+from bench.overload import Overload
 from bench.sustained import Sustained
 
 BENCHMARKS: dict[str, Benchmark] = {
@@ -28,6 +29,8 @@ BENCHMARKS: dict[str, Benchmark] = {
     "large-table": LargeTable(),
     "history": HistoryGrowth(),
     "history-pages": HistoryPages(),
+    "overload": Overload(),
+    "overload-slow-target": Overload(rate=3_000, hold_s=0.6),
     "latency": Latency(),
     "fairness": Fairness(),
 }

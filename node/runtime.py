@@ -142,7 +142,7 @@ class Runtime:
             log=log,
             source=source,
             clock=clock,
-            ticker=_ticker(config, plans, clock),
+            ticker=_ticker(config, plans, clock, metrics),
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
@@ -342,7 +342,7 @@ class Runtime:
             await self._logs.prune(clock_ms - self._config.logs_keep_days * DAY_MS)
 
 
-def _ticker(config: NodeConfig, plans: PlanCache, clock: Clock) -> Ticker:
+def _ticker(config: NodeConfig, plans: PlanCache, clock: Clock, metrics: Metrics) -> Ticker:
     return Ticker(
         node=config.node,
         plans=plans,
@@ -351,6 +351,7 @@ def _ticker(config: NodeConfig, plans: PlanCache, clock: Clock) -> Ticker:
         releases_max=config.releases_in_flight_max,
         rescan_every_ms=round(config.rescan_every_s * 1000),
         monotonic=clock.monotonic,
+        on_deferred=metrics.count_deferred_tick,
     )
 
 

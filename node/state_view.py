@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import cache
 
 from node.base.views import DueTick, TimerDue
 from node.scheduling.ticker import BUCKET_AFTER_ALL
-from statemachine.model.records import BUCKETS, Job
+from statemachine.model.records import BUCKETS, Job, RunState
+from statemachine.protocol.codec import decode_due
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
+from statemachine.store.keys import SEPARATOR, due_key, row_prefix, row_run_id, split_due_key, tick_row_key
+from statemachine.store.schedule_cursor import rows_before
 
 SAMPLED_BUCKETS = 16
 """Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works. Ticks
 fire in bucket order, so the last buckets are used: in the first, a partly fired burst would look finished.
 """
+_UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
 
 class NodeReadView(ReadView):
@@ -24,9 +29,21 @@ class NodeReadView(ReadView):
         super().__init__(view._transaction, view._tables)
 
     def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterator[DueTick]:
-        key = None if after is None else (after.due_ms, after.bucket, after.job_id)
-        for due_ms, bucket, job_id, entry in self.due_until(until_ms, after=key):
-            yield DueTick(due_ms, bucket, job_id, entry.version, entry.team)
+        """Read the index directly, because every node reads every row, and more than once during a backlog."""
+        cursor, decode = self._transaction.cursor(db=self._tables.due), cache(decode_due)
+        if not cursor.set_range(b"" if after is None else due_key(*after[:3]) + SEPARATOR):
+            return
+        for key, value in cursor:
+            place, entry = split_due_key(key), decode(value)
+            if place[0] > until_ms:
+                return
+            yield DueTick._make((*place, entry.version, entry.team))
+
+    def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
+        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, max(until_ms + 1, 0))
+        row = next(rows_before(self._transaction, self._tables, prefix, end), None)
+        run = None if row is None else self.run(row_run_id(job_id, row[0]))
+        return run is not None and run.state in _UNSTARTED and not run.parked and not run.has_started
 
     def due_timers(self, until_ms: int, after: TimerDue | None = None) -> Iterator[TimerDue]:
         key = None if after is None else (after.at_ms, after.bucket, after.run_id)

@@ -29,6 +29,7 @@ from statemachine.dispatch.dispatcher import dispatch
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.outbox import report_notification
 from statemachine.history.retention import prune_runs
+from statemachine.history.rollup import roll_up_excess
 from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
 from statemachine.jobs.calendars import delete_calendar, put_calendar
 from statemachine.jobs.crud import create_jobs, delete_job, put_job
@@ -292,6 +293,7 @@ class Machine:
 
 def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> list[bytes]:
     replies = [command if isinstance(command, bytes) else _execute(ctx, command) for command in commands]
+    _maintain(ctx, roll_up_excess)
     _dispatch(ctx)
     return replies
 

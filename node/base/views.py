@@ -182,7 +182,19 @@ class TimerDue(NamedTuple):
     team: str = ""
 
 
-class TickerView(DueCount, JobSource, Protocol):
+class BacklogView(Protocol):
+    """State read to decide on backpressure."""
+
+    def outstanding_runs(self) -> int:
+        """Count the cluster's runs that are in the ready queue or held by a session."""
+        ...
+
+    def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
+        """Return whether the run of the job's last tick up to `until_ms` has yet to start, and is not parked."""
+        ...
+
+
+class TickerView(BacklogView, DueCount, JobSource, Protocol):
     """State read by the ticker."""
 
     def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterable[DueTick]:

@@ -6,6 +6,8 @@ normal look-ahead, firing has to start earlier.
 
 from __future__ import annotations
 
+import math
+
 from node.base.config import ClusterSettings
 from node.base.views import DueCount
 
@@ -14,6 +16,8 @@ PROBE_INSTANTS_MAX = 2_000
 """Distinct due times that one probe reads. A burst has many ticks but few distinct times."""
 WINDOW_MS = 1_000
 MARGIN = 1.5
+BUSY_TICKS = 500
+"""Ticks per second from which firing is timed for the middle of a second, when that second's runs have started."""
 
 
 class LookAhead:
@@ -23,21 +27,26 @@ class LookAhead:
         self._settings = settings
         self._reach_ms = round(settings.look_ahead_s * 1000)
         self._next_probe_ms = 0
+        self._horizon_ms = 0
 
     def probe_now(self) -> None:
         """Make the next `reach_ms` recompute the look-ahead. Used after the wall clock was set back."""
-        self._next_probe_ms = 0
+        self._next_probe_ms = self._horizon_ms = 0
 
     def reach_ms(self, now_ms: int, view: DueCount) -> int:
-        """Return the look-ahead in milliseconds."""
+        """Return the look-ahead in milliseconds. It shrinks only as time passes, so that a burst is fired fully."""
         if now_ms >= self._next_probe_ms:
             self._next_probe_ms = now_ms + PROBE_EVERY_MS
             until_ms = now_ms + round(self._settings.look_ahead_max_s * 1000)
             counts = view.due_counts(now_ms, until_ms, window_ms=WINDOW_MS, instants_max=PROBE_INSTANTS_MAX)
             self._reach_ms = self._stretched_ms(max(counts.values(), default=0))
-        return self._reach_ms
+        self._horizon_ms = max(self._horizon_ms, now_ms + self._reach_ms)
+        return self._horizon_ms - now_ms
 
     def _stretched_ms(self, busiest: int) -> int:
         usual_s = self._settings.look_ahead_s
         needed_s = MARGIN * busiest / self._settings.fires_per_s
-        return round(min(max(usual_s, usual_s / 2 + needed_s), self._settings.look_ahead_max_s) * 1000)
+        reach_s = max(usual_s, usual_s / 2 + needed_s)
+        if busiest >= BUSY_TICKS:
+            reach_s = math.ceil(reach_s - 0.5) + 0.5
+        return round(min(reach_s, self._settings.look_ahead_max_s) * 1000)

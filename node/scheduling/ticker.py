@@ -19,6 +19,7 @@ from node.base.isolation import contain
 from node.base.views import DueTick, TickerView, TimerDue
 from node.policy.misfire import Account, Exclusions, Ticks, account_ticks, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
+from node.scheduling.backpressure import BACKLOG_FIRE_RUNS_MAX, has_backlog, is_behind
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_queue import TickQueue
 from statemachine.model.clock import is_clock_skewed
@@ -35,20 +36,20 @@ RETRY_MS = 250
 STEP_FIRES_MAX = 2
 STEP_S = 0.02
 """A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
-FIRE_RECORDS_MAX = 1_024
-"""Maximum runs and skips in one Fire command. Bounds its size and how long it delays other commands."""
+FIRE_RECORDS_MAX = 256
+"""Maximum runs and skips in one Fire command. A renewal may wait for all Fires in flight: 0.15 s of CPU in total."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 SCAN_ROWS_MAX = 4_096
 """Rows of the `due` index that one step reads."""
-REREAD_ROWS_PER_MS = 50
+REREAD_ROWS_PER_MS = 25
 REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
 BYPASS_EVERY_MS = 500
 BYPASS_TEAM_MAX = 256
 """Timers per team that one bypass scan releases ahead of another team's backlog."""
 BACKLOG_MS = 1_000
-"""Delay before firing more missed ticks of a job that already has enough runs waiting."""
+"""Delay before firing more ticks of a job that already has enough runs waiting."""
 ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
@@ -107,7 +108,10 @@ class TickerStep:
 
 
 class Ticker:
-    """One node's ticker. `fires_max` and `releases_max` limit the commands in flight."""
+    """One node's ticker. `fires_max` and `releases_max` limit the commands in flight.
+
+    `on_deferred` is called each time that backpressure defers a job's tick.
+    """
 
     def __init__(
         self,
@@ -119,7 +123,10 @@ class Ticker:
         releases_max: int,
         rescan_every_ms: int,
         monotonic: Callable[[], float] = lambda: 0.0,
+        on_deferred: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_deferred = on_deferred
+        self._has_backlog = False
         self._monotonic = monotonic
         self._queue = TickQueue()
         self.scheduling = Scheduling()
@@ -230,6 +237,7 @@ class Ticker:
         if not owned:
             return []
         self._scan(now_ms, horizon_ms, view, owned)
+        self._has_backlog = bool(self._queue) and has_backlog(view)
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
         for _ in range(min(self._fires_max - self._fires_in_flight, STEP_FIRES_MAX)):
@@ -248,9 +256,8 @@ class Ticker:
             if tick.bucket in owned and (tick.job_id, tick.version, tick.due_ms) not in self._pending:
                 self._queue.add(tick)
         self._read_all = len(ticks) < SCAN_ROWS_MAX
-        if not self._read_all:
-            self._rows_read += len(ticks)
-        elif self._rows_read:
+        self._rows_read += len(ticks)
+        if self._read_all and self._rows_read:
             if now_ms >= self._next_reread_ms:
                 self._next_reread_ms = now_ms + min(self._rows_read // REREAD_ROWS_PER_MS, REREAD_DELAY_MAX_MS)
             self._rows_read = 0
@@ -298,8 +305,13 @@ class Ticker:
                 return None
             if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
                 account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
+            elif not (self._has_backlog and is_behind(view, plan, self._past_ms)):
+                runs_max = BACKLOG_FIRE_RUNS_MAX if self._has_backlog else FIRE_RUNS_MAX
+                account = _account(plan, tick.due_ms, self._past_ms, _cover_until_ms(tick, horizon_ms), runs_max, memo)
             else:
-                account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
+                self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + BACKLOG_MS
+                self._on_deferred()
+                return None
             skips = account.skips
             if skips and tick.version > 1:
                 recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
@@ -375,11 +387,19 @@ class Ticker:
         return releases
 
 
-def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) -> Account:
+def _cover_until_ms(tick: DueTick, horizon_ms: int) -> int:
+    """Return the time up to which a job's ticks are fired together.
+
+    It depends on the bucket, or all jobs that run every second would be fired in the same one of every three seconds.
+    """
+    return horizon_ms + COVER_MS - (horizon_ms // 1000 + tick.bucket) % (COVER_MS // 1000 + 1) * 1000
+
+
+def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int, memo: Memo) -> Account:
     """Return a job's runs and skips up to `until_ms`. Jobs with equal schedules and settings share one result."""
     job = plan.job
     rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
-    key = (id(plan.ticks), id(plan.excluded), due_ms, *rules, plan.jitter_ms)
+    key = (id(plan.ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.jitter_ms)
     known = memo.get(key)
     if known is not None:
         return known[2]
@@ -390,7 +410,7 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) ->
         now_ms=now_ms,
         until_ms=until_ms,
         jitter_ms=plan.jitter_ms,
-        runs_max=FIRE_RUNS_MAX,
+        runs_max=runs_max,
         excluded=plan.excluded,
     )
     memo[key] = (plan.ticks, plan.excluded, account)

@@ -49,6 +49,8 @@ class StateGauges:
     """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
     """Ticks that still have no run long after they were due, longer than a failover takes."""
+    outstanding_runs: int = 0
+    rollup_backlog: int = 0
     paused: bool = False
     alarms: Sequence[Alarm] = ()
     notifications_pending: int = 0
@@ -137,6 +139,10 @@ class Metrics(AttemptMetrics):
         self._loop_lag_s = loop_lag_s
         self._run_log_stats = run_log_stats
         self._archive_status = archive_status
+        self._ticks_deferred = 0
+
+    def count_deferred_tick(self) -> None:
+        self._ticks_deferred += 1
 
     def collect(self) -> Iterable[Metric]:
         yield from super().collect()
@@ -144,6 +150,8 @@ class Metrics(AttemptMetrics):
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
         text = "Maximum age of the replicated state from which this node reports. +Inf until it first reaches a quorum."
         yield GaugeMetricFamily("horae_state_stale_seconds", text, value=self._stale_s())
+        text = "Times that this node deferred a job's tick, because the cluster is overloaded and an earlier run waits."
+        yield CounterMetricFamily("horae_ticks_deferred", text, value=self._ticks_deferred)
         yield GaugeMetricFamily(*REBUILDING, value=0)
         yield from _raft(self._log_status())
         yield from _logs(self._run_log_stats())
@@ -238,6 +246,8 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
         ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
         ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),
+        ("horae_runs_outstanding", "Runs that are queued, claimed or running.", gauges.outstanding_runs),
+        ("horae_rollup_backlog", "Run results not yet in job statistics and notifications.", gauges.rollup_backlog),
         ("horae_cluster_paused", "1 if the whole cluster is paused.", int(gauges.paused)),
         ("horae_notifications_pending", "Notifications waiting for delivery.", gauges.notifications_pending),
         ("horae_lmdb_live_bytes", "Space that holds data in the database, with the Raft log.", gauges.lmdb_live_bytes),

@@ -35,6 +35,8 @@ def read_state_gauges(
             queue_depth=dict(enumerate(view.queue_depth())),
             due_not_queued=_due_before(view, now),
             jobs_overdue=_due_before(view, now - OVERDUE_AFTER_MS),
+            outstanding_runs=view.outstanding_runs(),
+            rollup_backlog=view.rollup_backlog(),
             alarms=view.alarms(),
             paused=view.scheduling().pause is not None,
             notifications_pending=view.notifications_pending(),

@@ -16,11 +16,12 @@ from msgspec.structs import replace
 from statemachine.history.outbox import enqueue_notification
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.job_spec import Notify, NotifyEvent
+from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
 from statemachine.model.notification_rules import events_of, with_notified
 from statemachine.model.records import Job, JobStats, Notification, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import decode_rollup_entry, decode_stats, encode
-from statemachine.store.apply_context import ApplyContext
+from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.keys import job_id_of
 from statemachine.store.schedule_cursor import last_version
@@ -37,6 +38,18 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
             _update_stats_only(ctx, job_id, entries[job_id])
         else:
             _roll_up_job(ctx, job_id, entries[job_id])
+
+
+def roll_up_excess(ctx: ApplyContext) -> None:
+    """Keep the backlog near ROLLUP_BACKLOG_MAX when runs finish faster than renewals roll them up."""
+    excess = backlog_of(ctx.transaction, ctx.tables) - ROLLUP_BACKLOG_MAX
+    if excess > 0 and ctx.version >= 2 and ctx.now_ms != NO_TIME:
+        roll_up(ctx, min(excess, ROLLUP_MAX))
+
+
+def backlog_of(transaction: Any, tables: Tables) -> int:
+    """Count the entries of `ended`."""
+    return int(transaction.stat(tables.ended)["entries"])
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:

@@ -182,6 +182,8 @@ MIGRATED_JOBS_MAX = 256
 """Jobs moved to the indexes of cluster version 2 per renewal: about 5 ms."""
 NAME_SORTED_BYTES_MAX = 200
 """Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
+ROLLUP_BACKLOG_MAX = 100_000
+"""Results waiting for the rollup above which every apply rolls some up. A burst of this size can start undisturbed."""
 PRUNED_RUNS_MAX = 512
 """Runs deleted per PruneRuns: about 10 ms."""
 ARCHIVE_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS

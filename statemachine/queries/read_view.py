@@ -15,7 +15,7 @@ from statemachine.cluster.digests import own_report
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
-from statemachine.history.rollup import read_stats
+from statemachine.history.rollup import backlog_of, read_stats
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
@@ -387,6 +387,14 @@ class ReadView:
         rows = islice(self._scan_prefix(self._tables.targets, b""), RUNS_SCAN_MAX)
         scores = [decode_target_score(value) for _, value in rows]
         return sorted(score.target for score in scores if score.slow)
+
+    def outstanding_runs(self) -> int:
+        """Count the runs that are in the ready queue or held by a session."""
+        return sum(self._transaction.stat(table)["entries"] for table in (self._tables.waiting, self._tables.claims))
+
+    def rollup_backlog(self) -> int:
+        """Count the run results that job statistics and notifications do not reflect yet."""
+        return backlog_of(self._transaction, self._tables)
 
     def queue_depth(self) -> list[int]:
         """Return the number of runs in the ready queue, indexed by priority (0-9)."""

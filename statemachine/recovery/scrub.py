@@ -14,7 +14,7 @@ from statemachine.store.tables import TABLE_NAMES, pages_of
 STEP_BYTES = 256 * 1024
 ROW_OVERHEAD_BYTES = 64
 """Added to each row's size, which limits a step to about 3,000 small rows: a few milliseconds."""
-STEP_EVERY_MS = 200
+STEP_EVERY_MS = 800
 PAUSE_MS = 10_000
 """Time between the end of a scrub and the start of the next."""
 START_PAGES_MAX = 4096

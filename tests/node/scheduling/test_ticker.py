@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -87,7 +88,20 @@ def test_tick_in_flight_is_not_proposed_twice(state: State) -> None:
     step = one.step(BEGIN_MS, state, OWNED)
     for later_ms in (0, 1500, 3000, 60_000):
         assert items_of(one.step(BEGIN_MS + later_ms, state, OWNED)) == []
-    assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, apply_fires(state, step))) == [("a", BEGIN_MS + 8000)]
+    next_ms = step.fires[0].items[0].next_ms
+    assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, apply_fires(state, step))) == [("a", next_ms)]
+
+
+def test_frequent_jobs_are_fired_in_different_seconds() -> None:
+    state, one, owned, fired = State(), ticker(), {0: 1, 1: 1, 2: 1}, []
+    state.epochs = dict(owned)
+    for bucket in owned:
+        state.add(job_of(f"job{bucket}", "@every 1s"), BEGIN_MS, bucket)
+    for second in range(7):
+        step = one.step(BEGIN_MS - AHEAD_MS + 1000 * second, state, owned)
+        one.step(BEGIN_MS - AHEAD_MS + 1000 * second, state, owned, apply_fires(state, step))
+        fired.append([len(item.runs) for fire in step.fires for item in fire.items])
+    assert fired[1:] == [[3]] * 6
 
 
 def test_accepted_tick_is_ignored_while_the_replica_lags(state: State) -> None:
@@ -255,6 +269,15 @@ def test_look_ahead_grows_with_the_upcoming_burst(burst: int, expected_s: float)
             return {BEGIN_MS + 30_000: burst}
 
     assert LookAhead(CLUSTER).reach_ms(BEGIN_MS, BurstView()) == expected_s * 1000
+
+
+def test_look_ahead_keeps_covering_a_burst_that_looks_fired() -> None:
+    counts = {BEGIN_MS + 30_000: 100_000}
+    view, look_ahead = SimpleNamespace(due_counts=lambda *_, **__: counts), LookAhead(CLUSTER)
+    look_ahead.reach_ms(BEGIN_MS, view)
+    counts.clear()
+    assert look_ahead.reach_ms(BEGIN_MS + 10_000, view) >= 20_000
+    assert look_ahead.reach_ms(BEGIN_MS + 30_000, view) == AHEAD_MS
 
 
 class Outages(RuleBasedStateMachine):

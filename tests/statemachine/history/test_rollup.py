@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from statemachine.cluster import sessions
+from statemachine.history import rollup
 from statemachine.model.records import AttemptOutcome, JobStats, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol import commands as c
@@ -32,6 +33,17 @@ def queued_entries(driver: Driver) -> list[RollupEntry]:
 def stats(driver: Driver, job_id: str = "A") -> JobStats:
     with driver.read_view() as view:
         return view.job_stats(job_id)
+
+
+def test_the_backlog_is_bounded_without_renewals(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rollup, "ROLLUP_BACKLOG_MAX", 2)
+    for job_id in "ABCDEF":
+        owned.put(job_id)
+        owned.apply(fire(tick(DUE_MS, None, job_id=job_id)))
+        owned.apply(finish(f"{DUE_MS:012x}-{job_id}"))
+    assert [stats(owned, job_id).succeeded for job_id in "ABCDEF"] == [1, 1, 1, 0, 0, 0]
+    with owned.read_view() as view:
+        assert (view.rollup_backlog(), view.outstanding_runs()) == (3, 0)
 
 
 def test_a_renewal_rolls_up_a_bounded_batch_oldest_first(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:

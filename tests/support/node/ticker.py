@@ -36,6 +36,12 @@ class State:
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
         return frozenset()
 
+    def outstanding_runs(self) -> int:
+        return 0
+
+    def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
+        return False
+
     def clock_ms(self) -> int | None:
         return self.clock
 

@@ -1,0 +1,122 @@
+"""The overload benchmarks: offer more runs than the cluster can do, then stop, and watch it recover."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from bench.harness.api import Api
+from bench.harness.benchmark import Environment
+from bench.harness.errors import BenchFailed
+from bench.harness.jobs import api_time, create_jobs, names
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.slow_sink import slow_sink
+from bench.harness.stats import DELAY_P99, Round
+from bench.harness.targets import Target, at_most
+
+CREATES_PER_S = 1_000
+"""A low estimate of the creation rate, so that all jobs exist before their first tick."""
+START_AFTER_S = 8
+SAMPLE_EVERY_S = 2.0
+RECOVERY_TIMEOUT_S = 600
+EXPIRED, ELECTIONS, UNACCOUNTED = "sessions expired", "elections", "ticks neither run nor skipped"
+OTHER_DELAY = f"other team: {DELAY_P99}"
+PEAKS = {
+    "most runs outstanding": "horae_runs_outstanding",
+    "largest rollup backlog": "horae_rollup_backlog",
+    "largest Raft log (bytes)": "horae_raft_log_bytes",
+}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Overload:
+    """`rate` jobs that run every second for `seconds` seconds, and one such job of another team."""
+
+    rate: int = 12_000
+    seconds: int = 120
+    hold_s: float = 0.0
+    """Response time of the target. With 0 the CPU limits the cluster, and otherwise its slots do."""
+    grace_s: float = 60.0
+    """The `misfire_grace_s` of the jobs."""
+    targets: ClassVar[Mapping[str, Target]] = {
+        EXPIRED: at_most(0),
+        ELECTIONS: at_most(0),
+        UNACCOUNTED: at_most(0),
+        OTHER_DELAY: at_most(2),
+    }
+
+    @property
+    def description(self) -> str:
+        target = f" of {self.hold_s:g} s" if self.hold_s else ""
+        return f"{self.rate:,} callbacks/s{target} offered for {self.seconds} s"
+
+    async def measure(self, env: Environment) -> Round:
+        async with slow_sink() as url, env.cluster() as (cluster, api):
+            first_s = env.clock.wall_ms() // 1000 + START_AFTER_S + self.rate // CREATES_PER_S
+            ticks_s = range(first_s, first_s + self.seconds)
+            schedule = {
+                "schedule": "@every 1s",
+                "starts_at": api_time(first_s * 1000),
+                "ends_at": api_time(ticks_s.stop * 1000 - 500),
+                "misfire_grace_s": self.grace_s,
+            }
+            target = {"type": "http", "url": f"{url}/{self.hold_s}"} if self.hold_s else env.receiver.target
+            await create_jobs(api, names("load", self.rate), target=target, **schedule)
+            other = await create_jobs(api, ["other"], team="other", target=env.receiver.target, **schedule)
+            if env.clock.wall_ms() >= first_s * 1000:
+                raise BenchFailed(f"creating {self.rate:,} jobs took longer than estimated")
+            env.progress(f"offering {self.rate:,} callbacks/s for {self.seconds} s")
+            figures = await self._watch(env, cluster, api, ticks_s)
+        return {**figures, OTHER_DELAY: (await env.receiver.deliveries(other, ticks_s)).figures()[DELAY_P99]}
+
+    async def _watch(self, env: Environment, cluster: LocalCluster, api: Api, ticks_s: range) -> Round:
+        """Sample the metrics until the load has ended and no work is left."""
+        samples, memory_mib, done_in_time = [await _metrics(api)], 0.0, 0.0
+        while (now_s := env.clock.wall_ms() / 1000) < ticks_s.stop or not _is_idle(samples[-1]):
+            if now_s > ticks_s.stop + RECOVERY_TIMEOUT_S:
+                raise BenchFailed(f"the cluster did not recover within {RECOVERY_TIMEOUT_S} s")
+            await asyncio.sleep(SAMPLE_EVERY_S)
+            samples.append(await _metrics(api))
+            memory_mib = max(memory_mib, *(_memory_mib(cluster.pid(name)) for name in cluster.running))
+            if now_s + SAMPLE_EVERY_S <= ticks_s.stop:
+                done_in_time = samples[-1]["horae_runs_total"]
+        first, last = samples[0], samples[-1]
+        ticks_run = last["horae_runs_total"]
+        return {
+            "runs per s": done_in_time / len(ticks_s),
+            "ticks skipped": last["horae_ticks_skipped_total"],
+            UNACCOUNTED: abs((self.rate + 1) * len(ticks_s) - ticks_run - last["horae_ticks_skipped_total"]),
+            "recovery (s)": now_s - ticks_s.stop,
+            EXPIRED: last["horae_lease_expired_total"],
+            ELECTIONS: last["horae_raft_term"] - first["horae_raft_term"],
+            "most memory of a node (MiB)": memory_mib,
+            **{figure: max(sample[name] for sample in samples) for figure, name in PEAKS.items()},
+        }
+
+
+def _is_idle(sample: Counter[str]) -> bool:
+    return not (sample["horae_runs_outstanding"] or sample["horae_due_not_queued"] or sample["horae_rollup_backlog"])
+
+
+async def _metrics(api: Api) -> Counter[str]:
+    """Return the first node's metrics, summed over their labels. Skip records do not count as runs."""
+    _, text = await api.text("/metrics", node="n1")
+    totals = Counter[str]()
+    for family in text_string_to_metric_families(text):
+        for sample in family.samples:
+            if sample.labels.get("outcome") != "skipped" and sample.value < float("inf"):
+                totals[sample.name] += int(sample.value)
+    return totals
+
+
+def _memory_mib(pid: int) -> float:
+    """Return the memory of a process and its children, apart from mapped files."""
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return int(status["RssAnon"].split()[0]) / 1024 + sum(_memory_mib(int(child)) for child in children)
