@@ -222,7 +222,9 @@ class Run(Record, frozen=True, kw_only=True):
     end_by_ms: int | None = None
     """Run deadline, set by the first claim. A run that has not finished by then is dead."""
     rearm_release_ms: int | None = None
-    """The release time under a job version that was created while a node held the run. Used once the node withdraws."""
+    """The release time if the run is scheduled again. It is set by a job version that was created while a node held the
+    run, and by an early release (runs/early_release.py).
+    """
     late_noted: bool = False
     """True if the run was already reported as late before it started."""
     delivery: DeliveryMode = "at_least_once"

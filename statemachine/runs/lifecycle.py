@@ -111,15 +111,18 @@ def requeue(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Non
 
 
 def is_released_early(ctx: ApplyContext, run: Run) -> bool:
-    """Return whether the run is an active tick that is not due yet and has not started (early_release.py)."""
-    is_unused = run.kind is RunKind.SCHEDULED and run.started_ms is None and not (run.attempts or run.retries)
-    return ctx.version >= 2 and run.exclusive and is_unused and run.release_ms > ctx.now_ms
+    """Return whether the run was released early (early_release.py), is not due yet and has not started.
+
+    A future release time alone does not show this: a node with a faster clock may have released or promoted the run.
+    """
+    is_marked = ctx.version >= 2 and run.exclusive and run.rearm_release_ms == run.release_ms
+    return is_marked and run.started_ms is None and not (run.attempts or run.retries) and run.release_ms > ctx.now_ms
 
 
 def reschedule(ctx: ApplyContext, run: Run, **fields: Any) -> None:
     """Make a run that was released early wait for its Release after all."""
     deactivate(ctx, run)
-    change(ctx, run, Transition.REARM, exclusive=False, end_by_ms=None, **UNCLAIMED, **fields)
+    change(ctx, run, Transition.REARM, exclusive=False, rearm_release_ms=None, end_by_ms=None, **UNCLAIMED, **fields)
     notify_bucket_owner(ctx, run.job_id, run.release_ms)
 
 

@@ -36,7 +36,7 @@ def create(cluster: MemoryCluster, name: str, team: str, takes_ms: int, schedule
     request = JobRequest(name=name, team=team, schedule=schedule, target=target, max_retries=0, **fields)
     created = cluster.call(lambda service: service.jobs.create(request))
     assert created is not None
-    return created.job.job_id
+    return created.job_id
 
 
 def runs(cluster: MemoryCluster, job_id: str) -> list[Run]:
@@ -72,6 +72,6 @@ def test_the_backlog_is_bounded_and_the_cluster_recovers(cluster: MemoryCluster)
 @pytest.mark.slow
 def test_a_single_burst_loses_no_tick_however_long_it_takes(cluster: MemoryCluster) -> None:
     """The in-memory cluster starts at 02:00 UTC."""
-    job_ids = [create(cluster, f"job-{n}", "busy", 2000, "1 * * * *", misfire_grace_s=1) for n in range(30)]
+    job_ids = [create(cluster, f"job-{n}", "busy", 2000, "1 * * * *", tz="UTC", misfire_grace_s=1) for n in range(30)]
     cluster.run(100)
     assert sorted(attempt.job_id for attempt in cluster.attempts) == sorted(job_ids)

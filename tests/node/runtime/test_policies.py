@@ -256,3 +256,22 @@ STALE = [Pause(0), Kill(None, 9.0), Kill(None, 0.5), Resume(0, "paused_at"), Kil
 @given(kinds=st.lists(KINDS, min_size=1, max_size=3), steps=st.lists(STEPS, min_size=3, max_size=8))
 def test_policies_hold_through_any_sequence_of_pauses_and_kills(kinds: list[JobSettings], steps: list[Step]) -> None:
     run_scenario(kinds, steps)
+
+
+def test_a_manual_run_starts_at_once_although_the_next_tick_is_claimed(tmp_path: Path) -> None:
+    cluster = MemoryCluster(tmp_path)
+    try:
+        cluster.run(UP_S)
+        request = JobSettings(overlap="skip", misfire="skip", every_s=20, takes_ms=6000).job_request("job")
+        created = cluster.call(lambda service: service.jobs.create(request))
+        assert created is not None
+        cluster.run(17 - cluster.now_s)
+        [tick] = cluster.read(lambda view: runs_of(view, created.job_id))
+        assert tick.state is RunState.CLAIMED
+        cluster.call(lambda service: service.jobs.run_now(created.job_id))
+        cluster.run(4)
+        [attempt] = cluster.attempts
+        assert attempt.begun_s < 17.5
+        assert cluster.read(lambda view: view.run(tick.run_id)).reason == f"overlap: {attempt.run_id}"
+    finally:
+        cluster.close()

@@ -721,7 +721,7 @@ class Model:
         if not self.has_concurrency_limit(job) and not tick.catch_up:
             self.set(self.runs[run_id], state=RunState.QUEUED)
         elif is_early:
-            self.set(self.runs[run_id], state=RunState.QUEUED, exclusive=True)
+            self.set(self.runs[run_id], state=RunState.QUEUED, exclusive=True, rearm_release_ms=tick.release_ms)
 
     def may_release_early(self, job: Job, release_ms: int) -> bool:
         ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
@@ -734,10 +734,12 @@ class Model:
 
     def is_early(self, run: Run) -> bool:
         is_unused = run.started_ms is None and not run.attempts and not run.retries
-        return run.kind is RunKind.SCHEDULED and run.exclusive and is_unused and run.release_ms > self.now_ms
+        return run.exclusive and is_unused and run.rearm_release_ms == run.release_ms > self.now_ms
 
     def reschedule(self, run: Run, **fields: Any) -> None:
-        self.set(run, state=RunState.SCHEDULED, exclusive=False, end_by_ms=None, **FREE, **fields)
+        self.set(
+            run, state=RunState.SCHEDULED, exclusive=False, rearm_release_ms=None, end_by_ms=None, **FREE, **fields
+        )
         self.notify_bucket_owner(run.job_id, run.release_ms)
 
     def take_back(self, job: Job, other: Run) -> Run | None:
