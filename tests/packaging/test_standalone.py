@@ -139,6 +139,22 @@ def binary(tmp_path: Path) -> Iterator[Binary]:
     cluster.ports.release()
 
 
+def test_the_bundled_parts_of_pyarrow_can_write_and_read_history_files(binary: Binary) -> None:
+    code = """if True:
+        from pathlib import Path
+        import node.history.query
+        from node.history.parquet import merge_files, read_runs, write_runs
+        from statemachine.model.records import Run, RunKind, RunState
+        times = dict(due_ms=0, release_ms=0, created_ms=0)
+        job = dict(job_id="a", job_version=1, team="t", priority=5)
+        run = Run(run_id="000000000000-a", kind=RunKind.SCHEDULED, state=RunState.DEAD, **times, **job)
+        write_runs(Path("a"), [run])
+        merge_files([Path("a"), Path("a")], Path("b"))
+        print(list(read_runs(Path("b"))) == [run])
+    """
+    assert binary.horae("-c", code) == "True\n"
+
+
 def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> None:
     for node in NODES:
         binary.start(node, "--bootstrap")
