@@ -54,7 +54,7 @@ class NodePlace:
 class LocalCluster:
     """A cluster with its data under `root`. As an async context manager, it enters with all nodes ready.
 
-    It has `size` members and `learners` prospective members (n1, n2, …), and `workers` workers (w1, w2, …). `flags` are
+    It has `size` members and `learners` prospective members (n1, n2, …). `flags` are
     passed to every node. If the flags enable TLS, `ca` is the CA file that verifies the nodes.
     """
 
@@ -63,7 +63,6 @@ class LocalCluster:
         root: Path,
         *,
         size: int = 3,
-        workers: int = 0,
         learners: int = 0,
         flags: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
@@ -71,10 +70,10 @@ class LocalCluster:
         ca: Path | None = None,
     ) -> None:
         self._tls = None if ca is None else ssl.create_default_context(cafile=ca)
-        self._ports = PortBlock(2 * (size + learners + workers))
+        self._ports = PortBlock(2 * (size + learners))
         self._members = [f"n{number}" for number in range(1, size + 1)]
         self._learners = [f"n{number}" for number in range(size + 1, size + learners + 1)]
-        names = [*self._members, *self._learners, *(f"w{number}" for number in range(1, workers + 1))]
+        names = [*self._members, *self._learners]
         self.places = _places(root, names, self._ports.ports, "http" if ca is None else "https")
         self.secret_file = root / "secret"
         self._flags = tuple(flags)
@@ -219,9 +218,7 @@ class LocalCluster:
         yield from ("serve", "--data-dir", str(place.data_dir), "--node-id", place.name)
         yield from ("--http", place.http, "--raft", place.raft, "--peers", peers)
         yield from ("--cluster-secret-file", str(self.secret_file))
-        if place.name not in named:
-            yield "--worker"
-        elif place.name in self._members and place.name not in self._started:
+        if place.name in self._members and place.name not in self._started:
             yield "--bootstrap"
         yield from self._flags
 

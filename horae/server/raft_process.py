@@ -62,7 +62,7 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
     child = ChildSettings(
         data_dir=str(settings.data_dir),
         node=settings.node_id,
-        raft=None if settings.worker else settings.raft,
+        raft=settings.raft,
         peers=dict(settings.peers),
         secret_file=str(settings.cluster_secret_file),
         bootstrap=settings.bootstrap,

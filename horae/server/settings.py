@@ -61,7 +61,7 @@ _default_map_bytes = cache(map_bytes_for)
 class ServeSettings(ExecutionSettings):
     """Settings of one node. Each field is documented by the `horae serve` option of the same name.
 
-    `peers` maps member IDs to Raft addresses. It includes this node unless the node is a worker.
+    `peers` maps member IDs to Raft addresses. It includes this node.
     """
 
     data_dir: Path
@@ -76,7 +76,6 @@ class ServeSettings(ExecutionSettings):
     trusted_proxies: str | None = None
     bootstrap: bool = False
     """Allow this node to found a new cluster, if all members turn out to have empty data directories."""
-    worker: bool = False
     insecure: bool = False
     tls_cert: Path | None = None
     tls_key: Path | None = None
@@ -115,7 +114,6 @@ class ServeSettings(ExecutionSettings):
             requires_tokens=self.requires_tokens,
             first_token=self._first_token(),
             has_tls=self.has_tls,
-            takes_buckets=not self.worker,
             runs_keep_days=self.keep_days,
             archive=ArchiveSettings(after_s=self.archive_after_s, wait_s=self.archive_wait_s),
         )
@@ -127,9 +125,7 @@ class ServeSettings(ExecutionSettings):
 
     @property
     def advertised_raft(self) -> str:
-        """The Raft address that other nodes connect to, or "" for a worker. Raises ConfigError."""
-        if self.worker:
-            return ""
+        """The Raft address that other nodes connect to. Raises ConfigError."""
         host, _ = split_address("raft", self.raft)
         return self.advertise_raft or (self.peers.get(self.node_id, "") if is_wildcard(host) else self.raft)
 
@@ -204,22 +200,18 @@ class ServeSettings(ExecutionSettings):
         return requires_tokens(self.auth, next((host for host in self._api_hosts() if not is_loopback(host)), "::1"))
 
     def egress_rules(self) -> EgressRules:
-        # The peers count too: a worker that listens on loopback still runs jobs submitted on other machines.
-        addresses = {f"peers {node}": address for node, address in self.peers.items()}
-        if not self.worker:
-            addresses["raft"] = self.raft
+        # The peers count too: a node that listens on loopback still runs jobs submitted on other machines.
+        addresses = {f"peers {node}": address for node, address in self.peers.items()} | {"raft": self.raft}
         hosts = [split_address(name, address)[0] for name, address in addresses.items()]
         return egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts + self._api_hosts())
 
     def _check_addresses(self) -> None:
         """Check the addresses that are given to other nodes and to clients."""
-        if self.worker and self.advertise_raft is not None:
-            raise ConfigError("advertise-raft: cannot be used with --worker; a worker accepts no Raft connections")
         for node, address in self.peers.items():
             check_advertised(f"peers {node}", address)
         if self.advertise_raft is not None:
             check_advertised("advertise-raft", self.advertise_raft)
-        if self.worker or self.node_id in self.peers:
+        if self.node_id in self.peers:
             check_advertised("advertise-http", self.advertised_http)
         if self.public_url is not None:
             check_public_url(self.public_url, auth=self.auth, insecure=self.insecure)
@@ -236,9 +228,8 @@ class ServeSettings(ExecutionSettings):
                 check_http(
                     self.advertise_http, advertised, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure
                 )
-            if not self.worker:
-                raft_host, _ = split_address("raft", self.raft)
-                check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
+            raft_host, _ = split_address("raft", self.raft)
+            check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
         except ListenerError as error:
             raise ConfigError(str(error)) from None
 
@@ -251,15 +242,10 @@ class ServeSettings(ExecutionSettings):
         self.raft_tls_files()
 
     def _check_membership(self) -> None:
-        """Check that members are listed in `peers` and workers are not."""
-        if self.worker:
-            if self.node_id in self.peers:
-                raise ConfigError(f"peers: must list only members; remove {self.node_id}, which is a worker")
-            if self.bootstrap:
-                raise ConfigError("bootstrap: cannot be used with --worker; a worker joins an existing cluster")
-        elif self.node_id not in self.peers:
-            raise ConfigError(f"peers: must include this node ({self.node_id}) unless --worker is set")
-        elif self.peers[self.node_id] != self.advertised_raft:
+        """Check that this node is listed in `peers`."""
+        if self.node_id not in self.peers:
+            raise ConfigError(f"peers: must include this node ({self.node_id})")
+        if self.peers[self.node_id] != self.advertised_raft:
             raise ConfigError(
                 f"{'advertise-raft' if self.advertise_raft else 'raft'}: {self.advertised_raft} must match this node's "
                 f"address in --peers, {self.peers[self.node_id]}; if the other nodes reach it there through NAT or a "

@@ -407,13 +407,16 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     node: Annotated[str, doc("Node ID.")]
     http: Annotated[str, doc("API address.")]
     raft: Annotated[str, doc("Raft address.")]
-    role: Annotated[str, doc("`leader`, `follower`, `worker`, or `learner` (not yet or no longer a voter).")]
+    role: Annotated[str, doc("`leader`, `follower`, `learner` (not yet or no longer a voter) or `worker`.")]
     live: Annotated[
         bool | None,
         doc("True if the node's session has not ended. Without a quorum, null (unknown) unless the node is reachable."),
     ]
     reachable: Annotated[
-        bool | None, doc("True if the responding node has a Raft connection to the node. Null between two workers.")
+        bool | None,
+        doc(
+            "True if the responding node has a Raft connection to the node. Null between two non-members."
+        ),
     ]
     connection_error: Annotated[str | None, doc("Why the responding node cannot connect to this member.")]
     buckets: Annotated[int, doc("Number of buckets (groups of jobs) that the node schedules.")]

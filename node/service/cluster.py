@@ -289,17 +289,14 @@ class Cluster(BaseService):
         return False
 
     def _node_views(self, status: LogStatus, view: ReadView, *, is_current: bool) -> list[NodeView]:
-        """Describe every member, every worker that ever had a session, the live learners, and any node with claims.
+        """Describe every member, the live learners, and any node with claims.
 
         Without a quorum, sessions cannot expire. So unless the state `is_current`, a session alone proves nothing.
         """
         sessions = {
             session.node: session
             for session in view.sessions()
-            if session.node in status.members
-            or session.live
-            or not session.raft
-            or view.disconnected_claims(session.node)
+            if session.node in status.members or session.live or view.disconnected_claims(session.node)
         }
         for node in set(status.members) - set(sessions):
             sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))
@@ -352,7 +349,7 @@ def _check_learner(node: str, raft: str, session: Session | None) -> None:
             "/readyz. Otherwise, start it with `horae serve`, and list the current members and the new node in --peers."
         )
     if not session.raft:
-        raise Conflict(f"Node {node} is a worker and cannot vote. Start a node without --worker.")
+        raise Conflict(f"Node {node} is a worker and cannot vote. Start a node with `horae serve`.")
     if session.raft != raft:
         raise Conflict(f"Node {node} has the Raft address {session.raft}, not {raft}. Retry with its address.")
 

@@ -198,7 +198,7 @@ class AcceptorHandshake:
             )
         if not self._may_dial(dialer):
             raise HandshakeRejected(
-                f"node {_printable(dialer)} may not connect: duplicate connection, invalid ID or too many workers"
+                f"node {_printable(dialer)} may not connect: duplicate connection, invalid ID or too many learners"
             )
         self._dialer, self._cluster = dialer, cluster
         self._transcript = _transcript(dialer, acceptor, nonce, self._nonce)

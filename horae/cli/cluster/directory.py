@@ -43,11 +43,12 @@ HOST_NAME = re.compile(
 )
 
 
-class NodeEntry(msgspec.Struct, frozen=True, kw_only=True):
+class NodeEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     host: str
     http_port: int
     raft_port: int
     worker: bool = False
+    """True for a worker of release 0.1. Such entries are dropped when the file is read."""
 
     def address(self, port: int) -> str:
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
@@ -64,7 +65,7 @@ class Inventory(msgspec.Struct, kw_only=True):
     extra_hosts: list[str]
     nodes: dict[str, NodeEntry]
 
-    def add(self, spec: str, *, worker: bool) -> str:
+    def add(self, spec: str) -> str:
         """Add a node given as NODE=HOST[:HTTP_PORT[:RAFT_PORT]] and return its ID. Raises UsageError."""
         match = NODE_SPEC.fullmatch(spec)
         if match is None:
@@ -87,17 +88,13 @@ class Inventory(msgspec.Struct, kw_only=True):
             ports.append(port)
         if local and Path(self.data_dir).is_absolute():
             raise click.UsageError(f"{spec!r}: nodes on one host cannot share the data directory {self.data_dir}")
-        self.nodes[name] = NodeEntry(host=host, http_port=ports[0], raft_port=ports[1], worker=worker)
+        self.nodes[name] = NodeEntry(host=host, http_port=ports[0], raft_port=ports[1])
         return name
 
     @property
     def urls(self) -> tuple[str, ...]:
         """The members' API URLs."""
-        return tuple(f"https://{node.address(node.http_port)}" for node in self.members.values())
-
-    @property
-    def members(self) -> dict[str, NodeEntry]:
-        return {name: node for name, node in self.nodes.items() if not node.worker}
+        return tuple(f"https://{node.address(node.http_port)}" for node in self.nodes.values())
 
 
 def parse_host(text: str) -> str:
@@ -120,9 +117,9 @@ def create_cluster(directory: Path, inventory: Inventory, lifetime: timedelta) -
     with _new_directory(directory) as staging:
         _write_all(staging, {**shared, CA_KEY: authority.key_pem, TOKEN: f"{token}\n".encode()})
         _save(staging, inventory)
-        for name, node in inventory.nodes.items():
+        for name in inventory.nodes:
             (staging / name).mkdir(mode=0o700)
-            config = _config(inventory, name, {} if node.worker else founding)
+            config = _config(inventory, name, founding)
             _write_all(staging / name, {**shared, **_certificate(authority, inventory, name, lifetime), **config})
 
 
@@ -162,21 +159,22 @@ def update_secret_copies(file: Path, keyring: Keyring) -> None:
 def read_inventory(directory: Path) -> Inventory:
     """Read cluster.json. Raises CommandFailed."""
     try:
-        return msgspec.json.decode(_read(directory / INVENTORY), type=Inventory)
+        inventory = msgspec.json.decode(_read(directory / INVENTORY), type=Inventory)
     except msgspec.DecodeError as error:
         raise CommandFailed(f"{directory / INVENTORY} is invalid: {error}") from None
+    inventory.nodes = {name: node for name, node in inventory.nodes.items() if not node.worker}
+    return inventory
 
 
 def _config(inventory: Inventory, name: str, more: Mapping[str, object]) -> dict[str, bytes]:
     node = inventory.nodes[name]
     settings: dict[str, object] = {"node_id": name, "data_dir": inventory.data_dir}
-    for setting, port in {"http": node.http_port, **({} if node.worker else {"raft": node.raft_port})}.items():
+    for setting, port in {"http": node.http_port, "raft": node.raft_port}.items():
         settings |= {setting: node.listen_address(port), f"advertise_{setting}": node.address(port)}
-    settings |= {"worker": True} if node.worker else {}
     settings |= {"auth": "tokens", "cluster_secret_file": SECRET}
     for prefix in ("tls", "raft_tls"):
         settings |= {f"{prefix}_cert": "node.pem", f"{prefix}_key": "node.key", f"{prefix}_ca": CA}
-    settings["peers"] = {peer: entry.address(entry.raft_port) for peer, entry in inventory.members.items()}
+    settings["peers"] = {peer: entry.address(entry.raft_port) for peer, entry in inventory.nodes.items()}
     lines = [
         "# Start this node with: horae serve --config horae.toml",
         "# Add --print-config to list all settings. Relative paths start at the directory of this file.",
@@ -195,7 +193,7 @@ def _toml(value: object) -> str:
 def _common_settings(directory: Path, inventory: Inventory) -> dict[str, object]:
     """Return the settings that the administrator added, with the same value, to every member's file in `directory`."""
     added: list[dict[str, object]] = []
-    for name in inventory.members:
+    for name in inventory.nodes:
         path = directory / name / CONFIG
         if path.exists():
             try:

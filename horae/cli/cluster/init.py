@@ -28,7 +28,6 @@ days_option = click.option(
 
 @click.command()
 @click.argument("members", nargs=-1, required=True, metavar=f"{NODE_METAVAR}...")
-@click.option("--worker", "workers", multiple=True, metavar="NODE=HOST[:HTTP_PORT]", help="A worker. Can be repeated.")
 @directory_option
 @click.option(
     "--data-dir",
@@ -48,7 +47,6 @@ days_option = click.option(
 @click.option("--name", default="horae", show_default=True, help="Name of the CLI context to create.")
 def init(
     members: tuple[str, ...],
-    workers: tuple[str, ...],
     directory: Path,
     data_dir: str,
     extra_hosts: tuple[str, ...],
@@ -72,11 +70,10 @@ def init(
     from raftlog.base.members import MEMBERS_MAX
 
     if len(members) > MEMBERS_MAX:
-        raise click.UsageError(f"A cluster has at most {MEMBERS_MAX} members. Use --worker for more capacity.")
+        raise click.UsageError(f"A cluster has at most {MEMBERS_MAX} members. For more capacity, use `horae worker`.")
     inventory = Inventory(data_dir=data_dir, extra_hosts=[parse_host(host) for host in extra_hosts], nodes={})
-    for specs, worker in ((members, False), (workers, True)):
-        for spec in specs:
-            inventory.add(spec, worker=worker)
+    for spec in members:
+        inventory.add(spec)
     contexts = read_contexts(contexts_path())
     if NAME.fullmatch(name) is None:
         raise click.UsageError(f"--name {name!r}: use 1 to 63 letters, digits, '_', '.' or '-'.")
@@ -101,20 +98,18 @@ def init(
 
 @click.command("init-node")
 @click.argument("node", metavar=NODE_METAVAR)
-@click.option("--worker", is_flag=True, help="Configure a worker, which runs jobs but does not vote.")
 @click.option("--replaces", metavar="NODE", help="A node to leave out of the new node's peers and of later renewals.")
 @directory_option
 @days_option
-def init_node(node: str, worker: bool, replaces: str | None, directory: Path, days: int) -> None:
+def init_node(node: str, replaces: str | None, directory: Path, days: int) -> None:
     """Write the directory for one more node of an existing cluster.
 
     Uses the CA and the cluster secret that `horae cluster init` wrote, and the settings that you added to every
     member's horae.toml in that directory. The node joins as a learner; make it a member with `horae cluster add`.
 
     \b
-    Examples:
+    Example:
       horae cluster init-node n4=10.0.0.4 --replaces n3
-      horae cluster init-node w1=worker1.example.com --worker
     """
     from horae.cli.cluster.directory import create_node, read_inventory
 
@@ -122,9 +117,9 @@ def init_node(node: str, worker: bool, replaces: str | None, directory: Path, da
     former_urls = inventory.urls
     if replaces is not None and inventory.nodes.pop(replaces, None) is None:
         raise click.UsageError(f"--replaces: there is no node {replaces!r}; the nodes are {', '.join(inventory.nodes)}")
-    if not inventory.members:
+    if not inventory.nodes:
         raise click.UsageError(f"--replaces: {replaces} is the only member, so the new node would have no peers")
-    name = inventory.add(node, worker=worker)
+    name = inventory.add(node)
     create_node(directory, inventory, name, timedelta(days=days))
     _update_contexts(former_urls, inventory.urls)
     entry = inventory.nodes[name]
@@ -132,8 +127,7 @@ def init_node(node: str, worker: bool, replaces: str | None, directory: Path, da
         click.echo(f"If {replaces} is a member that is gone, remove it first:\n  horae cluster remove {replaces}")
     click.echo(f"Copy {directory / name} to {entry.host}, and start the node:")
     click.echo(f"  horae serve --config {directory / name / 'horae.toml'}")
-    if not worker:
-        click.echo(f"Then make it a member:\n  horae cluster add {name} --raft {entry.address(entry.raft_port)}")
+    click.echo(f"Then make it a member:\n  horae cluster add {name} --raft {entry.address(entry.raft_port)}")
 
 
 def _update_contexts(former_urls: tuple[str, ...], urls: tuple[str, ...]) -> None:

@@ -39,7 +39,7 @@ def add(node: str, server: str, output: str | None, raft: str) -> None:
     """Add a voting member to the cluster.
 
     First start NODE with an empty data directory and with --peers listing the current members and itself. Wait until it
-    is ready. To add capacity without adding a voter, use `horae serve --worker` instead.
+    is ready. To add capacity without adding a voter, use `horae worker` instead.
 
     \b
     Example:

@@ -69,7 +69,7 @@ def _recovery(result: Json, *, paused: bool) -> str:
             "equals, the one with the highest last index."
         )
         return "\n".join(lines)
-    start = "with its usual settings" if node in result["members"] else f"without --worker, with {node} in --peers"
+    start = "with its usual settings" if node in result["members"] else f"with {node} in --peers"
     steps = [
         "Make sure that no other node of the old cluster is running.",
         f"Start {node} {start}.",

@@ -49,6 +49,16 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     return peers
 
 
+def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bool) -> None:
+    """Reject the setting of release 0.1, whose configuration files may still contain `worker = false`."""
+    if is_set:
+        raise click.UsageError(
+            "worker: `horae serve --worker` was removed in 0.2.0. Run `horae worker --join URL --token-file FILE` "
+            "instead, with a new node ID, and delete this machine's data directory and cluster secret "
+"(docs/workers.md)."
+        )
+
+
 @click.command()
 @config_options
 @setting(
@@ -57,7 +67,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for this node's Raft log, state and run logs.",
 )
-@setting("--node-id", required=True, help="Unique ID of this node. Must appear in --peers unless --worker is set.")
+@setting("--node-id", required=True, help="Unique ID of this node. Must appear in --peers.")
 @setting("--http", default="127.0.0.1:8101", help="API listen address. Use 0.0.0.0 or [::] for all interfaces.")
 @setting("--raft", default="127.0.0.1:7101", help="Raft listen address. Use 0.0.0.0 or [::] for all interfaces.")
 @setting(
@@ -102,11 +112,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="Start a new cluster if all members in --peers are running with empty data directories. Otherwise it has no "
     "effect, so it can stay set.",
 )
-@setting(
-    "--worker",
-    is_flag=True,
-    help="Run as a non-voting worker that only executes jobs. --peers lists the members; --raft is ignored.",
-)
+@setting("--worker", is_flag=True, hidden=True, expose_value=False, callback=reject_worker)
 @setting(
     "--insecure", is_flag=True, help="Allow listening on non-loopback addresses without TLS or without API tokens."
 )
@@ -230,10 +236,6 @@ def serve(print_config: bool, **options: Any) -> None:
     Example (settings from a file):
       horae serve --config /etc/horae/horae.toml
       horae serve --config /etc/horae/horae.toml --slots 64 --print-config
-    \b
-    Example (a worker, which adds capacity without affecting the quorum):
-      horae serve --worker --data-dir /var/lib/horae --node-id w1 --http 10.0.0.4:8101 \\
-          --peers n1=10.0.0.1:7101,n2=10.0.0.2:7101,n3=10.0.0.3:7101 --cluster-secret-file secret --insecure
     """
     if print_config:
         _check(options)

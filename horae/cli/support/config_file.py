@@ -43,7 +43,7 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
         raise click.UsageError(f"--config {path}: invalid TOML: {error}") from None
     except (ValueError, RecursionError):  # Python's own limits, which tomllib does not translate
         raise click.UsageError(f"--config {path}: invalid TOML: a value is too long or too deeply nested") from None
-    options = {option.name: option for option in settings_of(context.command)}
+    options = {option.name: option for option in settings_of(context.command, hidden=True)}
     found = {}
     for name, value in values.items():
         key = name.replace("-", "_")
@@ -85,9 +85,10 @@ def config_options(command: Command) -> Command:
     )(click.option("--print-config", is_flag=True, help=text)(command))
 
 
-def settings_of(command: click.Command) -> list[click.Option]:
-    """Return the command's options that are node settings."""
-    return [item for item in command.params if isinstance(item, click.Option) and item.name not in NOT_SETTINGS]
+def settings_of(command: click.Command, *, hidden: bool = False) -> list[click.Option]:
+    """Return the command's options that are node settings. Removed settings are `hidden`."""
+    options = (item for item in command.params if isinstance(item, click.Option) and item.name not in NOT_SETTINGS)
+    return [option for option in options if hidden or not option.hidden]
 
 
 def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:

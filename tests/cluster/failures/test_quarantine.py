@@ -36,7 +36,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
     bug = tmp_path / "sitecustomize.py"
     bug.write_text(SITECUSTOMIZE)
     async with (
-        LocalCluster(tmp_path, workers=1, environment={"PYTHONPATH": f"{tmp_path}:{ROOT}"}) as cluster,
+        LocalCluster(tmp_path, learners=1, environment={"PYTHONPATH": f"{tmp_path}:{ROOT}"}) as cluster,
         Api(cluster.urls) as api,
     ):
         for name in ("broken", "healthy"):
@@ -56,7 +56,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
         assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
         bug.unlink()
-        shutil.rmtree(cluster.places["w1"].data_dir)  # an empty node must not replay the failed entry on the fixed code
+        shutil.rmtree(cluster.places["n4"].data_dir)  # an empty node must not replay the failed entry on the fixed code
         cluster.start(*cluster.places)
         await cluster.wait_ready(*cluster.places)
         async with Client(cluster.urls["n1"]) as client:

@@ -20,7 +20,7 @@ DAILY = {"schedule": "@every 1d", "target": {"type": "noop"}}
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
-    async with LocalCluster(tmp_path, learners=1, workers=1) as started:
+    async with LocalCluster(tmp_path, learners=2) as started:
         yield started
 
 
@@ -40,7 +40,7 @@ async def test_replacing_the_leader_with_a_new_node_loses_no_tick(cluster: Local
     await cluster.kill(*members)
     cluster.start(*members[1:])
     await api.call("POST", "/v1/cluster:transfer", node="n4", json={"to": "n4"})
-    await api.call("POST", "/v1/jobs", node="w1", json={"name": "by-the-worker", "idempotency_key": "k", **DAILY})
+    await api.call("POST", "/v1/jobs", node="n5", json={"name": "by-a-learner", "idempotency_key": "k", **DAILY})
     assert former not in await roles(api)
     with pytest.raises(Refused, match=f"409.*quorum.*{members[0]}"):
         await api.call("DELETE", f"{PATH}?node={members[1]}")
@@ -54,7 +54,7 @@ async def test_replacing_the_leader_with_a_new_node_loses_no_tick(cluster: Local
 
 
 async def check_invalid_changes_are_rejected(cluster: LocalCluster, api: Api) -> None:
-    for node, hint in (("n9", "horae serve"), ("w1", "--worker"), ("n4", cluster.places["n4"].raft)):
+    for node, hint in (("n9", "horae serve"), ("n4", cluster.places["n4"].raft)):
         with pytest.raises(Refused, match=f"409.*{hint}"):
             await api.call("POST", PATH, json={"node": node, "raft": "127.0.0.1:1"})
     assert (await api.once("POST", PATH, json={"node": "n4"}))[0] == 422
@@ -64,8 +64,8 @@ async def check_invalid_changes_are_rejected(cluster: LocalCluster, api: Api) ->
 
 
 async def change_members(cluster: LocalCluster, *arguments: str) -> list[str]:
-    """Run `horae cluster` through the worker, which is never the leader, and return the members."""
-    code, output = await horae("cluster", *arguments, "--server", cluster.urls["w1"])
+    """Run `horae cluster` through a learner, which is never the leader, and return the members."""
+    code, output = await horae("cluster", *arguments, "--server", cluster.urls["n5"])
     assert code == 0, output
     return list(json.loads(output)["members"])
 

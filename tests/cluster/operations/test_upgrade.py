@@ -42,7 +42,7 @@ REQUIRES_NEXT = f"requires cluster version {NEXT_VERSION}"
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
-    async with LocalCluster(tmp_path, workers=1) as started:
+    async with LocalCluster(tmp_path, learners=1) as started:
         yield started
 
 
@@ -63,8 +63,8 @@ async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) 
     assert (await api.call("POST", "/v1/jobs", json=retry, node="n1"))["job_id"] == first["job_id"]
     await wait_digests_match(api)
 
-    # The worker's session expires, so the version rises without it while its Raft process still receives the log.
-    os.kill(cluster.pid("w1"), signal.SIGSTOP)
+    # The learner's session expires, so the version rises without it while its Raft process still receives the log.
+    os.kill(cluster.pid("n4"), signal.SIGSTOP)
     await restart_on(cluster, "n2", build)
     assert (await api.call("GET", "/v1/cluster", node="n2"))["cluster_version"] == VERSION_MAX
     await restart_on(cluster, "n3", build)
@@ -73,7 +73,7 @@ async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) 
     owned_id = await check_features_are_on(api)
 
     await check_old_node_halts_and_resumes(cluster, build)
-    assert (await api.call("GET", f"/v1/jobs/{owned_id}", node="w1"))["owner"] == "ann"
+    assert (await api.call("GET", f"/v1/jobs/{owned_id}", node="n4"))["owner"] == "ann"
     due = [datetime.fromisoformat(run["due_at"]) for run in await runs_of(api, beat["job_id"])]
     assert {(later - earlier).total_seconds() for earlier, later in pairwise(due)} == {1}
     assert not await runs_of(api, beat["job_id"], "&state=skipped")
@@ -123,29 +123,29 @@ async def reason_of_new_pause(api: Api, name: str) -> str | None:
 
 
 async def check_old_node_halts_and_resumes(cluster: LocalCluster, build: Mapping[str, str]) -> None:
-    await wait_logged(cluster, "w1", REQUIRES_NEXT)
-    os.kill(cluster.pid("w1"), signal.SIGCONT)
-    assert await cluster.wait_exit("w1") == EXIT_UNSUPPORTED_VERSION
-    assert "is halting: Raft log entry" in cluster.log_tail("w1", 200)
-    assert "Traceback" not in cluster.log_tail("w1", 200)
-    await restart_on(cluster, "w1", build)
+    await wait_logged(cluster, "n4", REQUIRES_NEXT)
+    os.kill(cluster.pid("n4"), signal.SIGCONT)
+    assert await cluster.wait_exit("n4") == EXIT_UNSUPPORTED_VERSION
+    assert "is halting: Raft log entry" in cluster.log_tail("n4", 200)
+    assert "Traceback" not in cluster.log_tail("n4", 200)
+    await restart_on(cluster, "n4", build)
 
 
 async def check_rollback_is_refused(cluster: LocalCluster, folder: Path) -> None:
     """The old build cannot use the data directory or a backup, and cannot join with an empty directory."""
-    await restart_on(cluster, "w1", THIS_BUILD, wait=False)
-    assert await cluster.wait_exit("w1") == EXIT_UNSUPPORTED_VERSION
-    assert f"the data directory {REQUIRES_NEXT}" in cluster.log_tail("w1")
+    await restart_on(cluster, "n4", THIS_BUILD, wait=False)
+    assert await cluster.wait_exit("n4") == EXIT_UNSUPPORTED_VERSION
+    assert f"the data directory {REQUIRES_NEXT}" in cluster.log_tail("n4")
 
-    shutil.rmtree(cluster.places["w1"].data_dir)
-    cluster.start("w1")
+    shutil.rmtree(cluster.places["n4"].data_dir)
+    cluster.start("n4")
     backup = str(folder / "after.backup")
     assert (await horae("cluster", "backup", backup, "--server", cluster.urls["n1"]))[0] == 0
     code, output = await horae("cluster", "restore", backup, "--data-dir", str(folder / "restored"))
     assert code == 1 and REQUIRES_NEXT in output and "Traceback" not in output
     assert not list((folder / "restored").rglob("*.mdb"))
-    await wait_logged(cluster, "w1", "upgrade this node")
-    await wait_logged(cluster, "n1", "upgrade node w1")
+    await wait_logged(cluster, "n4", "upgrade this node")
+    await wait_logged(cluster, "n1", "upgrade node n4")
 
 
 async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:

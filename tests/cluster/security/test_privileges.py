@@ -1,4 +1,4 @@
-"""Privilege escalation on real nodes: a member that requires tokens, and a loopback worker with `--auth none`."""
+"""Privilege escalation on real nodes: a member that requires tokens, and a loopback learner with `--auth none`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NEW_ADMIN = {"name": "stolen", "role": "admin"}
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
-    nodes = LocalCluster(tmp_path, size=1, workers=1, flags=("--allow-commands",))
+    nodes = LocalCluster(tmp_path, size=1, learners=1, flags=("--allow-commands",))
     try:
         nodes.start("n1", flags=("--auth", "tokens", "--deny-egress", "127.0.0.0/8", "--tag", "node=n1"))
         await nodes.wait_ready("n1")
@@ -31,13 +31,13 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 
 async def test_a_team_editor_cannot_become_admin(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
-    await check_worker_never_serves_anonymously(cluster, api)
+    await check_learner_never_serves_anonymously(cluster, api)
     bootstrap = cluster_token(read_keyring(tmp_path / "secret").cluster_secret.primary, int(time.time()) + 300)
     async with Api(cluster.urls, token=bootstrap) as admin:
         created = await admin.call("POST", "/v1/tokens", json={"name": "red", "role": "editor", "team": "red"})
         async with Api(cluster.urls, token=created["token"]) as editor:
-            url = f"{cluster.urls['w1']}/v1/tokens"
-            run = await run_once(editor, "steal", target=http_target(url), args=NEW_ADMIN, run_on={"node": "w1"})
+            url = f"{cluster.urls['n2']}/v1/tokens"
+            run = await run_once(editor, "steal", target=http_target(url), args=NEW_ADMIN, run_on={"node": "n2"})
             assert run["attempts"][0]["status"] == 401
             assert (await editor.call("POST", "/v1/runs:redrive", json={"job_id": run["job_id"]}))["redriven"] == 1
             await check_commands_are_rejected(cluster, editor, created["token"], run["job_id"])
@@ -54,18 +54,18 @@ async def run_once(api: Api, name: str, **fields: object) -> Json:
     return (await final_runs_of(api, job["job_id"]))[0]
 
 
-async def check_worker_never_serves_anonymously(cluster: LocalCluster, anonymous: Api) -> None:
+async def check_learner_never_serves_anonymously(cluster: LocalCluster, anonymous: Api) -> None:
     async def status() -> int | None:
         try:
-            return (await anonymous.once("GET", "/v1/jobs?consistency=local", node="w1"))[0]
+            return (await anonymous.once("GET", "/v1/jobs?consistency=local", node="n2"))[0]
         except aiohttp.ClientError:
             return None
 
-    cluster.pause("n1")  # the worker starts with an empty replica and cannot catch up
-    cluster.start("w1", flags=("--auth", "none", "--tag", "node=w1"))
-    assert await until("the worker responds", status, 30) == 503
+    cluster.pause("n1")  # the learner starts with an empty replica and cannot catch up
+    cluster.start("n2", flags=("--auth", "none", "--tag", "node=n2"))
+    assert await until("the learner responds", status, 30) == 503
     cluster.resume("n1")
-    await cluster.wait_ready("n1", "w1")
+    await cluster.wait_ready("n1", "n2")
     assert await status() == 401
 
 
@@ -81,7 +81,7 @@ async def check_commands_are_rejected(cluster: LocalCluster, editor: Api, token:
         assert (status, [error["path"] for error in problem["errors"]]) == (403, ["target.type"])
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/x-ndjson"}
     async with aiohttp.request(
-        "POST", f"{cluster.urls['w1']}/v1/jobs:batch", data=json.dumps(job), headers=headers
+        "POST", f"{cluster.urls['n2']}/v1/jobs:batch", data=json.dumps(job), headers=headers
     ) as response:
         assert "urn:horae:error:target-not-granted" in await response.text()
     assert (await editor.once("PUT", "/v1/teams/red", json={"target_types": ["command"]}))[0] == 403

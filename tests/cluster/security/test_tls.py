@@ -89,7 +89,7 @@ async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path)
     files = ("--tls-cert", certificate, "--tls-key", key, "--tls-ca", authority.file)
     raft_files = ("--raft-tls-cert", certificate, "--raft-tls-key", key, "--raft-tls-ca", authority.file)
     flags = (*map(str, (*files, *raft_files)), "--allow-commands")
-    async with LocalCluster(tmp_path / "nodes", workers=1, flags=flags, ca=authority.file) as cluster:
+    async with LocalCluster(tmp_path / "nodes", learners=1, flags=flags, ca=authority.file) as cluster:
         horae = Commands(cluster.urls, authority.file)
         horae("job", "create", "--name", "says", "--schedule", "@every 1d", "--command", "sh -c 'echo $HORAE_RUN_ID'")
         leader = json.loads(horae("cluster", "status"))["leader"]

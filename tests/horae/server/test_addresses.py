@@ -27,7 +27,6 @@ def settings(own: str = "127.0.0.1:7101", **changes: Any) -> ServeSettings:
         (WILDCARDS | {"own": "n1.example:17101"}, "n1.example:8101", "n1.example:17101"),
         (WILDCARDS | {"own": "[fd00::1]:7101"}, "[fd00::1]:8101", "[fd00::1]:7101"),
         ({"own": "nat:1", "advertise_raft": "nat:1", "advertise_http": "nat:2", "insecure": True}, "nat:2", "nat:1"),
-        (WILDCARDS | {"node_id": "w1", "worker": True, "advertise_http": "w1:8101"}, "w1:8101", ""),
     ],
 )
 def test_advertised_addresses(changes: dict[str, Any], http: str, raft: str) -> None:
@@ -39,7 +38,6 @@ def test_advertised_addresses(changes: dict[str, Any], http: str, raft: str) -> 
     ("changes", "setting"),
     [
         (WILDCARDS | {"own": "0.0.0.0:7101"}, "peers n1"),
-        (WILDCARDS | {"node_id": "w1", "worker": True}, "advertise-http"),
         (WILDCARDS | {"node_id": "n2"}, "peers"),
         ({"advertise_http": "0:8101"}, "advertise-http"),
         ({"advertise_http": "http://n1:8101"}, "advertise-http"),

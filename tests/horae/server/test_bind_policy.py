@@ -72,10 +72,8 @@ def test_jobs_may_call_loopback_only_if_the_cluster_is_local() -> None:
     assert SETTINGS.egress_rules().allow_loopback
     for change in ({"http": "0.0.0.0:8101"}, {"raft": "10.0.0.1:7101"}):
         assert not replace(SETTINGS, **change).egress_rules().allow_loopback  # type: ignore[arg-type]
-    worker = replace(SETTINGS, worker=True, node_id="w1", raft="0.0.0.0:1")
-    assert worker.egress_rules().allow_loopback
 
 
-def test_a_loopback_worker_of_a_remote_cluster_does_not_let_jobs_call_its_machine() -> None:
-    worker = replace(SETTINGS, worker=True, node_id="w1", peers={"n1": "10.0.0.1:7101"})
-    assert worker.egress_rules().block_reason("127.0.0.1") is not None
+def test_a_loopback_node_of_a_remote_cluster_does_not_let_jobs_call_its_machine() -> None:
+    node = replace(SETTINGS, peers={**SETTINGS.peers, "n2": "10.0.0.1:7101"})
+    assert node.egress_rules().block_reason("127.0.0.1") is not None

@@ -51,10 +51,6 @@ def test_container_slots_are_capped_at_total_slots() -> None:
         ({"tags": {"-": "x"}}, "tag -=x:"),
         ({"tags": {str(number): "" for number in range(33)}}, "32 tags"),
         ({"node_id": "n3"}, "peers: must include this node"),
-        ({"worker": True}, "n1, which is a worker"),
-        ({"worker": True, "node_id": "w1", "bootstrap": True}, "bootstrap: .*--worker"),
-        ({"worker": True, "node_id": "w1", "http": "10.0.0.4:8101"}, "--insecure"),
-        ({"worker": True, "node_id": "w1", "http": "0.0.0.0:8101"}, "advertise-http"),
         ({"raft": "127.0.0.1:7109"}, "raft: 127.0.0.1:7109"),
         ({"peers": {"n1": "127.0.0.1:7101", "N/2": "127.0.0.1:7102"}}, "peers: .N/2."),
         ({"peers": {"n1": "127.0.0.1:7101", "n2": "127.0.0.1"}}, "HOST:PORT"),
@@ -69,13 +65,6 @@ def test_container_slots_are_capped_at_total_slots() -> None:
 def test_invalid_settings_are_named_in_the_error(change: dict[str, Any], part: str) -> None:
     with pytest.raises(ConfigError, match=part):
         replace(SETTINGS, **change).validate()
-
-
-def test_worker_has_no_raft_listener_and_takes_no_buckets() -> None:
-    worker = replace(SETTINGS, worker=True, node_id="w1", raft="0.0.0.0:1")
-    worker.validate()
-    assert (worker.node_config().raft, worker.node_config().takes_buckets) == ("", False)
-    assert SETTINGS.node_config().takes_buckets
 
 
 def test_insecure_allows_a_public_listener() -> None:

@@ -16,8 +16,8 @@ from horae.cli.main import main
 from horae.cli.support.contexts import contexts_path, read_contexts
 
 DIRECTORY = Path("horae-cluster")
-HOSTS = {"n1": "10.0.0.1", "n2": "node2.example.com", "n3": "fd00::3", "w1": "10.0.0.1"}
-INIT = ("init", "n1=10.0.0.1", "n2=Node2.example.com:443:7000", "n3=[fd00::3]", "--worker", "w1=10.0.0.1")
+HOSTS = {"n1": "10.0.0.1", "n2": "node2.example.com", "n3": "fd00::3", "n5": "10.0.0.1"}
+INIT = ("init", "n1=10.0.0.1", "n2=Node2.example.com:443:7000", "n3=[fd00::3]", "n5=10.0.0.1")
 
 
 @pytest.fixture(autouse=True)
@@ -64,7 +64,7 @@ def handshake(client: str, server: str, host: str) -> None:
 def test_certificates_pass_strict_verification_for_their_hosts() -> None:
     cluster(*INIT, "--san", "horae.example.com")
     for name, host in HOSTS.items():
-        handshake("w1", name, host)
+        handshake("n5", name, host)
         handshake("n1", name, "horae.example.com")
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake("n1", "n2", HOSTS["n1"])
@@ -77,12 +77,17 @@ def test_node_directories_are_valid_private_and_relocatable(tmp_path: Path) -> N
     for private in ("ca.key", "admin.token"):
         assert sum((DIRECTORY / private).read_bytes().strip() in data for data in contents().values()) == 1
     moved = (DIRECTORY / "n2").rename(tmp_path / "moved")
-    n2, n3, w1 = settings(moved), settings(DIRECTORY / "n3"), settings(DIRECTORY / "w1")
+    n2, n3, n5 = settings(moved), settings(DIRECTORY / "n3"), settings(DIRECTORY / "n5")
     assert (n2["data_dir"], n2["raft_tls_key"]) == (str(moved / "data"), str(moved / "node.key"))
     assert (n2["http"], n2["advertise_http"], n2["bootstrap"]) == ("0.0.0.0:443", "node2.example.com:443", True)
     assert n3["raft"] == "[fd00::3]:7101"
-    assert (w1["http"], w1["worker"], w1["bootstrap"]) == ("10.0.0.1:8102", True, False)
-    assert w1["peers"] == {"n1": "10.0.0.1:7101", "n2": "node2.example.com:7000", "n3": "[fd00::3]:7101"}
+    assert n5["http"] == "10.0.0.1:8102"
+    assert n5["peers"] == {
+        "n5": "10.0.0.1:7102",
+        "n1": "10.0.0.1:7101",
+        "n2": "node2.example.com:7000",
+        "n3": "[fd00::3]:7101",
+    }
 
 
 def test_nothing_is_overwritten() -> None:

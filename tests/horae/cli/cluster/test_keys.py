@@ -86,7 +86,7 @@ def test_rotation_updates_the_node_directories_of_cluster_init(fleet: Fleet, tmp
     directory = tmp_path / "cluster"
     inventory = Inventory(data_dir="data", extra_hosts=[], nodes={})
     for number in (1, 2, 3):
-        inventory.add(f"n{number}=10.0.0.{number}", worker=False)
+        inventory.add(f"n{number}=10.0.0.{number}")
     create_cluster(directory, inventory, timedelta(days=1))
     shutil.rmtree(directory / "n3")
     fleet.file = fleet.file.replace(directory / "secret")

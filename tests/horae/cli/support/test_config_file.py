@@ -26,7 +26,6 @@ advertise_raft = "127.0.0.1:7102"
 public_url = "https://example.com/horae"
 trusted_proxies = "10.0.0.0/8"
 bootstrap = true
-worker = false
 insecure = true
 tls_cert = "/cert.pem"
 tls_key = "/key.pem"
@@ -100,7 +99,7 @@ def test_every_setting_can_be_in_a_file(served: list[ServeSettings], file: Path)
     )
     [settings] = served
     same = {name for name, value in asdict(settings).items() if value == getattr(default, name)}
-    assert same == {"worker"}
+    assert not same
     assert (settings.peers, settings.tags) == ({"n1": "127.0.0.1:7101", "n2": "127.0.0.1:7102"}, {"zone": "eu"})
     assert (settings.data_dir, settings.keep_days, settings.bootstrap) == (Path("/d"), 7.5, True)
 
