@@ -14,6 +14,7 @@ from bench.large_table import LargeTable
 from bench.latency import Latency
 from bench.overload import Overload
 from bench.sustained import Sustained
+from bench.workers import Workers
 
 BENCHMARKS: dict[str, Benchmark] = {
     "burst": Burst(speed_targets={RATE_TO_BARE: at_least(1.3), DELAY_P99: at_most(2, 0.5, scaled=True)}),
@@ -31,6 +32,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "history-pages": HistoryPages(),
     "overload": Overload(),
     "overload-slow-target": Overload(rate=3_000, hold_s=0.6),
+    "workers": Workers(),
     "latency": Latency(),
     "fairness": Fairness(),
 }

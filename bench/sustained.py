@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from bench.harness.api import Api
 from bench.harness.benchmark import Environment
@@ -53,14 +54,14 @@ class Sustained:
         return {**sustained_figures(deliveries, ticks_s), ARCHIVED: archived, **cpu_figures}
 
 
-async def start_load(env: Environment, api: Api, *, rate: int, seconds: int) -> tuple[list[str], range]:
-    """Start `rate` callbacks per second, which continue until the cluster stops.
+async def start_load(env: Environment, api: Api, *, rate: int, seconds: int, **more: Any) -> tuple[list[str], range]:
+    """Start `rate` callbacks per second, which continue until the cluster stops. `more` are job fields.
 
     Returns just after the warm-up, with the job IDs and the next `seconds` ticks in Unix seconds.
     """
     first_s = env.clock.wall_ms() // 1000 + START_AFTER_S
     fields = {"schedule": "@every 1s", "starts_at": api_time(first_s * 1000), "target": env.receiver.target}
-    job_ids = await create_jobs(api, names("load", rate), **fields)
+    job_ids = await create_jobs(api, names("load", rate), **fields, **more)
     start_s = max(first_s, env.clock.wall_ms() // 1000 + 1) + WARM_UP_S
     await env.sleep_until(start_s - 0.1)
     env.progress(f"measuring {rate:,} callbacks/s for {seconds} s")

@@ -170,7 +170,7 @@ def _services(
             deps,
             archive=archive,
             skews=runtime.skews,
-            set_draining=runtime.worker.set_draining,
+            set_draining=runtime.set_draining,
             drain_worker=runtime.gateway.drain,
             not_ready=runtime.not_ready,
             metrics_text=metrics.text,

@@ -154,11 +154,22 @@ class Runtime:
         self._notifier = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
+        self._shutdown_steps: list[Callable[[], Awaitable[None]]] = [self.worker.drain]
         self._added_loops: list[tuple[Component, Callable[[], Awaitable[None]]]] = []
 
     def add_loop(self, component: Component, loop: Callable[[], Awaitable[None]]) -> None:
         """Add an auxiliary loop that needs the services. Call this before `run`."""
         self._added_loops.append((component, loop))
+
+    def add_shutdown_step(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Add a step that runs while the node drains, and so can still use the cluster."""
+        self._shutdown_steps.append(step)
+
+    def set_draining(self, on: bool, deadline_s: float | None) -> None:
+        """Drain this node and its local workers, or return them to service."""
+        self.worker.set_draining(on, deadline_s)
+        for node in self._config.local_workers:
+            self.gateway.drain(node, on, deadline_s)
 
     def stop(self) -> None:
         """Ask `run` to drain and return. Idempotent."""
@@ -208,7 +219,7 @@ class Runtime:
             ]
             await self._stopping.wait()
             logger.info("shutting down: draining the node")
-            await self.worker.drain()
+            await asyncio.gather(*(step() for step in self._shutdown_steps))
             await self._transfer_leadership()
             self.gateway.stop()
             await self._logs.shutdown(UPLOAD_GRACE_S)

@@ -17,6 +17,7 @@ class CpuMeter:
 
     def __init__(self, cluster: LocalCluster, leader: str) -> None:
         self._owners = {cluster.pid(name): "leader" if name == leader else "followers" for name in cluster.running}
+        self._owners |= {cluster.pid(name): "workers" for name in cluster.running if name not in cluster.places}
         self._latest = dict(_read_processes(self._owners))
         self._first = dict(self._latest)
 

@@ -120,28 +120,29 @@ class LocalCluster:
         self._write_secret()
         for name in names:
             self.places[name].data_dir.mkdir(parents=True, exist_ok=True)
-            self._spawn(name, [*self._arguments(self.places[name]), *flags])
+            self.start_process(name, ["-c", ENTRY, *self._arguments(self.places[name]), *flags])
 
     def start_worker(self, name: str, token_file: Path, *, join: Sequence[str] = (), flags: Sequence[str] = ()) -> None:
         """Start or restart a stateless worker, which joins the members `join` (by default, all) and may call loopback.
 
         It is then controlled by name like a node, but is not in `places`.
         """
-        if name not in self._workers:
-            block = PortBlock(2)
-            self._workers[name] = _places(self.secret_file.parent, [name], block.ports, "http")[name], block
         urls = ",".join(self.places[member].url for member in join or self._members)
-        arguments = ["worker", "--join", urls, "--token-file", str(token_file), "--node-id", name]
-        self._spawn(name, [*arguments, "--http", self.place(name).http, "--allow-egress", "127.0.0.0/8", *flags])
+        arguments = ["-c", ENTRY, "worker", "--join", urls, "--token-file", str(token_file), "--node-id", name]
+        self.start_process(name, [*arguments, "--http", self.place(name).http, "--allow-egress", "127.0.0.0/8", *flags])
 
     def place(self, name: str) -> NodePlace:
         """Return the addresses and paths of a node or a worker."""
+        if name not in self.places and name not in self._workers:
+            block = PortBlock(2)
+            self._workers[name] = _places(self.secret_file.parent, [name], block.ports, "http")[name], block
         return self.places.get(name) or self._workers[name][0]
 
-    def _spawn(self, name: str, arguments: Sequence[str]) -> None:
+    def start_process(self, name: str, arguments: Sequence[str]) -> None:
+        """Start Python with these arguments, as a process that is controlled by name and killed with the cluster."""
         with self.place(name).log.open("ab") as log:
             self._processes[name] = subprocess.Popen(
-                [sys.executable, "-c", ENTRY, *arguments],
+                [sys.executable, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

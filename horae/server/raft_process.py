@@ -14,7 +14,7 @@ from typing import Any, cast
 
 import msgspec
 
-from horae.server.execution import GC_THRESHOLDS
+from horae.server.execution import GC_THRESHOLDS, IGNORE_SIGINT
 from horae.server.settings import ServeSettings
 from node.base.clock import SystemClock
 from node.base.isolation import contain
@@ -28,13 +28,6 @@ from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 from statemachine.store.errors import CorruptState
-
-IGNORE_SIGINT = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
-"""Command prefix that ignores SIGINT.
-
-Ctrl-C goes to the whole process group, but only the node process should stop this one. An ignored signal stays ignored
-across exec, which also covers interpreter start-up and keeps the PID.
-"""
 
 
 class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):

@@ -37,6 +37,7 @@ from horae.server.execution import (
     open_executors,
     open_tracer,
 )
+from horae.server.local_workers import LocalWorkers
 from horae.server.raft_process import command_line
 from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
 from horae.server.sd_notify import Notifier
@@ -153,6 +154,9 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         if tracer is not None:
             stack.push_async_callback(asyncio.to_thread, tracer.close)
         node = _compose(settings, keys, log, reader, executors, sender, tracer, tls)
+        local_workers = LocalWorkers(settings, node.service.tokens)
+        node.runtime.add_loop("gateway", local_workers.run)
+        node.runtime.add_shutdown_step(local_workers.stop)
         app = build_app(
             node.service,
             node=settings.node_id,

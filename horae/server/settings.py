@@ -45,6 +45,7 @@ from statemachine.model.records import Token
 RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
 RAFT_LOG_MIB_MAX = 4_096
 """Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
+LOCAL_WORKERS_MAX = 64
 LOG_MIB_DEFAULT = 2_048
 """Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
 LOG_MIB_MAX = 16 * 1024**2
@@ -87,6 +88,7 @@ class ServeSettings(ExecutionSettings):
     """One of AUTH_MODES. If unset, tokens are required unless the API listens on loopback."""
     first_token_digest: str | None = None
     open: str = PROBES_OPEN_DEFAULT
+    local_workers: int = 0
     keep_days: float = RUNS_KEEP_DAYS_DEFAULT
     """Days to keep run history. Should match on all nodes, because only the current leader's value is used."""
     archive_after_s: int = ARCHIVE_AFTER_S_DEFAULT
@@ -114,6 +116,7 @@ class ServeSettings(ExecutionSettings):
             requires_tokens=self.requires_tokens,
             first_token=self._first_token(),
             has_tls=self.has_tls,
+            local_workers=self.local_worker_ids,
             runs_keep_days=self.keep_days,
             archive=ArchiveSettings(after_s=self.archive_after_s, wait_s=self.archive_wait_s),
         )
@@ -122,6 +125,9 @@ class ServeSettings(ExecutionSettings):
     def map_bytes(self) -> int:
         """The size of the LMDB map, which must be the same in the node process and the Raft process."""
         return _default_map_bytes(self.data_dir) if self.db_max_mib is None else self.db_max_mib * MIB
+
+    def local_worker_ids(self) -> tuple[str, ...]:
+        return tuple(f"{self.node_id}-w{number}" for number in range(1, self.local_workers + 1))
 
     @property
     def advertised_raft(self) -> str:
@@ -169,6 +175,8 @@ class ServeSettings(ExecutionSettings):
         check_s3_store(self.archive_store, self.archive_store_endpoint, "archive-store")
         in_s3 = self.backup_store is not None and "://" in self.backup_store
         check_s3_store(self.backup_store if in_s3 else None, self.backup_store_endpoint, "backup-store")
+        if not all(map(NODE_ID.match, self.local_worker_ids)):
+            raise ConfigError("local-workers: the node ID is too long to append -wNUMBER; use a shorter one")
         self._check_tls()
         self._check_listeners()
         self._check_membership()

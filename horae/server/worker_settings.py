@@ -6,7 +6,7 @@ import re
 import secrets
 import socket
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -28,6 +28,8 @@ class WorkerSettings(ExecutionSettings):
     tls_ca: Path | None = None
     insecure: bool = False
     http: str | None = None
+    allow_loopback: bool = False
+    """Not an option: a local worker may call loopback if its member may."""
 
     @property
     def urls(self) -> Sequence[str]:
@@ -47,9 +49,10 @@ class WorkerSettings(ExecutionSettings):
     def egress_rules(self) -> EgressRules:
         """Return the rules, which deny loopback unless it is allowed explicitly: jobs can come from any machine."""
         try:
-            return egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, ["0.0.0.0"])
+            rules = egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, ())
         except ListenerError as error:
             raise ConfigError(str(error)) from None
+        return replace(rules, allow_loopback=self.allow_loopback)
 
     def read_token(self) -> str:
         """Return the token in `token_file`. Raises ConfigError."""

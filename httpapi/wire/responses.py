@@ -414,9 +414,7 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     ]
     reachable: Annotated[
         bool | None,
-        doc(
-            "True if the responding node has a Raft connection to the node. Null between two non-members."
-        ),
+        doc("True if the responding node has a Raft connection to the node. Null between two non-members."),
     ]
     connection_error: Annotated[str | None, doc("Why the responding node cannot connect to this member.")]
     buckets: Annotated[int, doc("Number of buckets (groups of jobs) that the node schedules.")]
@@ -452,6 +450,7 @@ class WorkerResponse(ResponseBody, frozen=True, kw_only=True):
     state: Annotated[WorkerState, doc("Only an `available` worker gets new runs. A `stopped` one has no session.")]
     http: Annotated[str, doc("API address of the member through which the worker last renewed its session.")]
     token_id: Annotated[str, doc("ID of the worker token that it uses.")]
+    incarnation: Annotated[int, doc("Number of its session. It rises with each restart and each lost lease.")]
     running: Annotated[int, doc("Attempts in progress.")]
     claims: Annotated[int, field_doc(NodeResponse, "claims")]
     slots: Annotated[int, field_doc(NodeResponse, "slots")]

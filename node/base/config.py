@@ -193,6 +193,8 @@ class NodeConfig:
     """Node tags, matched against the `run_on` of jobs."""
     takes_buckets: bool = True
     """False on a worker, which runs attempts but fires no ticks."""
+    local_workers: tuple[str, ...] = ()
+    """IDs of the workers that this node runs beside itself. They are drained with it."""
     step_every_s: float = 0.1
     """Maximum sleep of the worker and tick loops. Events and timers wake them earlier."""
     coordinator_every_s: float = 0.25

@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Meta
 
 from statemachine.model.records import Backfill, Job, Run
-from statemachine.protocol.commands import Count, Down, NodeId, RunId, TimeMs
+from statemachine.protocol.commands import Count, Down, NodeId, RunId, Slots, TimeMs
 
 PROTOCOL_VERSION = 1
 CONNECT_PATH = "/v1/workers:connect"
@@ -85,7 +85,7 @@ class Renew(Message, frozen=True, kw_only=True, tag="renew"):
     renewal: Count
     wall_ms: TimeMs
     draining: bool
-    running: Count
+    running: Slots
     down: Down
 
 

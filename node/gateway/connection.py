@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -27,17 +26,20 @@ from node.base.worker_protocol import (
 )
 from node.gateway.claim_feed import ClaimFeed
 from node.gateway.log_receiver import LogReceiver
-from node.gateway.requests import Requests
+from node.gateway.requests import Requests, Respond
 from node.session.lease import RENEWALS_IN_FLIGHT_MAX
 from node.worker.reporter import Report
+from raftlog.base.interface import Lane
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_command, decode_event
 from statemachine.protocol.commands import ExpireSession, OpenSession, Start, WorkerRenewal
 from statemachine.protocol.events import RunClaimed, StopRequested, WithdrawRequested
 
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
-IN_FLIGHT_MAX = {"renewal": 2 * RENEWALS_IN_FLIGHT_MAX, "session": 2}
-"""Requests of one connection that may use the urgent lane at a time."""
+URGENT_PER_S = 4.0
+URGENT_BURST = 2 * RENEWALS_IN_FLIGHT_MAX
+"""Rate limit on a connection's requests to open, renew and end its session, which use the Raft log's urgent lane."""
 
 
 class Connection:
@@ -67,8 +69,10 @@ class Connection:
         self._source = source
         self._clock = clock
         self._reconcile_every_s = reconcile_every_s
+        self._reports: list[tuple[bytes, Respond]] = []
+        """The reports of the current frame."""
         self._unsent: list[GatewayMessage] = []
-        self._in_flight: Counter[str] = Counter()
+        self._urgent_until_s = float("-inf")
         self._is_stale = True
         self._is_closed = False
         self._wakeup = Wakeup()
@@ -133,6 +137,9 @@ class Connection:
                 if self._is_closed:
                     return
                 await self._handle(message)
+            if self._reports:
+                reports, self._reports = self._reports, []
+                self._requests.propose(self.node, self.token_id, Lane.WORK, reports)
             if len(self._unsent) > UNSENT_MAX:
                 raise ProtocolError("responses are not being read")
             await asyncio.sleep(0)  # `receive` does not yield while frames are buffered.
@@ -145,7 +152,7 @@ class Connection:
                 await self._logs.write(message)
             case Propose():
                 self._propose(message)
-            case Renew() if self._admit("renewal", message.request_id):
+            case Renew() if self._admit_urgent(message.request_id):
                 renewal = WorkerRenewal(
                     node=self.node,
                     token_id=self.token_id,
@@ -154,9 +161,9 @@ class Connection:
                     wall_ms=message.wall_ms,
                     draining=message.draining,
                     running=message.running,
-                    down=message.down,
+                    down=tuple(kind for kind in TARGET_TYPES if kind in message.down),  # The batch must stay small.
                 )
-                self._requests.renew(renewal, partial(self._release, "renewal", message.request_id))
+                self._requests.renew(renewal, partial(self._respond, message.request_id))
 
     def _propose(self, request: Propose) -> None:
         try:
@@ -167,23 +174,24 @@ class Connection:
             if isinstance(command, Start) and command.intent:  # Send the current grant and secrets with the response.
                 self.feed.mark_held(command.run_id)
                 self.refresh()
-            self._requests.report(self.node, self.token_id, request.command, partial(self._respond, request.request_id))
+            self._reports.append((request.command, partial(self._respond, request.request_id)))
         elif not isinstance(command, OpenSession | ExpireSession):
             raise ProtocolError(f"a worker may not propose {type(command).__name__}")
-        elif self._admit("session", request.request_id):
-            respond = partial(self._release, "session", request.request_id)
-            self._requests.change_session(self.node, self.token_id, request.command, respond)
+        elif self._admit_urgent(request.request_id):
+            respond = partial(self._on_session_changed, request.request_id)
+            self._requests.propose(self.node, self.token_id, Lane.URGENT, [(request.command, respond)])
 
-    def _admit(self, kind: str, request_id: int) -> bool:
-        if self._in_flight[kind] >= IN_FLIGHT_MAX[kind]:
+    def _admit_urgent(self, request_id: int) -> bool:
+        """Count a request against the rate limit, or fail it."""
+        now_s = self._clock.monotonic()
+        if self._urgent_until_s > now_s + URGENT_BURST / URGENT_PER_S:
             self._respond(request_id, None)
             return False
-        self._in_flight[kind] += 1
+        self._urgent_until_s = max(self._urgent_until_s, now_s) + 1 / URGENT_PER_S
         return True
 
-    def _release(self, kind: str, request_id: int, reply: bytes | None) -> None:
-        self._in_flight[kind] -= 1
-        self._is_stale |= kind == "session"
+    def _on_session_changed(self, request_id: int, reply: bytes | None) -> None:
+        self.refresh()
         self._respond(request_id, reply)
 
     def _respond(self, request_id: int, reply: bytes | None) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from node.base.clock import Clock
@@ -24,10 +26,10 @@ from statemachine.protocol.commands import (
 
 RENEW_BATCH_S = 0.1
 """Time for which renewals are collected into one command."""
-REPORTS_IN_FLIGHT_MAX = 4_096
-"""Reports of all workers, shared between tokens. A further report fails, and its worker sends it again."""
-SESSION_COMMANDS_MAX = 16
-"""Commands that open or end a session, in flight in the urgent lane. Few enough not to delay renewals."""
+IN_FLIGHT_MAX = {Lane.URGENT: 128, Lane.WORK: 8_192}
+"""Commands of all workers by lane, shared between tokens. A further one fails, and its worker sends it again. The
+urgent ones open or end a session, and are few enough not to delay renewals.
+"""
 
 Respond = Callable[[bytes | None], None]
 """A callback that receives the encoded reply, or None if the outcome is unknown."""
@@ -41,9 +43,8 @@ class Requests:
         self._log = log
         self._clock = clock
         self._renewals: list[tuple[WorkerRenewal, Respond]] = []
-        self._reports: Counter[str] = Counter()
-        """Reports in flight by token ID."""
-        self._session_commands = asyncio.Semaphore(SESSION_COMMANDS_MAX)
+        self._in_flight: dict[Lane, Counter[str]] = {lane: Counter() for lane in IN_FLIGHT_MAX}
+        """Commands in flight by lane and token ID."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     def renew(self, renewal: WorkerRenewal, respond: Respond) -> None:
@@ -51,15 +52,18 @@ class Requests:
             self._spawn(self._renew_batch())
         self._renewals.append((renewal, respond))
 
-    def change_session(self, node: str, token_id: str, command: bytes, respond: Respond) -> None:
-        self._spawn(self._change_session(node, token_id, command, respond))
-
-    def report(self, node: str, token_id: str, command: bytes, respond: Respond) -> None:
-        if within_share(held=self._reports[token_id], used=self._reports.total(), capacity=REPORTS_IN_FLIGHT_MAX):
-            self._reports[token_id] += 1
-            self._spawn(self._report(node, token_id, command, respond))
-        else:
-            respond(None)
+    def propose(self, node: str, token_id: str, lane: Lane, batch: Sequence[tuple[bytes, Respond]]) -> None:
+        """Propose a worker's encoded commands."""
+        counts, admitted = self._in_flight[lane], []
+        used = counts.total()
+        for command, respond in batch:
+            if within_share(held=counts[token_id], used=used + len(admitted), capacity=IN_FLIGHT_MAX[lane]):
+                counts[token_id] += 1
+                admitted.append((command, respond))
+            else:
+                respond(None)
+        if admitted:
+            self._spawn(self._propose(node, token_id, lane, admitted))
 
     def stop(self) -> None:
         for task in self._tasks:
@@ -74,33 +78,27 @@ class Requests:
     async def _renew(self, batch: Sequence[tuple[WorkerRenewal, Respond]]) -> None:
         renewals = tuple(renewal for renewal, _ in batch)
         command = RenewWorkers(now_ms=self._clock.wall_ms(), http=self._config.http, renewals=renewals)
-        data = await self._propose(encode_command(command), Lane.URGENT, "")
-        reply = None if data is None else decode_reply(data)
+        reply = None
+        with suppress(LogError):
+            data, timeout_s = encode_command(command), self._config.propose_timeout_s
+            reply = decode_reply(await self._log.propose(data, lane=Lane.URGENT, timeout_s=timeout_s))
         codes = reply.codes if isinstance(reply, RenewWorkersReply) else ()
         for index, (_, respond) in enumerate(batch):
             respond(encode_reply(PlainReply(code=codes[index])) if codes else None)
 
-    async def _change_session(self, node: str, token_id: str, command: bytes, respond: Respond) -> None:
-        async with self._session_commands:
-            respond(await self._propose(self._wrap(node, token_id, command), Lane.URGENT, token_id))
-
-    async def _report(self, node: str, token_id: str, command: bytes, respond: Respond) -> None:
+    async def _propose(self, node: str, token_id: str, lane: Lane, batch: Sequence[tuple[bytes, Respond]]) -> None:
+        wrap = partial(
+            WorkerRequest, now_ms=self._clock.wall_ms(), node=node, token_id=token_id, http=self._config.http
+        )
+        commands = [encode_command(wrap(command=command)) for command, _ in batch]
         try:
-            respond(await self._propose(self._wrap(node, token_id, command), Lane.WORK, token_id))
+            results = await self._log.propose_many(
+                commands, lane=lane, flow=token_id, timeout_s=self._config.propose_timeout_s
+            )
         finally:
-            self._reports[token_id] -= 1
-            if not self._reports[token_id]:
-                del self._reports[token_id]
-
-    def _wrap(self, node: str, token_id: str, command: bytes) -> bytes:
-        now_ms, http = self._clock.wall_ms(), self._config.http
-        return encode_command(WorkerRequest(now_ms=now_ms, node=node, token_id=token_id, http=http, command=command))
-
-    async def _propose(self, command: bytes, lane: Lane, flow: str) -> bytes | None:
-        try:
-            return await self._log.propose(command, lane=lane, flow=flow, timeout_s=self._config.propose_timeout_s)
-        except LogError:
-            return None
+            self._in_flight[lane] -= Counter({token_id: len(batch)})
+        for (_, respond), result in zip(batch, results, strict=True):
+            respond(None if isinstance(result, LogError) else result)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)

@@ -17,6 +17,7 @@ from horae.server.settings import (
     BACKUP_KEEP_MAX,
     DB_MAX_MIB_MAX,
     DB_MAX_MIB_MIN,
+    LOCAL_WORKERS_MAX,
     LOG_MIB_DEFAULT,
     LOG_MIB_MAX,
     RAFT_LOG_MIB_DEFAULT,
@@ -55,7 +56,7 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
         raise click.UsageError(
             "worker: `horae serve --worker` was removed in 0.2.0. Run `horae worker --join URL --token-file FILE` "
             "instead, with a new node ID, and delete this machine's data directory and cluster secret "
-"(docs/workers.md)."
+            "(docs/workers.md)."
         )
 
 
@@ -147,6 +148,12 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.",
 )
 @execution_options
+@setting(
+    "--local-workers",
+    type=click.IntRange(0, LOCAL_WORKERS_MAX),
+    default=0,
+    help="Number of worker processes to run beside this node, so that its HTTP jobs use more than one core.",
+)
 @setting(
     "--keep-days",
     type=NumberRange(0, 3650),

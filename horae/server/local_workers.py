@@ -1,0 +1,119 @@
+"""The worker processes that `horae serve --local-workers` runs beside a member, and their entry point."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from horae.server.execution import IGNORE_SIGINT, ExecutionSettings
+from horae.server.worker_settings import WorkerSettings
+from node.interface import HoraeError, TokenRequest, Unauthorized
+from node.interface.services import TokenService
+from raftlog.parent_death import die_with_parent
+
+if TYPE_CHECKING:
+    from horae.server.settings import ServeSettings
+
+TOKEN_FILE = "local-workers.token"
+RESTART_AFTER_S = 1.0
+
+logger = logging.getLogger(__name__)
+
+
+class LocalWorkers:
+    """The supervisor of a member's workers. They are killed if the member dies."""
+
+    def __init__(self, settings: ServeSettings, tokens: TokenService) -> None:
+        self._settings = settings
+        self._tokens = tokens
+        self._token_file = settings.data_dir / TOKEN_FILE
+        self._token_lock = asyncio.Lock()
+        self._processes: dict[str, asyncio.subprocess.Process] = {}
+        self._is_stopping = False
+
+    async def run(self) -> None:
+        """Keep the workers running until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for node in self._settings.local_worker_ids:
+                group.create_task(self._supervise(node))
+
+    async def stop(self) -> None:
+        """Drain the workers and wait for them to exit."""
+        self._is_stopping = True
+        for process in self._processes.values():
+            with contextlib.suppress(ProcessLookupError):
+                process.terminate()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._settings.shutdown_timeout + 5):
+                for process in self._processes.values():
+                    await process.wait()
+
+    async def _supervise(self, node: str) -> None:
+        while not self._is_stopping:
+            try:
+                async with self._token_lock:
+                    await self._ensure_token()
+                process = self._processes[node] = await asyncio.create_subprocess_exec(
+                    *IGNORE_SIGINT, *self._command_line(node), stdin=asyncio.subprocess.DEVNULL
+                )
+                code = await process.wait()
+                if not self._is_stopping:
+                    logger.warning("local worker %s exited with code %d; restarting it", node, code)
+            except HoraeError as error:  # There is no quorum yet, or the cluster is being upgraded.
+                logger.debug("cannot create the token of the local workers yet: %s", error)
+            except OSError as error:
+                logger.error("cannot start local worker %s: %s", node, error)
+            await asyncio.sleep(RESTART_AFTER_S)
+
+    async def _ensure_token(self) -> None:
+        """Replace the token unless the file has a valid one."""
+        with contextlib.suppress(FileNotFoundError, Unauthorized):
+            await self._tokens.authenticate(self._token_file.read_text(errors="replace"))
+            return
+        name, cursor = f"local-workers-{self._settings.node_id}", None
+        while True:
+            page = await self._tokens.list(cursor=cursor)
+            for token in page.items:
+                if (token.name, token.team, token.role) == (name, None, "worker"):
+                    await self._tokens.revoke(token.token_id)
+            if (cursor := page.next_cursor) is None:
+                break
+        created = await self._tokens.create(TokenRequest(name=name, role="worker"))
+        self._token_file.touch(mode=0o600)
+        self._token_file.write_text(created.text)
+
+    def _command_line(self, node: str) -> list[str]:
+        """Leave commands and containers to the member: they have their own processes, and must survive a restart."""
+        member = self._settings
+        shared = {field.name: getattr(member, field.name) for field in dataclasses.fields(ExecutionSettings)}
+        settings = WorkerSettings(
+            **shared | {"allow_commands": False, "docker_socket": None},
+            join=member.node_config().own_url,
+            token_file=self._token_file,
+            node_id=node,
+            tls_ca=member.tls_ca,
+            insecure=member.insecure,
+            allow_loopback=member.egress_rules().allow_loopback,
+        )
+        encoded = msgspec.json.encode(settings, enc_hook=str).decode()
+        return [sys.executable, "-m", __name__, encoded, str(os.getpid())]
+
+
+def main(encoded: str, parent: str) -> int:
+    """Run a local worker with the settings that `LocalWorkers` has encoded."""
+    from horae.server.worker import run_worker
+
+    die_with_parent(int(parent))
+    return run_worker(msgspec.json.decode(encoded, type=WorkerSettings, dec_hook=lambda _, text: Path(text)))
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
