@@ -126,6 +126,7 @@ class ServeSettings(ExecutionSettings):
         """The size of the LMDB map, which must be the same in the node process and the Raft process."""
         return _default_map_bytes(self.data_dir) if self.db_max_mib is None else self.db_max_mib * MIB
 
+    @property
     def local_worker_ids(self) -> tuple[str, ...]:
         return tuple(f"{self.node_id}-w{number}" for number in range(1, self.local_workers + 1))
 

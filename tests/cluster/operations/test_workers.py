@@ -68,3 +68,24 @@ async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
 async def create_token(api: Api) -> Json | None:
     status, token = await api.once("POST", "/v1/tokens", json={"name": "w", "role": "worker", "tags": {"pool": "test"}})
     return token if status == 201 else None
+
+
+async def test_local_workers_run_callbacks_and_stop_with_their_member(sink: Sink, tmp_path: Path) -> None:
+    async with LocalCluster(tmp_path, size=1, flags=("--local-workers", "1")) as cluster, Api(cluster.urls) as api:
+
+        async def available(other_token_than: str = "") -> Json | None:
+            workers = await api.pages("/v1/cluster/workers")
+            return next(
+                (one for one in workers if one["state"] == "available" and one["token_id"] != other_token_than), None
+            )
+
+        first = await until("the local worker is available", available, 30)
+        await api.call("DELETE", f"/v1/tokens/{first['token_id']}")
+        await until("it is restarted with a new token", lambda: available(first["token_id"]), 60)
+        job = await create(api, "callback", schedule=RARE_SCHEDULE, target=http_target(sink.url))
+        await api.call("POST", f"/v1/jobs/{job['job_id']}:run")
+        [run] = await final_runs_of(api, job["job_id"])
+        assert (run["state"], run["attempts"][0]["node"]) == ("succeeded", "n1-w1")
+        await cluster.stop("n1")
+        log = cluster.log_tail("n1", 100)
+        assert "draining the worker" in log and "Traceback" not in log and "failed to end the session" not in log

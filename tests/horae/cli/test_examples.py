@@ -58,7 +58,6 @@ def _stub_example_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None
     (tmp_path / "horae" / "contexts.toml").write_text(f"[contexts.prod]\n{servers}[contexts.dev]\n{servers}")
     monkeypatch.setattr(click.File, "convert", lambda self, value, parameter, context: value)
     monkeypatch.setattr(click.Path, "convert", lambda self, value, parameter, context: Path(value))
-    monkeypatch.setattr("horae.cli.commands.serve.load_settings", lambda context, parameter, value: value)
     from horae.cli.commands.serve import serve
 
     for option in serve.params:

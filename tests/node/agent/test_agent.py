@@ -1,0 +1,114 @@
+"""A stateless worker against a real gateway. The chaos suite covers failures of members and of the network."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.agent.clock import MemberClock
+from node.base.clock import rfc3339
+from node.base.worker_protocol import JoinRejected
+from node.interface import RunState, SecretRequest
+from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX
+from tests.support.node.fixtures import ShiftedClock
+from tests.support.node.remote_workers import Member, eventually, open_member
+
+
+@pytest.fixture
+async def member(tmp_path: Path) -> AsyncIterator[Member]:
+    async with open_member(tmp_path) as opened:
+        yield opened
+
+
+async def test_a_worker_gets_only_the_secrets_of_its_run(member: Member) -> None:
+    for name in ("used", "unused"):
+        await member.api.secrets.put(name, SecretRequest(value=f"value-of-{name}"))
+    await member.start_worker()
+    run = await member.start_run(url="http://example.com/${secret:used}")
+    [assignment] = member.target.assignments
+    assert assignment.target["url"] == "http://example.com/value-of-used"
+    assert member.api.tokens.verify_completion_token(run.run_id, assignment.completion_token or "") == run.token
+    received = b"".join(member.channels[0].received)
+    assert b"value-of-used" in received and b"unused" not in received and b"cluster secret" not in received
+
+
+async def test_a_missing_secret_fails_only_its_own_run(member: Member) -> None:
+    await member.start_worker()
+    member.target.done.set()
+    broken = await member.create_job("broken", url="http://example.com/${secret:gone}", max_retries=0)
+    failed = await member.live.wait_for_run(await member.api.jobs.run_now(broken), RunState.DEAD)
+    assert "horae secret set gone" in (failed.attempts[0].detail or "")
+    await member.live.wait_for_run(await member.start_run(), RunState.SUCCEEDED)
+
+
+async def test_cancelling_a_run_stops_its_attempt(member: Member) -> None:
+    agent, _ = await member.start_worker()
+    run = await member.start_run()
+    await member.api.runs.cancel(run.run_id)
+    await member.live.wait_for_run(run, RunState.CANCELLED)
+    assert not agent.worker.attempts
+
+
+@pytest.mark.parametrize("change", ["pause", "delete", "pause the cluster"])
+async def test_a_change_withdraws_an_unstarted_claim(member: Member, change: str) -> None:
+    await member.start_worker()
+    member.live.clock.stop()
+    job_id = await member.create_job(schedule=None, run_at=rfc3339(member.live.clock.wall_ms() + 3_000))
+    [run] = await member.live.wait_for_runs(job_id, (RunState.CLAIMED,), 1)
+    await eventually(lambda: run.run_id.encode() in b"".join(member.channels[0].received))
+    if change == "pause the cluster":
+        await member.api.pause.pause()
+    else:
+        await getattr(member.api.jobs, change)(job_id)
+    await member.live.wait_for_run(run, RunState.SKIPPED, RunState.QUEUED, RunState.SCHEDULED, RunState.CANCELLED)
+    assert not member.target.assignments
+
+
+@pytest.mark.parametrize("size", [10, 100_000, 3_000_000])
+async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Member, size: int) -> None:
+    agent, _ = await member.start_worker()
+    member.target.output = (b"0123456789" * size)[:size]
+    run = await member.start_run()
+    await anext(await follow(member, run.run_id))
+    member.channels[0].peer.is_muted = True
+    member.target.done.set()
+    await eventually(lambda: not agent.worker.attempts)
+    member.channels[0].close()
+    finished = await member.live.wait_for_run(run, RunState.SUCCEEDED)
+    log = await member.api.logs.read(run.run_id)
+    assert log.output.startswith(b"0123456789") and log.output.endswith(b"789 end")
+    assert log.cut_bytes == max(size + 4 - HEAD_BYTES_MAX - TAIL_BYTES_MAX, 0)
+    assert (finished.attempt, len(member.target.assignments), agent.worker.session) == (1, 1, 1)
+
+
+async def follow(member: Member, run_id: str) -> AsyncIterator[object]:
+    await eventually(lambda: any(b"output" in frame for frame in member.channels[0].peer.received))
+    return member.api.logs.follow(run_id, attempt=1)
+
+
+async def test_shutdown_ends_the_session_and_requeues_the_run(member: Member) -> None:
+    agent, task = await member.start_worker()
+    run = await member.start_run()
+    agent.stop()
+    await task
+    await member.live.wait_for_run(run, RunState.QUEUED)
+    assert member.api.cluster.worker_gateway("w1") is None
+
+
+async def test_a_worker_exits_when_its_token_is_revoked(member: Member) -> None:
+    _, task = await member.start_worker()
+    await member.api.tokens.revoke(member.token_id)
+    await eventually(task.done)
+    assert isinstance(error := task.exception(), ExceptionGroup) and error.subgroup(JoinRejected)
+
+
+@pytest.mark.parametrize(("ahead_ms", "corrected_ms"), [(1_500, 0), (3_000, 3_000), (-3_600_000, -3_600_000)])
+def test_a_wrong_clock_is_replaced_with_the_time_of_the_members(ahead_ms: int, corrected_ms: int) -> None:
+    own = ShiftedClock()
+    own.stop()
+    clock = MemberClock(own)
+    clock.observe(own.wall_ms() - ahead_ms, 0.01)
+    clock.observe(own.wall_ms() - ahead_ms - 9_000, 9.0)  # a delayed response says nothing about skew
+    assert own.wall_ms() - clock.wall_ms() == corrected_ms

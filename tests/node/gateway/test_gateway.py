@@ -1,0 +1,110 @@
+"""The gateway against workers that break the protocol."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.base import worker_protocol as wire
+from node.base.isolation import error_counts
+from node.gateway.connection import URGENT_BURST
+from node.interface import AttemptOutcome, RunState, TokenRequest
+from statemachine.protocol import commands
+from statemachine.protocol.codec import decode_reply, encode_command
+from tests.support.node.remote_workers import Member, QueueChannel, eventually, open_member
+
+
+@pytest.fixture
+async def member(tmp_path: Path) -> AsyncIterator[Member]:
+    errors = error_counts["gateway"]
+    async with open_member(tmp_path) as opened:
+        yield opened
+    assert error_counts["gateway"] == errors
+
+
+async def greet(channel: QueueChannel, node: str, protocol: int = wire.PROTOCOL_VERSION) -> object:
+    await channel.send(wire.encode_frame(wire.Hello(protocol=protocol, node=node)))
+    return wire.decode_greeting(await channel.receive())
+
+
+async def ask(channel: QueueChannel, *messages: wire.WorkerMessage) -> list[str | None]:
+    """Send the messages, and return the code of each request's reply in order of request ID."""
+    await channel.send(wire.encode_frame(messages))
+    replies: dict[int, bytes | None] = {}
+    while len(replies) < sum(not isinstance(message, wire.Output) for message in messages):
+        frame = wire.decode_gateway_frame(await channel.receive())
+        replies |= {one.request_id: one.reply for one in frame if isinstance(one, wire.Response)}
+    return [reply and decode_reply(reply).code for _, reply in sorted(replies.items())]
+
+
+def renew(request_id: int, **fields: object) -> wire.Renew:
+    usual = {"incarnation": 1, "renewal": 1, "wall_ms": 0, "draining": False, "running": 0, "down": ()}
+    return wire.Renew(request_id=request_id, **usual | fields)
+
+
+async def other_token(member: Member) -> str:
+    return (await member.api.tokens.create(TokenRequest(name="other", role="worker", team="other"))).token.token_id
+
+
+async def test_greeting_is_rejected(member: Member) -> None:
+    await member.start_worker("w1")
+    viewer = (await member.api.tokens.create(TokenRequest(name="viewer", role="viewer"))).token.token_id
+    for token_id, node, protocol, final in [
+        (member.token_id, "n1", wire.PROTOCOL_VERSION, True),
+        (member.token_id, "w2", wire.PROTOCOL_VERSION + 1, False),
+        (await other_token(member), "w1", wire.PROTOCOL_VERSION, False),
+        (viewer, "w2", wire.PROTOCOL_VERSION, True),
+    ]:
+        greeting = await greet(member.connect(token_id), node, protocol)
+        assert isinstance(greeting, wire.Rejected) and greeting.final is final
+    assert not member.channels[0].is_closed
+
+
+@pytest.mark.parametrize(
+    "frame",
+    [
+        b"",
+        b"\xc1",
+        b"\x91" * 100_000,
+        wire.encode_frame([renew(1)] * (wire.WORKER_MESSAGES_MAX + 1)),
+        wire.encode_frame([renew(1, running=2**40)]),  # it would make the whole batch of renewals malformed
+        wire.encode_frame([wire.Propose(request_id=1, command=b"junk")]),
+        wire.encode_frame(
+            [wire.Propose(request_id=1, command=encode_command(commands.RevokeToken(now_ms=0, token_id="x")))]
+        ),
+    ],
+    ids=["empty", "invalid", "nested", "too many", "out of range", "junk command", "forbidden command"],
+)
+async def test_a_bad_frame_closes_the_connection(member: Member, frame: bytes) -> None:
+    await greet(channel := member.connect(), "w1")
+    await channel.send(frame)
+    await eventually(lambda: channel.is_closed)
+
+
+async def test_a_worker_cannot_touch_the_run_of_another(member: Member) -> None:
+    await member.start_worker("w1")
+    run = await member.start_run()
+    await greet(thief := member.connect(), "w2")
+    details = {"now_ms": member.live.clock.wall_ms(), "http": "", "raft": "", "version": "0", "tzdata": ""}
+    opening = commands.OpenSession(node="w2", incarnation=1, slots=0, ahead=0, version_max=99, **details)
+    assert await ask(thief, wire.Propose(request_id=1, command=encode_command(opening))) == ["ok"]
+    finish = commands.Finish(
+        now_ms=0, run_id=run.run_id, token=run.token, outcome=AttemptOutcome.FAILED, started_ms=0, finished_ms=0
+    )
+    forged = wire.Output(run_id=run.run_id, attempt=1, offset=0, data=b"forged", is_last=True, is_repeat=True)
+    assert await ask(thief, forged, wire.Propose(request_id=2, command=encode_command(finish))) == ["fenced"]
+    member.target.done.set()
+    await member.live.wait_for_run(run, RunState.SUCCEEDED)
+    assert (await member.api.logs.read(run.run_id)).output == b"start end"
+    assert run.job_id.encode() not in b"".join(thief.received)
+
+
+async def test_renewals_are_rate_limited_and_batched(member: Member) -> None:
+    await greet(channel := member.connect(), "w1")
+    before = len(member.live.log.commands)
+    codes = await ask(channel, *(renew(number, down=("x" * 60,) * 8) for number in range(500)))
+    assert URGENT_BURST <= codes.count("unknown_session") < 100 and set(codes) == {"unknown_session", None}
+    [batch] = [command for command in member.live.log.commands[before:] if b"renew_workers" in command]
+    assert b"xxx" not in batch
