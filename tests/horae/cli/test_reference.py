@@ -35,5 +35,5 @@ def test_every_command_and_option_is_on_the_page() -> None:
     for path, command in commands(main):
         assert f" horae {' '.join(path)}\n" in text, path
         for option in command.params:
-            if isinstance(option, click.Option):
+            if isinstance(option, click.Option) and not option.hidden:
                 assert f"`{option.opts[-1]}`" in text, (path, option.opts)

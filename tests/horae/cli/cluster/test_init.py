@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import ssl
 import stat
 import tomllib
@@ -128,7 +129,7 @@ def test_invalid_arguments_write_nothing(arguments: str, tmp_path: Path) -> None
 
 
 def test_added_node_joins_without_bootstrap() -> None:
-    cluster(*INIT)
+    cluster(*INIT[:-1])
     assert "horae cluster add n4 --raft 10.0.0.4:7101" in cluster("init-node", "n4=10.0.0.4", "--replaces", "n3")
     n4 = settings(DIRECTORY / "n4")
     assert (list(n4["peers"]), n4["bootstrap"], n4.get("first_token_digest")) == (["n1", "n2", "n4"], False, None)
@@ -137,7 +138,7 @@ def test_added_node_joins_without_bootstrap() -> None:
 
 
 def test_replacement_gets_the_common_settings_and_enters_the_context() -> None:
-    cluster(*INIT)
+    cluster(*INIT[:-1])
     for name in ("n1", "n2", "n3"):
         with (DIRECTORY / name / "horae.toml").open("a") as file:
             file.write(f'allow_commands = true\ntags = {{ rack = "{name}" }}\n')
@@ -145,6 +146,15 @@ def test_replacement_gets_the_common_settings_and_enters_the_context() -> None:
     n4 = settings(DIRECTORY / "n4")
     assert (n4["allow_commands"], n4.get("tags", {})) == (True, {})
     assert read_contexts(contexts_path()).known["horae"].servers[2:] == ("https://10.0.0.4:8101",)
+
+
+def test_a_worker_in_the_inventory_of_release_0_1_does_not_become_a_peer() -> None:
+    cluster(*INIT)
+    inventory = json.loads((DIRECTORY / "cluster.json").read_text())
+    inventory["nodes"]["n5"]["worker"] = True
+    (DIRECTORY / "cluster.json").write_text(json.dumps(inventory))
+    cluster("init-node", "n4=10.0.0.4")
+    assert list(settings(DIRECTORY / "n4")["peers"]) == ["n1", "n2", "n3", "n4"]
 
 
 def test_setting_below_a_peers_table_is_named(tmp_path: Path) -> None:

@@ -42,6 +42,7 @@ command_slots = 2
 ahead = 9
 callback_url = "https://horae.example"
 keep_days = 7.5
+local_workers = 2
 requests_per_s = 20
 raft_log_mib = 2
 log_mib = 3
