@@ -29,7 +29,7 @@ def stable_jitter_ms(job_id: str, jitter_s: float) -> int:
     if not 0 <= jitter_s <= JITTER_S_MAX:
         reason = f"must be between 0 and {JITTER_S_MAX:.0f} seconds, got {jitter_s}"
         raise InvalidSchedule(field="jitter_s", reason=reason, suggestion="60")
-    return _hash(job_id, "jitter") % (math.floor(jitter_s * 1000) + 1)
+    return _hash(job_id, "jitter") % (math.floor(jitter_s * 1000) + 1) if jitter_s else 0
 
 
 def _hash(job_id: str, purpose: str) -> int:
