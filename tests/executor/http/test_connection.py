@@ -10,8 +10,19 @@ import pytest
 from msgspec.structs import replace
 
 from executor.base.interface import Outcome, OutcomeKind
+from executor.http import client
 from executor.http.executor import HttpExecutor
-from tests.support.executor.servers import Collected, FakeResolver, Recorder, assignment, run, serving, serving_raw
+from tests.support.executor.servers import (
+    Collected,
+    FakeResolver,
+    Recorder,
+    assignment,
+    run,
+    self_signed,
+    serving,
+    serving_raw,
+)
+from tests.support.paths import ROOT
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -49,6 +60,7 @@ async def responding(*responses: bytes) -> AsyncIterator[tuple[str, list[asyncio
     [
         (b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + OK, SUCCEEDED, b"ok"),
         (b"HTTP/1.1 199 Unknown\r\n\r\n" + OK, SUCCEEDED, b"ok"),
+        (OK.replace(b"OK", b"OK\r\nUpgrade: h2,h2c\r\nConnection: Upgrade"), SUCCEEDED, b"ok"),  # as Apache does
         (b"HTTP/1.1 102 Processing\r\n\r\n", NO_RESPONSE, b""),
         (CHUNKED + b"1;a=b\r\no\r\n1 \r\nk\r\n0\r\nDigest: x\r\n\r\n", SUCCEEDED, b"ok"),
         (CHUNKED + b"2\r\nok\r\n", INCOMPLETE, b"ok"),
@@ -191,6 +203,21 @@ async def test_concurrent_requests_share_a_lookup_and_skip_unusable_addresses() 
         assert await asyncio.gather(*(run(http, attempt) for _ in range(4))) == [SUCCEEDED] * 4
         await http.close()
     assert lookups == ["a.example"]
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio's transport for the rejected handshake
+async def test_the_host_name_is_verified_even_after_an_unverified_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(ROOT / "tests" / "executor" / "self_signed.pem"))
+    monkeypatch.setattr(client, "_tls_context", client._tls_context.__wrapped__)
+    http = HttpExecutor(resolver=FakeResolver("127.0.0.1"))
+    async with serving(Recorder().record, self_signed()) as url:
+        for host in ("127.0.0.1", "localhost", "localhost."):
+            assert await run(http, assignment(url.replace("127.0.0.1", host))) == SUCCEEDED
+        other = url.replace("127.0.0.1", "other.example")
+        assert await run(http, assignment(other, verify_tls=False)) == SUCCEEDED
+        outcome = await run(http, assignment(other))
+        await http.close()
+    assert "is not trusted: Hostname mismatch" in (outcome.detail or "")
 
 
 async def test_a_handshake_that_never_ends_fails_the_attempt(
