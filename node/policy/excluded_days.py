@@ -40,7 +40,7 @@ class ExcludedDays:
         )
         at_ms = from_ms
         for start_ms, end_ms in edges:
-            if at_ms < end_ms and start_ms < to_ms:
+            if at_ms < min(end_ms, to_ms) and start_ms < to_ms:
                 yield max(start_ms, at_ms), min(end_ms, to_ms)
                 at_ms = end_ms
 
