@@ -9,7 +9,7 @@ PYTEST := $(VENV)/bin/python -m pytest
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
-SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock
+SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
 
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
@@ -65,6 +65,8 @@ chaos: test-tools  ## Inject faults into simulated clusters and a real one (abou
 	$(VENV)/bin/horae chaos sim --seeds 8 --leases --faults isolate,one-way
 	$(VENV)/bin/horae chaos sim --seeds 2 --leases --faults leave
 	$(VENV)/bin/horae chaos sim --seeds 8 --faults kill-chain
+	$(VENV)/bin/horae chaos sim --seeds 8 --faults worker
+	$(VENV)/bin/horae chaos sim --seeds 4 --leases --faults worker
 	$(VENV)/bin/horae chaos live --duration 3m
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 
 from chaos.history.events import (
@@ -11,6 +12,8 @@ from chaos.history.events import (
     History,
     Sample,
     SessionEnded,
+    SessionOpened,
+    TokenChanged,
     Violation,
 )
 from chaos.history.queries import leased_claims
@@ -104,6 +107,21 @@ def workers_only_execute(history: History) -> Iterator[Violation]:
     for vote in history.votes:
         if vote.node in history.workers:
             yield Violation("placement", f"worker {vote.node} sent {vote.message_type} at {vote.at_s:.3f}")
+
+
+def revoked_tokens_get_nothing(history: History) -> Iterator[Violation]:
+    """Check that a worker opens no session and gets no claim after its token was revoked."""
+    revoked_at: dict[str | None, float] = {}
+    token_of: dict[str, str | None] = {}
+    for entry in history.truth:
+        if isinstance(entry, TokenChanged):
+            revoked_at[entry.token_id] = math.inf if entry.exists else entry.index
+        elif isinstance(entry, SessionOpened | Claimed):
+            if isinstance(entry, SessionOpened):
+                token_of[entry.node] = entry.token_id
+            if entry.index > revoked_at.get(token_of.get(entry.node), math.inf):
+                what = f"got run {entry.run_id}" if isinstance(entry, Claimed) else "opened a session"
+                yield Violation("placement", f"{entry.node} {what} at index {entry.index} with a revoked token")
 
 
 def dead_nodes_hold_no_claims(history: History) -> Iterator[Violation]:

@@ -95,7 +95,7 @@ def untrusted_clock_windows(history: History) -> list[tuple[float, float]]:
     live: dict[str, int] = {}
     since_s: float | None = None
     for entry in history.truth:
-        if isinstance(entry, SessionOpened):
+        if isinstance(entry, SessionOpened) and entry.token_id is None:  # A stateless worker has no vote on the time.
             live[entry.node] = entry.incarnation
             if len(live) == 1:
                 since_s = entry.at_s

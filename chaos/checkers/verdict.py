@@ -41,6 +41,7 @@ from chaos.history.events import (
     Redriven,
     SessionEnded,
     SessionOpened,
+    TokenChanged,
     Truth,
     Violation,
 )
@@ -121,6 +122,10 @@ def _tagged(history: History) -> int:
 
 def _claims_of_workers(history: History) -> int:
     return sum(isinstance(entry, Claimed) and entry.node in history.workers for entry in history.truth)
+
+
+def _revocations(history: History) -> int:
+    return sum(isinstance(entry, TokenChanged) and not entry.exists for entry in history.truth)
 
 
 def _down_at_the_end(history: History) -> int:
@@ -263,6 +268,7 @@ CHECKS: tuple[Check, ...] = (
     Check("tenant-isolation", isolation.valid_floods_are_accepted, _requests("flood"), "hostile jobs"),
     Check("placement", cluster.runs_match_node_tags, _tagged, "runs with run_on"),
     Check("placement", cluster.workers_only_execute, _claims_of_workers, "worker claims"),
+    Check("placement", cluster.revoked_tokens_get_nothing, _revocations, "revoked tokens"),
     Check("placement", cluster.dead_nodes_hold_no_claims, _down_at_the_end, "dead nodes"),
     Check("notifications", notifications.every_notification_arrives, _notifications(), "notifications"),
     Check("notifications", notifications.recoveries_are_notified, _notifications("recovered"), "recoveries"),

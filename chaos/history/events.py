@@ -367,6 +367,17 @@ class SessionOpened:
     incarnation: int
     capacity: int | None = None
     """Maximum number of claims, including those dispatched ahead of time."""
+    token_id: str | None = None
+    """The token of a stateless worker, or None for a node that has a replica."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TokenChanged:
+    """Creation or revocation of a token."""
+
+    index: int
+    token_id: str
+    exists: bool
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -391,7 +402,7 @@ class BucketsAssigned:
 Truth = (
     Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
     | Detached | Completed | Released | Redriven | Pruned | Archived | FileListed | BackfillStepped | BackfillCancelled
-    | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned
+    | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned | TokenChanged
 )  # fmt: skip
 """An event in the applied Raft log."""
 

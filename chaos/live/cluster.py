@@ -42,13 +42,15 @@ POLL_EVERY_S = 0.1
 HTTP_PORT, RAFT_PORT, SINK_PORT = 8101, 7101, 8080
 SINK = "sink"
 SINK_START_S = 15.0
+WORKER_SLOTS = 2
+"""Few, because members get only the runs that no worker has room for."""
 
 
 class LiveCluster:
     """An async context manager that starts the nodes on entry, without waiting for readiness, and cleans up on exit.
 
     `isolated` selects network namespaces. `small_disks` needs root, and `own_clocks` needs libfaketime. `entry` is the
-    Python source that each node process runs.
+    Python source that each node process runs. The `workers` are not started; see workers.py.
     """
 
     def __init__(
@@ -63,9 +65,11 @@ class LiveCluster:
         monotonic: Callable[[], float],
         progress: Callable[[str], None],
         entry: str = ENTRY,
+        workers: int = 0,
     ) -> None:
         self.root = root
         self.nodes: dict[str, LiveNode] = {}
+        self.workers: dict[str, LiveNode] = {}
         self.disks: dict[str, SmallDisk] = {}
         self.clock_offsets: dict[str, float] = {}
         self.shared = SharedLog()
@@ -82,6 +86,7 @@ class LiveCluster:
         self.node_of_peer: dict[str, str] = {}
         self.secret_file = root / "secret"
         self._names = tuple(f"n{number}" for number in range(1, size + 1))
+        self._worker_names = tuple(f"w{number}" for number in range(1, workers + 1))
         self._seed = seed
         self._isolated, self._small_disks, self._own_clocks = isolated, small_disks, own_clocks
         self._monotonic = monotonic
@@ -104,6 +109,14 @@ class LiveCluster:
     def secret_file_of(self, name: str) -> Path:
         """Return a node's own copy of `secret_file`."""
         return self.root / f"{name}.secret"
+
+    def token_file_of(self, worker: str) -> Path:
+        return self.root / f"{worker}.token"
+
+    @property
+    def processes(self) -> dict[str, LiveNode]:
+        """The members and the workers."""
+        return self.nodes | self.workers
 
     def now(self) -> float:
         return self._monotonic() - self._origin_s
@@ -136,6 +149,8 @@ class LiveCluster:
         peers = ",".join(f"{place.name}={place.raft}" for place in places.values())
         for name, place in places.items():
             self._add_node(name, place, peers)
+        for name in self._worker_names:
+            self._add_worker(name)
         self._session = await self._stack.enter_async_context(open_session())
         for watch in (self._watch_logs, self._watch_leaders, self._watch_processes):
             watcher = asyncio.create_task(watch())
@@ -146,13 +161,13 @@ class LiveCluster:
 
     async def _places(self) -> dict[str, NodePlace]:
         if self._isolated:
-            self._network = BridgedNetwork((*self._names, SINK), self.root / "hosts")
+            self._network = BridgedNetwork((*self._names, *self._worker_names, SINK), self.root / "hosts")
             self._stack.push_async_callback(self._network.close)
             await self._network.open()
             hosts = self._network.addresses
             http = {name: f"{hosts[name]}:{HTTP_PORT}" for name in self._names}
             raft = {name: f"{name_of(name)}:{RAFT_PORT}" for name in self._names}
-            self.node_of_peer = {hosts[name]: name for name in self._names}
+            self.node_of_peer = {hosts[name]: name for name in (*self._names, *self._worker_names)}
             self.sink_url = f"http://{hosts[SINK]}:{SINK_PORT}"
         else:
             ports = PortBlock(2 * len(self._names) + 1)
@@ -200,6 +215,17 @@ class LiveCluster:
         self._replicas[name] = Replica(name, place.data_dir)
         self._stack.callback(self._replicas[name].close)
         self._stack.push_async_callback(node.close)
+
+    def _add_worker(self, name: str) -> None:
+        place = NodePlace(name=name, http="", raft="", data_dir=self.root / name, log=self.root / f"{name}.log")
+        argv = (
+            *("-c", self._entry, "worker", "--node-id", name, "--token-file", str(self.token_file_of(name))),
+            *("--join", ",".join(node.place.url for node in self.nodes.values()), "--insecure"),
+            *("--slots", str(WORKER_SLOTS), "--shutdown-timeout", "5", "--allow-egress", "127.0.0.0/8"),
+        )
+        enter = None if self._network is None else self._network.namespace_setter(name)
+        self.workers[name] = LiveNode(place, lambda first: argv, environment={}, enter=enter, now=self.now)
+        self._stack.push_async_callback(self.workers[name].close)
 
     def _environment(self, name: str) -> Mapping[str, str]:
         library = libfaketime()
@@ -422,7 +448,7 @@ class LiveCluster:
 
     async def _watch_processes(self) -> None:
         while True:
-            for node in self.nodes.values():
+            for node in self.processes.values():
                 self.samples += node.samples()
             for _ in range(round(SAMPLE_EVERY_S / STATUS_EVERY_S)):
                 await asyncio.sleep(STATUS_EVERY_S)
@@ -430,7 +456,7 @@ class LiveCluster:
 
     def check_exits(self) -> None:
         """Report each new node exit that no injected fault explains."""
-        for name, node in self.nodes.items():
+        for name, node in self.processes.items():
             for end in node.exits[self._exits_seen.get(name, 0) :]:
                 if end.code not in (0, -9) and not self._is_expected(end):
                     self.errors.append(
@@ -440,7 +466,8 @@ class LiveCluster:
 
     def _is_expected(self, end: Exit) -> bool:
         return any(
-            name == end.node and from_s <= end.at_s <= from_s + seconds + self.nodes[name].paused_s(from_s, end.at_s)
+            name == end.node
+            and from_s <= end.at_s <= from_s + seconds + self.processes[name].paused_s(from_s, end.at_s)
             for name, from_s, seconds in self._expected_exits
         )
 

@@ -27,6 +27,7 @@ from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, SERIAL, FaultFailed, PlannedFault
 from chaos.live.rotation import rotate_secret
 from chaos.live.supervisor import kill_supervisor
+from chaos.live.workers import kill_gateway, kill_worker, partition_worker, pause_worker, revoke_token
 from chaos.workload.requests import NodeUnreachable
 from node.interface import HoraeError
 
@@ -114,7 +115,7 @@ class Nemeses:
                 Fault(
                     at_s=from_s,
                     description=f"{planned.kind} {what}",
-                    node=node if node in self._cluster.nodes else None,
+                    node=node if node in self._cluster.processes else None,
                     until_s=self._cluster.now(),
                 )
             )
@@ -202,9 +203,13 @@ async def upgrade(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     rolled back after that, so later upgrades are only rolling restarts.
     """
     nodes = list(cluster.nodes.values())
-    build = cluster.next_build or await asyncio.to_thread(
-        make_next_build, cluster.root / f"next-build-{planned.number}"
+    build = (
+        cluster.next_build
+        or next((one.build for one in cluster.workers.values()), None)
+        or await asyncio.to_thread(make_next_build, cluster.root / f"next-build-{planned.number}")
     )
+    # Workers go first and are not rolled back, because one on this build would delay the new cluster version.
+    await _restart_in_turn(cluster, [(worker, build) for worker in cluster.workers.values() if not worker.build])
     if planned.role == "all" or all(node.build for node in nodes):
         await _restart_in_turn(cluster, [(node, build) for node in rng.sample(nodes, len(nodes))])
         if not await cluster.wait_version(NEXT_VERSION, READY_S):
@@ -573,4 +578,9 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "rotate-secret": rotate_secret,
     "readdress": readdress,
     "pause-cluster": pause_cluster,
+    "kill-worker": kill_worker,
+    "pause-worker": pause_worker,
+    "partition-worker": partition_worker,
+    "kill-gateway": kill_gateway,
+    "revoke-token": revoke_token,
 }

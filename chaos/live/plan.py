@@ -13,7 +13,8 @@ from typing import Literal
 Role = Literal["leader", "any", "minority", "all"]
 Part = Literal["both", "node", "log"]
 
-WITHOUT_NAMESPACES = ("kill", "pause")
+WORKER_KINDS = ("kill-worker", "pause-worker", "partition-worker", "kill-gateway", "revoke-token")
+WITHOUT_NAMESPACES = ("kill", "pause", *(kind for kind in WORKER_KINDS if kind != "partition-worker"))
 KINDS = (
     "kill",
     "pause",
@@ -41,6 +42,7 @@ KINDS = (
     "rotate-secret",
     "readdress",
     "pause-cluster",
+    *WORKER_KINDS,
 )
 EXCLUSIVE = (
     "corrupt",
@@ -55,6 +57,7 @@ EXCLUSIVE = (
     "lose-majority",
     "defrag",
     "pause-cluster",
+    "revoke-token",
 )
 """Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault
 would hide whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses. A delayed
@@ -99,6 +102,7 @@ class PlannedFault:
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
     drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
     `corrupt`: truncate the data file instead of flipping bits. `pause-cluster`: kill nodes during the pause.
+    `kill-worker`: use SIGTERM. `partition-worker`: cut only the link to its member.
     """
 
 
@@ -140,13 +144,13 @@ def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFa
 
 
 def _lengths(kind: str) -> Sequence[float]:
-    if kind == "kill":
+    if kind in ("kill", "kill-worker", "kill-gateway"):
         return DOWNTIMES_S
-    if kind in ("lose-majority", "defrag"):
+    if kind in ("lose-majority", "defrag", "revoke-token"):
         return (0.0,)
     if kind == "long-outage":
         return (OUTAGE_S,)
-    if kind == "pause":
+    if kind in ("pause", "pause-worker"):
         return PAUSES_S
     if kind in (
         "corrupt",

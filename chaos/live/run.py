@@ -34,6 +34,7 @@ from chaos.live.client import HttpScheduler, LiveClient
 from chaos.live.cluster import LiveCluster
 from chaos.live.nemeses import READY_S, Nemeses
 from chaos.live.plan import KINDS, draw_schedule
+from chaos.live.workers import start_workers, wait_available
 from chaos.truth.archived import with_archived_args
 from chaos.truth.replica_replay import Replayed, replay_across_upgrade
 from chaos.truth.replica_state import Backlog, final_state
@@ -41,6 +42,7 @@ from chaos.workload.hostile import HostileWorkload
 from chaos.workload.requests import Call
 
 CLIENTS = 3
+WORKERS = 2
 JOBS_PER_CLIENT = 4
 CALL_EVERY_S = (0.2, 0.5, 1.5)
 SETTLES_S_MIN = 25.0
@@ -62,6 +64,7 @@ class LivePlan:
     duration_s: float
     """Duration of the fault phase, excluding recovery and checking."""
     nemeses: tuple[str, ...] = KINDS
+    workers: int = WORKERS
     isolated: bool = True
     """Use network namespaces. Without them, only kills and pauses are available."""
     hostile: bool = False
@@ -73,6 +76,7 @@ class LivePlan:
     def command(self) -> str:
         chosen = "" if self.nemeses == KINDS else f" --nemesis {','.join(self.nemeses)}"
         chosen += " --hostile" if self.hostile else ""
+        chosen += "" if self.workers == WORKERS else f" --workers {self.workers}"
         return f"horae chaos live --seed {self.seed} --nodes {self.nodes} --duration {self.duration_s:g}s{chosen}"
 
 
@@ -110,6 +114,7 @@ class LiveRun:
             monotonic=monotonic,
             progress=progress,
             entry=plan.entry,
+            workers=plan.workers,
         )
         self._epoch_ms = wall_ms() - round(self._cluster.now() * 1000)
         self._progress = progress
@@ -129,6 +134,7 @@ class LiveRun:
             if not await cluster.wait_ready(READY_S):
                 raise TimeoutError(f"the nodes did not become ready within {READY_S:g} s; check their logs")
             session = await cluster.log_in()
+            await start_workers(cluster)
             work = await self._start_hostile_workload(session) if self._plan.hostile else self._start_workload(session)
             await nemeses.run(cluster.now() + self._plan.duration_s)
             if cluster.transfers:
@@ -180,7 +186,7 @@ class LiveRun:
         The cluster counts as healed once every process responds, because Python's start-up time is not under test.
         """
         cluster = self._cluster
-        for node in cluster.nodes.values():
+        for node in cluster.processes.values():
             node.resume()
             node.up()
         if not await cluster.wait_responding(READY_S):
@@ -209,6 +215,8 @@ class LiveRun:
             if not task.done() or task.exception() is not None:
                 cluster.failed(task.exception() if task.done() else TimeoutError("a client did not stop"))
                 task.cancel()
+        if not await wait_available(cluster):
+            cluster.errors.append("not all workers were available after everything was healed")
         self._end_s = cluster.now()
 
     def _observe_recovery(self) -> None:
@@ -238,10 +246,11 @@ class LiveRun:
         cluster = self._cluster
         cluster.check_exits()
         self._progress(f"{cluster.now():7.1f} s  stopping")
-        left = await asyncio.gather(*(node.stop() for node in cluster.nodes.values()))
-        for name, in_time in zip(cluster.nodes, left, strict=True):
-            if not in_time:
-                cluster.errors.append(f"{name} did not exit in time at the end")
+        for nodes in (cluster.workers, cluster.nodes):
+            left = await asyncio.gather(*(node.stop() for node in nodes.values()))
+            for name, in_time in zip(nodes, left, strict=True):
+                if not in_time:
+                    cluster.errors.append(f"{name} did not exit in time at the end")
         cluster.poll_logs()
         job_ids = self._job_ids()
         states = []
@@ -286,6 +295,7 @@ class LiveRun:
             leaders=cluster.leaders,
             notifications=self._notifications(),
             samples=cluster.samples,
+            workers=tuple(cluster.workers),
             caught_up_s=self._caught_up_s,
             recorded_targets=("http",),
             preemptive_pauses=True,
@@ -301,7 +311,7 @@ class LiveRun:
         )
 
     def _outages(self) -> list[Outage]:
-        return [outage for node in self._cluster.nodes.values() for outage in node.outages]
+        return [outage for node in self._cluster.processes.values() for outage in node.outages]
 
     def _compare_with_replay(self, replayed: Replayed, states: list[FinalState]) -> list[str]:
         """Compare each node's final state with the replayed log at the same index, and describe the differences."""

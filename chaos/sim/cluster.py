@@ -16,13 +16,14 @@ from typing import Any
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.sim.executor import RecordingTarget
-from chaos.sim.faults import WORKER, FaultInjector, tags_of
+from chaos.sim.faults import GPU_TAGS, LEARNER, ZONES, FaultInjector, tags_of
 from chaos.sim.network import NO_PROCESS, Network
 from chaos.sim.node import SimulatedNode
 from chaos.sim.outages import OutageTracker
 from chaos.sim.plan import HEAL_S, Plan
 from chaos.sim.receiver import RecordingReceiver
 from chaos.sim.virtual_loop import Process, VirtualLoop
+from chaos.sim.worker import SimulatedWorker
 from chaos.sim.zombies import race_with_zombie
 from chaos.truth.archived import with_archived_args
 from chaos.truth.recorder import TruthLog
@@ -45,8 +46,8 @@ HOSTILE_SELECTORS = 100
 """Distinct `run_on` values of the hostile team. CPU time is not simulated, so more would show nothing new."""
 FAULTS_S_MAX = 600.0
 LEADER_POLL_S = 0.05
-WORKER_JOIN_S = (0.5, 8.0)
-"""Earliest and latest time at which the worker joins."""
+LEARNER_JOIN_S = (0.5, 8.0)
+"""Earliest and latest time at which the learner joins."""
 SETTLED_POLL_S = 0.1
 BUSY_LOOP_CALLBACKS = 20_000
 """Number of callbacks within LEADER_POLL_S above which a process is in a busy loop. About 100 is normal."""
@@ -72,12 +73,17 @@ class SimulatedCluster:
         self.recorder = RecordingTarget(self.loop.time, self.trace_event)
         self.recorder.on_accepted = self._on_accepted
         self.receiver = RecordingReceiver(self.loop.time, self.trace_event)
-        self.workers = (WORKER,) if plan.has_worker else ()
-        tags = tags_of(self.members, self.workers, removable=plan.worker_removable)
+        self.learners = (LEARNER,) if plan.has_learner else ()
+        tags = tags_of(self.members, self.learners, removable=plan.learner_removable)
         self.nodes = {
-            name: SimulatedNode(name, self, root, tags=tags[name], is_worker=name in self.workers)
-            for name in (*self.members, *self.workers)
+            name: SimulatedNode(name, self, root, tags=tags[name], is_learner=name in self.learners)
+            for name in (*self.members, *self.learners)
         }
+        self.workers = {
+            f"w{number}": SimulatedWorker(f"w{number}", self, {"zone": ZONES[number % len(ZONES)], **GPU_TAGS})
+            for number in range(1, plan.workers + 1)
+        }
+        """The stateless workers. Unlike `nodes`, they have no state and no API."""
         self.network.endpoints.update(self.nodes)
         self.clients: list[Client | HostileWorkload] = []
         self.targets: list[CompletingTarget] = []
@@ -119,9 +125,11 @@ class SimulatedCluster:
         """Run the simulation and return its history."""
         for name in self.members:
             self.nodes[name].boot()
-        for name in self.workers:
-            joins_s = random.Random(f"join {self.seed}").uniform(*WORKER_JOIN_S)
+        for name in self.learners:
+            joins_s = random.Random(f"join {self.seed}").uniform(*LEARNER_JOIN_S)
             self.loop.call_later(joins_s, self.nodes[name].boot, context=NO_PROCESS)
+        for worker in self.workers.values():
+            worker.boot()
         self._monitor()
         workloads = {
             "ordinary": self._ordinary_workload,
@@ -169,9 +177,12 @@ class SimulatedCluster:
         """Return the nodes that have not been removed permanently."""
         return [node for node in self.nodes.values() if not node.is_removed]
 
+    def _machines(self) -> list[SimulatedNode | SimulatedWorker]:
+        return [*self.nodes.values(), *self.workers.values()]
+
     def close(self) -> None:
         self._client_process.alive = False
-        for node in self.nodes.values():
+        for node in self._machines():
             node.crash("shutdown", downtime_s=1e9)
             for process in node.dead:
                 process.close_tasks()
@@ -240,7 +251,7 @@ class SimulatedCluster:
         for client in self.clients:
             client.stop()
         self.network.heal()
-        for node in self.nodes.values():
+        for node in self._machines():
             node.repair()
 
     def _monitor(self) -> None:
@@ -279,7 +290,7 @@ class SimulatedCluster:
         """Record an unhandled exception and crash its node, as the real processes would exit."""
         self._errors.append(f"{process.name}: {type(error).__name__}: {error}")
         self.trace_event("unhandled error", process.name, type(error).__name__)
-        for node in self.nodes.values():
+        for node in self._machines():
             if node.consists_of(process):
                 self.loop.call_soon(node.crash, "unhandled error", context=NO_PROCESS)
 
@@ -323,7 +334,7 @@ class SimulatedCluster:
             leaders=self._leader_changes,
             notifications=list(self.receiver.notifications),
             votes=self.network.votes,
-            workers=self.workers,
-            tags={name: node.tags for name, node in self.nodes.items()},
+            workers=(*self.learners, *self.workers),
+            tags={node.name: node.tags for node in self._machines()},
             caught_up_s=self._caught_up_s,
         )

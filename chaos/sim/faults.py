@@ -52,15 +52,21 @@ CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
 
 TARGET_SLOWDOWN = 100.0
 
-WORKER = "w1"
+LEARNER = "l1"
 ZONES = ("a", "b")
-WORKER_TAGS = {"gpu": "yes"}
-"""The worker's tags. If the worker is absent or may be removed, the first member has these tags too."""
+GPU_TAGS = {"gpu": "yes"}
+"""The tags of the learner and the workers. The first member has them too, unless a learner is sure to stay."""
 WORKER_CUTS_S = (0.3, 3.0, 9.0)
 WORKER_PAUSES_S = (0.5, 4.0, 9.0)
 REMOVAL_RATE = 0.4
-"""Probability that a `worker` fault removes the worker permanently, if the plan allows that."""
-WORKER_FAULTS = ("is killed", "is restarted", "is paused", "is cut off", "loses its disk")
+"""Probability that a `learner` fault removes the learner permanently, if the plan allows that."""
+LEARNER_FAULTS = ("is killed", "is restarted", "is paused", "is cut off", "loses its disk")
+WORKER_FAULTS = (
+    *("is killed", "is killed in a call", "is removed", "reboots", "is restarted", "is paused", "is cut off"),
+    *("is cut off from its member", "has its member killed", "has its member paused", "has its token revoked"),
+    *("has a wrong clock", "is paused", "is cut off"),
+)
+"""The faults of a stateless worker. Those that test its leases are listed twice."""
 
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)s")
 
@@ -530,32 +536,32 @@ def echo(faults: FaultInjector) -> str:
     return f"{node.name} {times} times"
 
 
-# The worker
+# The learner
 
 
-def tags_of(members: Sequence[str], workers: Sequence[str], *, removable: bool) -> dict[str, Mapping[str, str]]:
-    """Return the placement tags of each node. `removable` is True if the worker may be removed permanently."""
-    zones = {name: {"zone": ZONES[number % len(ZONES)]} for number, name in enumerate((*members, *workers))}
-    special = (*workers, *members[:1]) if removable or not workers else workers
-    return {name: zone | (WORKER_TAGS if name in special else {}) for name, zone in zones.items()}
+def tags_of(members: Sequence[str], learners: Sequence[str], *, removable: bool) -> dict[str, Mapping[str, str]]:
+    """Return the placement tags of each node. `removable` is True if the learner may be removed permanently."""
+    zones = {name: {"zone": ZONES[number % len(ZONES)]} for number, name in enumerate((*members, *learners))}
+    special = (*learners, *members[:1]) if removable or not learners else learners
+    return {name: zone | (GPU_TAGS if name in special else {}) for name, zone in zones.items()}
 
 
-def worker(faults: FaultInjector) -> str:
-    """Kill, restart, pause, isolate or wipe the worker. If the plan allows it, sometimes remove it permanently."""
+def learner(faults: FaultInjector) -> str:
+    """Kill, restart, pause, isolate or wipe the learner. If the plan allows it, sometimes remove it permanently."""
     rng = faults.rng
     which, removable, cut_s, pause_s = (
-        rng.choice(WORKER_FAULTS),
+        rng.choice(LEARNER_FAULTS),
         rng.random() < REMOVAL_RATE,
         rng.choice(WORKER_CUTS_S),
         rng.choice(WORKER_PAUSES_S),
     )
-    node, network, members = faults.cluster.nodes.get(WORKER), faults.cluster.network, faults.cluster.members
+    node, network, members = faults.cluster.nodes.get(LEARNER), faults.cluster.network, faults.cluster.members
     if node is None or node.is_removed:
         return "skipped"
-    if faults.cluster.plan.worker_removable and removable:
+    if faults.cluster.plan.learner_removable and removable:
         node.is_removed = True
         node.crash("killed permanently")
-        return f"{WORKER} is removed"
+        return f"{LEARNER} is removed"
     if which == "is killed":
         node.crash()
     elif which == "is restarted":
@@ -563,12 +569,56 @@ def worker(faults: FaultInjector) -> str:
     elif which == "is paused":
         node.pause("both", pause_s)
         if pause_s > CONNECTION_TIMEOUT_S:
-            faults.later(CONNECTION_TIMEOUT_S, network.time_out, WORKER)
+            faults.later(CONNECTION_TIMEOUT_S, network.time_out, LEARNER)
     elif which == "is cut off":
-        network.cut_links({link for name in members for link in ((WORKER, name), (name, WORKER))}, cut_s)
+        network.cut_links({link for name in members for link in ((LEARNER, name), (name, LEARNER))}, cut_s)
     else:
         node.replace_disk()
-    return f"{WORKER} {which}"
+    return f"{LEARNER} {which}"
+
+
+# Stateless workers
+
+
+def worker(faults: FaultInjector) -> str:
+    """Inject one of WORKER_FAULTS into a stateless worker, or into the member that it is connected to."""
+    rng, cluster = faults.rng, faults.cluster
+    which, pick, edge = rng.choice(WORKER_FAULTS), rng.random(), rng.choice(TARGET_CRASH_POINTS)
+    cut_s, pause_s, by_s = rng.choice(WORKER_CUTS_S), rng.choice(WORKER_PAUSES_S), rng.choice(JUMPS_S)
+    if not cluster.workers:
+        return "skipped"
+    node = list(cluster.workers.values())[int(pick * len(cluster.workers))]
+    member = node.member or cluster.nodes[cluster.members[0]]
+
+    def cut(names: Sequence[str]) -> None:
+        cluster.network.cut_links({link for name in names for link in ((node.name, name), (name, node.name))}, cut_s)
+
+    match which:
+        case "is killed":
+            node.crash()
+        case "is killed in a call":
+            node.target_crash_point = edge
+        case "is removed" | "reboots":
+            node.is_removed |= which == "is removed"
+            node.crash(which)
+            node.supervisor.reboot()
+        case "is restarted":
+            node.drain()
+        case "is paused":
+            node.pause(pause_s)
+        case "is cut off":
+            cut(cluster.members)
+        case "is cut off from its member":
+            cut([member.name])
+        case "has its member killed":
+            member.crash()
+        case "has its member paused":
+            member.pause("node", pause_s)
+        case "has its token revoked":
+            node.revoke_token()
+        case _:
+            node.clock.offset_s = by_s
+    return f"{node.name} {which}"
 
 
 KINDS: dict[str, Callable[[FaultInjector], str]] = {
@@ -602,6 +652,7 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "narrow": narrow,
     "old-socket": old_socket,
     "reset-storm": reset_storm,
+    "learner": learner,
     "worker": worker,
 }
 """Faults by command-line name. Seeds draw from it by position, so a change alters what existing seeds do."""

@@ -89,6 +89,11 @@ class SimulatedClock:
         self.frozen_s: float | None = None
         """The true time at which the wall clock stopped, or None."""
 
+    @classmethod
+    def draw(cls, loop: VirtualLoop, plan: Plan, rng: random.Random) -> SimulatedClock:
+        rate, offset_s = 1.0 + rng.uniform(-plan.drift, plan.drift), rng.uniform(-1, 1) * plan.clock_offset_s
+        return cls(loop, plan.epoch_ms, rate=rate, offset_s=offset_s, booted_s=rng.uniform(0.0, 1e6))
+
     def wall_ms(self) -> int:
         now_s = self._loop.now_s if self.frozen_s is None else self.frozen_s
         strobe_s = self.strobe_s if self.strobe_s and int(self._loop.now_s / STROBE_S) % 2 else 0.0
@@ -109,14 +114,13 @@ class SimulatedNode:
     """A node across all its restarts. It implements the network's Endpoint."""
 
     def __init__(
-        self, name: str, sim: Simulation, root: Path, *, tags: Mapping[str, str] | None = None, is_worker: bool = False
+        self, name: str, sim: Simulation, root: Path, *, tags: Mapping[str, str] | None = None, is_learner: bool = False
     ) -> None:
         rng = random.Random(f"machine {sim.seed} {name}")
-        plan = sim.plan
         self.name = name
         self.tags = tags or {}
-        self.is_worker = is_worker
-        """True for a non-voting worker."""
+        self.is_learner = is_learner
+        """True for a replica that has no vote and no buckets."""
         self.is_removed = False
         """True if the node must never restart."""
         self.incarnation = 0
@@ -127,13 +131,7 @@ class SimulatedNode:
         """Current multiplier for the duration of its target calls."""
         self.target_crash_point: str | None = None
         """One of TARGET_CRASH_POINTS at which the next target call kills the node, or None."""
-        self.clock = SimulatedClock(
-            sim.loop,
-            plan.epoch_ms,
-            rate=1.0 + rng.uniform(-plan.drift, plan.drift),
-            offset_s=rng.uniform(-plan.clock_offset_s, plan.clock_offset_s),
-            booted_s=rng.uniform(0.0, 1e6),
-        )
+        self.clock = SimulatedClock.draw(sim.loop, sim.plan, rng)
         commands_rng = random.Random(f"commands {sim.seed} {name}")
         self.supervisor = Supervisor(name, sim.loop, self.clock.boottime, sim.recorder, commands_rng)
         self.raft: RaftProcess | None = None
@@ -170,8 +168,8 @@ class SimulatedNode:
             name=self.name,
             members=self._sim.members,
             machine=self.machine,
-            bootstrap=not self.machine.wiped and not self.is_worker,
-            learner=self.is_worker,
+            bootstrap=not self.machine.wiped and not self.is_learner,
+            learner=self.is_learner,
             process=Process(f"{self.name} Raft process {self._boots}", rate=self.clock.rate),
             loop=self._sim.loop,
             network=self._sim.network,
@@ -207,7 +205,7 @@ class SimulatedNode:
             downtime_s = self._draw_downtime_s()
         self.incarnation = 0
         for process in (self.process, self.raft.process):
-            process.alive = False
+            process.kill()
             self.dead.append(process)
         self.raft.close()
         self._sim.network.down(self.name)
@@ -271,11 +269,11 @@ class SimulatedNode:
         return NodeConfig(
             node=self.name,
             http=f"{self.name}:80",
-            raft="" if self.is_worker else f"{self.name}:81",
+            raft="" if self.is_learner else f"{self.name}:81",
             slots=plan.slots,
             ahead=plan.ahead,
             tags=self.tags,
-            takes_buckets=not self.is_worker,
+            takes_buckets=not self.is_learner,
             shutdown_timeout_s=SHUTDOWN_TIMEOUT_S,
             archive=ARCHIVE,
             keys=KeyStore(Keyring.of_secret(b"the secret of a simulated cluster")),

@@ -14,11 +14,14 @@ CALM_S = RECOVERED_S + 6.0
 """Minimum time from healing to the end: recovery plus a few seconds of healthy ticks."""
 LONG_CALM_RATE = 0.1
 """Fraction of seeds that always wait the full HEAL_S, to catch late effects."""
-WORKER_RATE = 0.25
-"""Fraction of seeds with a worker. A worker costs as much to simulate as a member."""
+LEARNER_RATE = 0.25
+"""Fraction of seeds with a learner. A learner costs as much to simulate as a member."""
+LEARNER_KIND = "learner"
+FAULTS_PER_EXTRA_FAULT = 3
+"""Ratio of other faults to those of the learner, and to those of the workers."""
 WORKER_KIND = "worker"
-FAULTS_PER_WORKER_FAULT = 3
-"""Ratio of other faults to worker faults."""
+WORKERS = (0, 1, 2, 2)
+"""The numbers of stateless workers that seeds draw from."""
 PRUNING_RATE = 0.05
 """Fraction of seeds that run long enough for retention to prune runs, which takes up to two minutes."""
 PRUNING_CALM_S = 70.0
@@ -71,10 +74,14 @@ class Plan:
     calm_s: float
     """Minimum time from healing to the end."""
     faults_from_s: float = FAULTS_FROM_S
-    has_worker: bool = False
-    """True if a non-voting worker joins the cluster."""
-    worker_removable: bool = False
-    """True if a fault may remove the worker permanently."""
+    has_learner: bool = False
+    """True if a non-voting learner joins the cluster."""
+    learner_removable: bool = False
+    """True if a fault may remove the learner permanently."""
+    workers: int = 0
+    """Number of stateless workers."""
+    worker_slots: tuple[int, ...] = (1, 2, 8)
+    """The slots that a worker may have. They are few, because members get only the runs that no worker has room for."""
     workload: Literal["ordinary", "hostile", "leases"] = "ordinary"
     only: frozenset[int] | None = None
     """Numbers of the faults to inject, from 1 to `steps`, or None for all."""
@@ -89,9 +96,10 @@ class Plan:
         rng = random.Random(f"plan {seed}")
         epoch_ms, delay_s = rng.choice(EPOCHS_MS), rng.choice([0.0002, 0.002, 0.02, 0.08])
         delay_tail_s = rng.choice([0.0, 0.01, 0.3])
-        worker_rng = random.Random(f"fleet {seed}")
-        has_worker = worker_rng.random() < WORKER_RATE
-        prunes = not has_worker and worker_rng.random() < PRUNING_RATE / (1 - WORKER_RATE)
+        learner_rng = random.Random(f"fleet {seed}")
+        has_learner = learner_rng.random() < LEARNER_RATE
+        prunes = not has_learner and learner_rng.random() < PRUNING_RATE / (1 - LEARNER_RATE)
+        workers = random.Random(f"workers {seed}").choice(WORKERS) or int(faults == (WORKER_KIND,))
         is_quick = delay_s + delay_tail_s <= SMALL_CHUNKS_DELAY_S
         plan = cls(
             nodes=nodes,
@@ -109,12 +117,13 @@ class Plan:
             clock_offset_s=rng.choice([0.0, 0.05, 1.5]),
             drift=rng.choice([0.0, 0.005]),
             failing=rng.choice([0.0, 0.1, 0.5]),
-            faults=_with_worker(kinds, faults, has_worker=has_worker),
+            faults=_with_extras(kinds, faults, {LEARNER_KIND: has_learner, WORKER_KIND: workers > 0}),
+            workers=workers,
             log_keep_entries=rng.choice([10, 50, 1_000_000]),
             snapshot_chunk_bytes=rng.choice([1024 if is_quick else CHUNK_BYTES, CHUNK_BYTES]),
             calm_s=HEAL_S if rng.random() < LONG_CALM_RATE else CALM_S,
-            has_worker=has_worker,
-            worker_removable=has_worker and worker_rng.random() < 0.5,
+            has_learner=has_learner,
+            learner_removable=has_learner and learner_rng.random() < 0.5,
             only=only,
         )
         if random.Random(f"archive {seed}").random() < ARCHIVING_RATE:
@@ -141,8 +150,10 @@ class Plan:
         """Return the lease-workload variant.
 
         It has capacity for long attempts and early claims, and sessions have time to recover between faults.
+        If it has worker faults, the workers run everything; otherwise the members do.
         """
-        return replace(self, workload="leases", slots=256, ahead=50_000, fault_every_s=4.0, calm_s=CALM_S)
+        plan = replace(self, workload="leases", slots=256, ahead=50_000, fault_every_s=4.0, calm_s=CALM_S)
+        return replace(plan, worker_slots=(256,), workers=self.workers if WORKER_KIND in self.faults else 0)
 
     def _long(self) -> Plan:
         """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""
@@ -155,9 +166,10 @@ class Plan:
         return replace(self, **changes)  # type: ignore[arg-type]  # each has the type of its field
 
 
-def _with_worker(kinds: tuple[str, ...], allowed: tuple[str, ...], *, has_worker: bool) -> tuple[str, ...]:
-    """Return the fault kinds with a fixed share of worker faults, or with none if there is no worker."""
-    others = tuple(kind for kind in kinds if kind != WORKER_KIND)
-    if has_worker and WORKER_KIND in allowed:
-        return others + (WORKER_KIND,) * max(len(others) // FAULTS_PER_WORKER_FAULT, 1)
-    return others or tuple(kind for kind in allowed if kind != WORKER_KIND) or kinds
+def _with_extras(kinds: tuple[str, ...], allowed: tuple[str, ...], present: dict[str, bool]) -> tuple[str, ...]:
+    """Return the fault kinds with a fixed share for the learner and for the workers, or none if they are absent."""
+    others = tuple(kind for kind in kinds if kind not in present)
+    extras = tuple(kind for kind, is_present in present.items() if is_present and kind in allowed)
+    if extras:
+        return others + extras * max(len(others) // FAULTS_PER_EXTRA_FAULT, 1)
+    return others or tuple(kind for kind in allowed if kind not in present) or kinds

@@ -41,6 +41,8 @@ class Process:
         """Callbacks that became due during a pause."""
         self.tasks: dict[asyncio.Task[Any], None] = {}
         """Unfinished tasks. They are kept after a kill, because garbage collection would run their `finally` blocks."""
+        self.on_exit: list[Callable[[], None]] = []
+        """What the kernel does when the process is killed, such as closing its sockets."""
         self._context = Context()
         self._context.run(_process.set, self)
 
@@ -48,6 +50,11 @@ class Process:
     def context(self) -> Context:
         """A new context whose callbacks and tasks belong to this process."""
         return self._context.copy()
+
+    def kill(self) -> None:
+        self.alive = False
+        for clean_up in self.on_exit:
+            clean_up()
 
     def close_tasks(self) -> None:
         """Close the tasks of a killed process. Call it only when their `finally` blocks can no longer affect the

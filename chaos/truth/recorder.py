@@ -31,6 +31,7 @@ from chaos.history.events import (
     SessionEnded,
     SessionOpened,
     Started,
+    TokenChanged,
     Truth,
     Withdrawn,
 )
@@ -94,11 +95,11 @@ class TruthLog:
         self._proposal_ids.add(name)
         commanded: set[str] = set()
         for content, reply in zip(proposal.commands, applied.replies, strict=True):
-            command = _unwrap(content)
+            command, token_id = _unwrap(content)
             if isinstance(command, c.Finish):
                 self.reports.append(content)
             commanded |= _jobs_changed_by(command)
-            self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply)))
+            self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply), token_id))
         for event in applied.events:
             for entry in _of_event(index, self._now(), event, commanded):
                 self.truth.append(entry)
@@ -155,10 +156,12 @@ class RecordingMachine:
         return self._machine.discard(transaction)
 
 
-def _unwrap(content: bytes) -> c.Command:
-    """Decode a command and remove its audit wrapper."""
+def _unwrap(content: bytes) -> tuple[c.Command, str | None]:
+    """Decode a command and remove its wrapper. Also return the token ID if a stateless worker sent it."""
     command = decode_command(content)
-    return decode_command(command.command) if isinstance(command, c.Audited) else command
+    if isinstance(command, c.WorkerRequest):
+        return decode_command(command.command), command.token_id
+    return (decode_command(command.command) if isinstance(command, c.Audited) else command), None
 
 
 def _digest(proposal: Proposal | None, applied: Applied) -> bytes:
@@ -174,7 +177,9 @@ def _digest(proposal: Proposal | None, applied: Applied) -> bytes:
     return digest.digest()
 
 
-def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
+def _of_command(
+    index: int, at_s: float, command: c.Command, reply: c.AnyReply, token_id: str | None
+) -> Sequence[Truth]:
     if isinstance(command, c.Fire) and isinstance(reply, c.FireReply):
         return [
             _fired(index, at_s, item) for item, code in zip(command.items, reply.codes, strict=False) if code == "ok"
@@ -214,13 +219,20 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
     if isinstance(command, c.OpenSession) and reply.code == "ok":
         capacity = command.slots + command.ahead
         return [
-            SessionOpened(index=index, at_s=at_s, node=command.node, incarnation=command.incarnation, capacity=capacity)
+            SessionOpened(
+                index=index,
+                at_s=at_s,
+                node=command.node,
+                incarnation=command.incarnation,
+                capacity=capacity,
+                token_id=token_id,
+            )
         ]
     return _of_policy(index, at_s, command, reply)
 
 
 def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
-    """Return the events for a backfill, release, redrive or calendar command; none if it was rejected."""
+    """Return the events for a backfill, release, redrive, calendar or token command; none if it was rejected."""
     if reply.code != "ok":
         return ()
     match command:
@@ -233,6 +245,10 @@ def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -
             return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
         case c.Release() if command.token:
             return [Released(index=index, run_id=command.run_id)]
+        case c.CreateToken(token=token):
+            return [TokenChanged(index=index, token_id=token.token_id, exists=True)]
+        case c.RevokeToken(token_id=token_id):
+            return [TokenChanged(index=index, token_id=token_id, exists=False)]
         case c.Redrive():
             return [Redriven(index=index, at_s=at_s, run_id=command.run_id)]
         case c.PutCalendar(calendar=calendar):

@@ -16,8 +16,8 @@ from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
 from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
-from chaos.live.plan import KINDS, WITHOUT_NAMESPACES
-from chaos.live.run import LivePlan, LiveRun, LiveVerdict
+from chaos.live.plan import KINDS, WITHOUT_NAMESPACES, WORKER_KINDS
+from chaos.live.run import WORKERS, LivePlan, LiveRun, LiveVerdict
 from horae.cli.support.options import parse_duration_s
 from horae.cli.tools.chaos_report import PAGE, write_page
 from node.base.clock import SystemClock
@@ -44,6 +44,7 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     help="Random seed that determines which faults are injected and when. [default: random]",
 )
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
+@click.option("--workers", type=click.IntRange(0, 16), default=WORKERS, show_default=True, help="Number of workers.")
 @click.option(
     "--duration",
     default="10m",
@@ -67,6 +68,7 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
 def live(
     seed: int | None,
     nodes: str,
+    workers: int,
     duration: float,
     nemesis: tuple[str, ...] | None,
     hostile: bool,
@@ -86,7 +88,8 @@ def live(
       horae chaos live --nodes 5 --nemesis kill,pause,partition --seed 7
     """
     clock = SystemClock()
-    plan = _plan(secrets.randbelow(SEEDS) if seed is None else seed, int(nodes), duration, nemesis, hostile=hostile)
+    seed = secrets.randbelow(SEEDS) if seed is None else seed
+    plan = _plan(seed, int(nodes), duration, nemesis, workers=workers, hostile=hostile)
     root = Path(tempfile.mkdtemp(prefix="horae-chaos-")) if out is None else out
     root.mkdir(parents=True, exist_ok=True)
     progress = click.echo if verbose else lambda line: None
@@ -107,9 +110,11 @@ def live(
         shutil.rmtree(root)
 
 
-def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | None, *, hostile: bool) -> LivePlan:
+def _plan(
+    seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | None, *, workers: int, hostile: bool
+) -> LivePlan:
     missing = missing_tools()
-    kinds = nemesis or KINDS
+    kinds = tuple(kind for kind in nemesis or KINDS if workers or kind not in WORKER_KINDS)
     possible = kinds if not missing else tuple(kind for kind in kinds if kind in WITHOUT_NAMESPACES)
     if missing:
         kept = ", ".join(WITHOUT_NAMESPACES)
@@ -123,6 +128,7 @@ def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | N
     return LivePlan(
         seed=seed,
         nodes=nodes,
+        workers=workers,
         duration_s=duration_s,
         nemeses=possible,
         hostile=hostile,

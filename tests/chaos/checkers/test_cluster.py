@@ -13,12 +13,13 @@ from chaos.checkers.cluster import (
     ended_sessions_kill_attempts,
     ended_sessions_start_nothing,
     no_resource_leaks,
+    revoked_tokens_get_nothing,
     runs_match_node_tags,
     workers_only_execute,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import BucketsAssigned, Fault, History, Outage, Sample, VoteSent
-from chaos.sim.faults import WORKER, tags_of
+from chaos.history.events import BucketsAssigned, Fault, History, Outage, Sample, SessionOpened, TokenChanged, VoteSent
+from chaos.sim.faults import LEARNER, tags_of
 from chaos.sim.plan import Plan
 from node.interface import Lease, Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params, paused
@@ -45,6 +46,11 @@ def tagged(*truth: Any, calls: Any = ()) -> History:
 
 def with_worker(*truth: Any, votes: Any = ()) -> History:
     return replace(GOOD, truth=list(truth), votes=list(votes), workers=["w1"])
+
+
+OPENED = SessionOpened(index=1, at_s=1.0, node="w1", incarnation=1, token_id="T")
+REVOKED = TokenChanged(index=2, token_id="T", exists=False)
+LATER_CLAIM = replace(claimed(2, node="w1"), index=9)
 
 
 def with_dead_node(*runs: Run, from_s: float = 40.0, until_s: float = float("inf")) -> History:
@@ -102,6 +108,8 @@ INVALID: list[InvalidCase] = [
     ("executed in another zone", runs_match_node_tags, tagged(calls=[target_call(2, node="n2")]), "executed by n2"),
     ("node without tags", runs_match_node_tags, tagged(claimed(2, node="n9")), "['zone']"),
     ("worker owns buckets", workers_only_execute, with_worker(assigned("w1")), "341 buckets"),
+    ("claim after revocation", revoked_tokens_get_nothing, with_worker(OPENED, REVOKED, LATER_CLAIM), "got run"),
+    ("session after revocation", revoked_tokens_get_nothing, with_worker(REVOKED, replace(OPENED, index=3)), "opened"),
     ("worker votes", workers_only_execute, with_worker(votes=[vote("w1")]), "sent response_vote"),
     ("claim held by a dead node", dead_nodes_hold_no_claims, with_dead_node(HELD), "down for 55 s"),
     (
@@ -146,6 +154,11 @@ VALID: list[ValidCase] = [
     ("matching zone", runs_match_node_tags, tagged(claimed(2, node="n1"), claimed(2, 2, node="w1"))),
     ("run without tags", runs_match_node_tags, tagged(claimed(4, node="n2"))),
     ("members own buckets and vote", workers_only_execute, with_worker(assigned("n1"), votes=[vote("n2")])),
+    (
+        "worker returns with a new token",
+        revoked_tokens_get_nothing,
+        with_worker(OPENED, REVOKED, replace(OPENED, index=3, token_id="U"), LATER_CLAIM),
+    ),
     ("worker executes a run", workers_only_execute, with_worker(claimed(2, node="w1"))),
     ("claim of a live node", dead_nodes_hold_no_claims, with_dead_node(run(2, RunState.CLAIMED, node="n1"))),
     ("finished run of a dead node", dead_nodes_hold_no_claims, with_dead_node(run(2, node="w1"))),
@@ -189,17 +202,17 @@ def test_every_checker_has_an_invalid_history() -> None:
 
 
 def test_gpu_tag_is_always_on_a_node_that_stays() -> None:
-    for workers, removable in (((), False), ((WORKER,), False), ((WORKER,), True)):
+    for workers, removable in (((), False), ((LEARNER,), False), ((LEARNER,), True)):
         tags = tags_of(("n1", "n2", "n3"), workers, removable=removable)
-        staying = [tags[name] for name in tags if not (removable and name == WORKER)]
+        staying = [tags[name] for name in tags if not (removable and name == LEARNER)]
         assert {"gpu": "yes"}.items() <= {pair: None for item in staying for pair in item.items()}.keys()
 
 
-def test_only_seeds_with_a_worker_have_worker_faults() -> None:
-    plans = [plan(seed, "kill", "pause", "worker") for seed in range(200)]
-    assert 20 < sum(op.has_worker for op in plans) < 80
-    assert all(("worker" in op.faults) is op.has_worker for op in plans)
-    assert not any("worker" in plan(seed, "kill").faults for seed in range(50))
+def test_only_seeds_with_a_learner_or_workers_have_their_faults() -> None:
+    plans = [plan(seed, "kill", "pause", "learner", "worker") for seed in range(200)]
+    assert 20 < sum(op.has_learner for op in plans) < 80 < 120 < sum(op.workers > 0 for op in plans) < 180
+    assert all(("learner" in op.faults, "worker" in op.faults) == (op.has_learner, op.workers > 0) for op in plans)
+    assert all(set(plan(seed, "kill").faults) == {"kill"} for seed in range(50))
 
 
 def test_only_samples_with_a_baseline_are_counted() -> None:

@@ -26,8 +26,9 @@ def planned(kind: str, **fields: Any) -> PlannedFault:
 def fake_cluster(**members: Any) -> Any:
     """Return a cluster whose clock advances by a millisecond each time that it is read."""
     ticks = count()
-    usual = {"nodes": {}, "errors": [], "now": lambda: next(ticks) / 1000, "progress": lambda line: None}
-    return SimpleNamespace(**(usual | members))
+    usual = {"nodes": {}, "workers": {}, "errors": [], "now": lambda: next(ticks) / 1000, "progress": lambda line: None}
+    found = usual | members
+    return SimpleNamespace(processes=found["nodes"], **found)
 
 
 async def inject(cluster: Any, *kinds: str) -> Nemeses:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.faults import WORKER
+from chaos.sim.faults import LEARNER
 from chaos.sim.plan import Plan
 from chaos.sim.virtual_loop import Process
 from node.session.divergence import ReplicaDiverged
@@ -24,8 +24,8 @@ DETECTED_S = 12.0
 
 @contextmanager
 def idle_cluster(root: Path, members: int) -> Iterator[tuple[SimulatedCluster, list[str]]]:
-    """Yield a running cluster with a worker, and the list of nodes that have reported their own divergence."""
-    plan = replace(Plan.draw(1, nodes=members, steps=0, faults=("kill",)), has_worker=True)
+    """Yield a running cluster with a learner, and the list of nodes that have reported their own divergence."""
+    plan = replace(Plan.draw(1, nodes=members, steps=0, faults=("kill",)), has_learner=True)
     diverged: list[str] = []
 
     def on_error(process: Process, error: BaseException) -> None:
@@ -62,7 +62,7 @@ def mismatches(cluster: SimulatedCluster, name: str) -> list[str]:
     return [node for node, check in checks.items() if not check.matches]
 
 
-@pytest.mark.parametrize("victim", ["n1", "n3", WORKER])
+@pytest.mark.parametrize("victim", ["n1", "n3", LEARNER])
 def test_only_the_diverged_node_stops(tmp_path: Path, victim: str) -> None:
     with idle_cluster(tmp_path, 3) as (cluster, diverged):
         assert mismatches(cluster, "n2") == []
@@ -73,7 +73,7 @@ def test_only_the_diverged_node_stops(tmp_path: Path, victim: str) -> None:
 
 @pytest.mark.parametrize(("members", "victims"), [(2, ["n2"]), (3, ["n2", "n3"])])
 def test_without_a_majority_the_mismatch_is_only_reported(tmp_path: Path, members: int, victims: list[str]) -> None:
-    """The worker agrees with n1, but it has no vote."""
+    """The learner agrees with n1, but it has no vote."""
     with idle_cluster(tmp_path, members) as (cluster, diverged):
         for victim in victims:
             plant(cluster, victim, victim.encode())

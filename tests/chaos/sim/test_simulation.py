@@ -81,7 +81,7 @@ def test_simulation_runs_twenty_times_faster_than_real_time() -> None:
     """Measured on one core, for three nodes at the middle load that seeds draw."""
     plans = {seed: Plan.draw(seed, nodes=3, steps=12, faults=FAULT_KINDS) for seed in range(60)}
     campaign = Campaign(first_seed=0, seeds=len(plans), nodes=3, steps=12)
-    seeds = [seed for seed, plan in plans.items() if plan.jobs == 8 and not plan.has_worker]
+    seeds = [seed for seed, plan in plans.items() if plan.jobs == 8 and not plan.has_learner and not plan.workers]
     verdicts = [run_seed(seed, campaign, time.process_time) for seed in seeds]
     assert sum(one.virtual_s for one in verdicts) / sum(one.real_s for one in verdicts) >= 20
 

@@ -61,7 +61,9 @@ async def test_disabled_lease_check_violates_lease_safety(tmp_path: Path, monkey
         for number in range(2)
     ]
     monkeypatch.setattr(live_run, "draw_schedule", lambda *_, **__: pauses)
-    plan = LivePlan(seed=1, nodes=3, duration_s=40, nemeses=("pause",), isolated=False, entry=WITHOUT_LEASE_CHECK)
+    plan = LivePlan(
+        seed=1, nodes=3, workers=0, duration_s=40, nemeses=("pause",), isolated=False, entry=WITHOUT_LEASE_CHECK
+    )
     verdict = await run_chaos(plan, tmp_path)
     assert "lease-safety" in {violation.guarantee for violation in verdict.violations}
 

@@ -19,6 +19,8 @@ ORDINARY = Campaign(first_seed=0, seeds=110, nodes=3, steps=STEPS)
 HOSTILE = replace(ORDINARY, seeds=6, hostile=True)
 LEASES = replace(ORDINARY, seeds=8, leases=True, faults=("isolate", "one-way"))
 RESTARTS = replace(LEASES, seeds=2, faults=("leave",))
+WORKER_LEASES = replace(LEASES, seeds=4, faults=("worker",))
+WORKERS = replace(ORDINARY, seeds=8, faults=("worker",))
 KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
 
 
@@ -83,6 +85,22 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "survivors-ignored": Mutant(
         "node.worker.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None", RESTARTS
+    ),
+    # Stateless workers
+    "worker-expired-early": Mutant(
+        "node.leader.coordinator:Coordinator._check_workers",
+        "silent_s >= self._settings.session_ttl_s:",
+        "silent_s >= self._settings.session_ttl_s / 2:",
+        WORKER_LEASES,
+    ),
+    "worker-never-expired": Mutant(
+        "node.leader.coordinator:Coordinator._check_workers",
+        "silent_s >= self._settings.session_ttl_s:",
+        "False:",
+        WORKERS,
+    ),
+    "revoked-token-gets-claims": Mutant(
+        "statemachine.dispatch.worker_ring:available_pools", " and is_worker_token(ctx, pool.token_id)", "", WORKERS
     ),
     # Delivery
     "loss-consumes-retry": Mutant("statemachine.runs.losses:lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
