@@ -205,7 +205,7 @@ async def upgrade(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     nodes = list(cluster.nodes.values())
     build = (
         cluster.next_build
-        or next((one.build for one in cluster.workers.values()), None)
+        or next((one.build for one in cluster.workers.values()), {})
         or await asyncio.to_thread(make_next_build, cluster.root / f"next-build-{planned.number}")
     )
     # Workers go first and are not rolled back, because one on this build would delay the new cluster version.

@@ -7,13 +7,14 @@ a node id that its token owns, and only on the runs that this node holds. See "W
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import asdict, replace
 
 from statemachine.access.tokens import find_token, is_worker_token
 from statemachine.cluster.leases import adopt
 from statemachine.cluster.sessions import end_session, latest_incarnation, renewal_error, session_of
-from statemachine.model.limits import WORKER_INCARNATION_MAX, WORKER_POOLS_MAX, WORKERS_MAX
+from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, WORKER_INCARNATION_MAX, WORKER_POOLS_MAX, WORKERS_MAX
 from statemachine.model.records import DISCONNECTED, Token
 from statemachine.model.shared_limits import within_share
 from statemachine.model.targets import target_types_at
@@ -110,15 +111,18 @@ def _is_idle_worker(ctx: ApplyContext, node_state: NodeState) -> bool:
 
 
 def _limit_error(ctx: ApplyContext, pool: WorkerPool, *, is_new_worker: bool) -> str | None:
-    """Check the limits, which tokens share like teams share theirs, so that one token cannot lock out the others."""
+    """Check the limits. Teams, and tokens without a team, share them, so that none can lock out the others."""
     pools = ctx.workers.pools
-    own = [other for other in pools.values() if other.token_id == pool.token_id]
+    own = [other for other in pools.values() if other.tenant == pool.tenant]
+    owner, may_take = ("team" if pool.team else "token"), partial(within_share, use_reserve=pool.team is None)
     held, used = (sum(other.totals.known for other in some) for some in (own, pools.values()))
-    if is_new_worker and not within_share(held=held, used=used, capacity=WORKERS_MAX, use_reserve=True):
-        return f"this token has {held} workers, including recently stopped ones; retry later or use another token"
-    is_new_pool = pool_id_of(pool) not in pools
-    if is_new_pool and not within_share(held=len(own), used=len(pools), capacity=WORKER_POOLS_MAX, use_reserve=True):
-        return f"this token's workers have {len(own)} different sets of tags and limits; give them the same tags"
+    if is_new_worker and not may_take(held=held, used=used, capacity=WORKERS_MAX):
+        return f"this {owner} has {held} workers, including those that stopped in the last ten minutes; retry later"
+    if pool_id_of(pool) not in pools and (
+        (pool.team is not None and len(own) >= TEAM_WORKER_POOLS_MAX)
+        or not may_take(held=len(own), used=len(pools), capacity=WORKER_POOLS_MAX)
+    ):
+        return f"this {owner}'s workers have {len(own)} combinations of token, tags and limits; use one of those"
     return None
 
 

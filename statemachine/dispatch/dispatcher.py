@@ -97,8 +97,10 @@ class _Dispatcher:
         self._nodes = nodes
         self._pools = pools
         self._now_ms = ctx.now_ms
-        slots = sum(node_state.session.slots for node_state in nodes.values())
-        self._slow_limit = max(1, (slots + sum(pool.totals.slots for pool in pools.values())) // SLOW_SHARE)
+        self._slots: dict[str | None, int] = {None: sum(node_state.session.slots for node_state in nodes.values())}
+        """The slots that only one team may use, by team, and under None those that all teams share."""
+        for pool in pools.values():
+            self._slots[pool.team] = self._slots.get(pool.team, 0) + pool.totals.slots
         self._runs_left = DISPATCH_MAX
         self._scan = QueueScan(ctx)
         self._capacities: dict[bytes, Capacity | None] = {}
@@ -207,13 +209,16 @@ class _Dispatcher:
             if capacity is None:
                 return True
             ahead = stage == _AHEAD
-            is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit
+            is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit(team)
             is_blocked = is_throttled or need in team.blocked or team.is_full(ahead=ahead)
             if not is_blocked and capacity.admit(team, ahead=ahead):
                 return True
             team.blocked.add(need)
             heappop(team.heads)
         return False
+
+    def _slow_limit(self, team: _Team) -> int:
+        return max(1, (self._slots[None] + self._slots.get(team.name, 0)) // SLOW_SHARE)
 
     def _rank(self, team: _Team) -> tuple[float, int, str]:
         """Return the team's sort key: its share of the slots that its next run needs, then when it was last served."""

@@ -56,6 +56,8 @@ WORKERS_MAX = 20_000
 """Stateless workers, including those that have stopped and are not yet forgotten. One token can use half."""
 WORKER_POOLS_MAX = 256
 """Combinations of token, tags and limits per target type. An apply that dispatches reads all of them."""
+TEAM_WORKER_POOLS_MAX = 6
+"""Pools of one team's tokens. The team's selectors can make a queue of every subset, which the dispatcher must read."""
 WORKER_INCARNATION_MAX = 2**32
 """Far below INT_MAX, so that a member can always open a later session under the same id."""
 WORKER_RENEWALS_MAX = 512

@@ -70,5 +70,10 @@ class WorkerPool(Record, frozen=True, kw_only=True):
     kind_slots: dict[str, int]
     totals: WorkerTotals = WorkerTotals()
 
+    @property
+    def tenant(self) -> tuple[str, str]:
+        """Whose share of the limits the pool uses: a team can create any number of tokens."""
+        return ("token", self.token_id) if self.team is None else ("team", self.team)
+
     def matches(self, run_on: dict[str, str]) -> bool:
         return self.required_tags.items() <= run_on.items() <= self.tags.items()

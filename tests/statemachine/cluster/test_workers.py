@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.cluster import workers as handlers
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.limits import WORKER_INCARNATION_MAX
+from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, WORKER_INCARNATION_MAX
 from statemachine.model.records import DISCONNECTED, AttemptLease, DigestReport, RunState, Token
 from statemachine.model.workers import WorkerSession, WorkerTotals
 from statemachine.protocol import commands as c
@@ -194,6 +194,13 @@ def test_one_token_can_use_half_of_a_limit(cluster: Driver, monkeypatch: pytest.
     assert [reply.code for reply in cluster.apply(*opens).replies] == ["ok", "ok", "workers_limit"]
     assert cluster.apply(open_worker("w1", 2)).reply.code == "ok"
     assert cluster.apply(open_worker("x1", token_id="X")).reply.code == "ok"
+
+
+def test_more_tokens_do_not_give_a_team_more_pools(cluster: Driver) -> None:
+    names = [f"t{number}" for number in range(TEAM_WORKER_POOLS_MAX + 1)]
+    cluster.apply(*(worker_token(name, team="u") for name in names))
+    replies = cluster.apply(*(open_worker(name, token_id=name) for name in names)).replies
+    assert [reply.code for reply in replies] == ["ok"] * TEAM_WORKER_POOLS_MAX + ["workers_limit"]
 
 
 def test_forgotten_workers_leave_no_row(cluster: Driver) -> None:
