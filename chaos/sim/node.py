@@ -91,7 +91,8 @@ class SimulatedClock:
 
     @classmethod
     def draw(cls, loop: VirtualLoop, plan: Plan, rng: random.Random) -> SimulatedClock:
-        rate, offset_s = 1.0 + rng.uniform(-plan.drift, plan.drift), rng.uniform(-1, 1) * plan.clock_offset_s
+        rate = 1.0 + rng.uniform(-plan.drift, plan.drift)
+        offset_s = rng.uniform(-plan.clock_offset_s, plan.clock_offset_s)
         return cls(loop, plan.epoch_ms, rate=rate, offset_s=offset_s, booted_s=rng.uniform(0.0, 1e6))
 
     def wall_ms(self) -> int:

@@ -21,7 +21,7 @@ FAULTS_PER_EXTRA_FAULT = 3
 """Ratio of other faults to those of the learner, and to those of the workers."""
 WORKER_KIND = "worker"
 WORKERS = (0, 1, 2, 2)
-"""The numbers of stateless workers that seeds draw from."""
+"""The numbers of stateless workers that seeds draw from, unless worker faults are excluded."""
 PRUNING_RATE = 0.05
 """Fraction of seeds that run long enough for retention to prune runs, which takes up to two minutes."""
 PRUNING_CALM_S = 70.0
@@ -99,7 +99,9 @@ class Plan:
         learner_rng = random.Random(f"fleet {seed}")
         has_learner = learner_rng.random() < LEARNER_RATE
         prunes = not has_learner and learner_rng.random() < PRUNING_RATE / (1 - LEARNER_RATE)
-        workers = random.Random(f"workers {seed}").choice(WORKERS) or int(faults == (WORKER_KIND,))
+        workers = 0
+        if WORKER_KIND in faults:
+            workers = random.Random(f"workers {seed}").choice(WORKERS) or int(faults == (WORKER_KIND,))
         is_quick = delay_s + delay_tail_s <= SMALL_CHUNKS_DELAY_S
         plan = cls(
             nodes=nodes,
@@ -150,10 +152,9 @@ class Plan:
         """Return the lease-workload variant.
 
         It has capacity for long attempts and early claims, and sessions have time to recover between faults.
-        If it has worker faults, the workers run everything; otherwise the members do.
         """
         plan = replace(self, workload="leases", slots=256, ahead=50_000, fault_every_s=4.0, calm_s=CALM_S)
-        return replace(plan, worker_slots=(256,), workers=self.workers if WORKER_KIND in self.faults else 0)
+        return replace(plan, worker_slots=(256,))
 
     def _long(self) -> Plan:
         """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""

@@ -96,4 +96,4 @@ def test_comparisons_from_before_a_restart_are_ignored(tmp_path: Path) -> None:
         for name, node in cluster.nodes.items():
             node.crash(downtime_s=0.1 if name == "n3" else 1000.0)
         run(cluster, DETECTED_S)
-        assert (diverged, mismatches(cluster, "n3")[:2]) == (["n3"], ["n1", "n2"])
+        assert (diverged, mismatches(cluster, "n3")[-2:]) == (["n3"], ["n1", "n2"])
