@@ -135,7 +135,9 @@ class Runtime:
             callbacks=MemberCallbacks(config.api_url, config.keys),
             tracer=tracer,
         )
-        self.gateway = Gateway(config=config, log=log, source=source, logs=logs, clock=clock)
+        self.gateway = Gateway(
+            config=config, log=log, source=source, logs=logs, clock=clock, has_lease=self.worker.may_start
+        )
         plans = PlanCache(make_plan)
         self._ticks = TickLoop(
             config=config,

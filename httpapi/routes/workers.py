@@ -21,6 +21,9 @@ async def connect(api: Scheduler, request: web.Request) -> web.StreamResponse:
     socket = web.WebSocketResponse(max_msg_size=WORKER_FRAME_BYTES_MAX, compress=False, autoping=False, autoclose=False)
     if caller is None or transport is None or not socket.can_prepare(request):
         raise Malformed("This path accepts only WebSocket connections from `horae worker`.")
-    await socket.prepare(request)
+    try:
+        await socket.prepare(request)
+    except ConnectionError:
+        raise Malformed("The worker closed the connection.") from None
     await api.workers.serve(WebSocketChannel(socket, transport.abort), caller.caller_id)
     return socket

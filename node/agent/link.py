@@ -1,8 +1,9 @@
 """The worker's link to the cluster: one connection at a time, with failover between members.
 
 Requests outlive a connection: those without a response are sent again on the next one, which is safe because every
-command is idempotent. When a renewal is slow, the worker looks for another member but keeps its connection until one
-has reached a quorum. An election or an overloaded leader therefore does not make every worker reconnect.
+command is idempotent. When a renewal is slow and the member does not report progress, the worker looks for another
+member, but keeps its connection until one has reached a quorum. An election or an overloaded cluster therefore does not
+make every worker reconnect.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from node.agent.clock import MemberClock
@@ -29,6 +31,7 @@ from node.base.worker_protocol import (
     JoinRejected,
     Members,
     Output,
+    Pending,
     Propose,
     ProtocolError,
     Rejected,
@@ -40,7 +43,7 @@ from node.base.worker_protocol import (
     decode_greeting,
     encode_frame,
 )
-from raftlog.base.errors import OutcomeUnknown
+from raftlog.base.errors import LogError, OutcomeUnknown
 
 FAILOVER_AFTER_S = 1.0
 """Time without a response to an urgent request, such as a renewal, after which other members are tried. The
@@ -49,6 +52,7 @@ worker is fenced 1.7 s later.
 STAGGER_S = 0.3
 """Delay before the next member is tried while an earlier one has not responded."""
 CONNECT_TIMEOUT_S = 5.0
+IDLE_S = 3600.0
 RETRY_S = 0.3
 """Delay after every member has failed. It doubles up to RETRY_S_MAX."""
 RETRY_S_MAX = 2.0
@@ -65,11 +69,15 @@ class _Greeted(NamedTuple):
     welcome: Welcome
 
 
-class _Request(NamedTuple):
-    message: Propose | Renew
+@dataclass(slots=True)
+class _Batch:
+    """Requests that are awaited together."""
+
     is_urgent: bool
     sent_s: float
-    reply: asyncio.Future[bytes | None]
+    done: asyncio.Future[None]
+    replies: dict[int, bytes | None] = field(default_factory=dict)
+    size: int = 0
 
 
 class Link:
@@ -98,13 +106,15 @@ class Link:
         self._clock = clock
         self._random = random
         self._learned: list[str] = []
-        self._ids = itertools.count(1)
-        self._requests: dict[int, _Request] = {}
+        self.next_id = itertools.count(1).__next__
+        self._requests: dict[int, tuple[Propose | Renew, _Batch]] = {}
+        """The requests without a response, by ID."""
         self._urgent: deque[int] = deque()
         self._queue: deque[int | AttemptOutput] = deque()
         """Reports and output in order, so that a log is complete on the member before its attempt is reported."""
         self._wakeup = Wakeup()
         self._is_slow = asyncio.Event()
+        self._slow_timer: asyncio.TimerHandle | None = None
         self.output = OutputQueue(self._enqueue)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
@@ -113,29 +123,40 @@ class Link:
 
     # Requests
 
-    async def request(self, make: Callable[[int], Propose | Renew], *, is_urgent: bool, timeout_s: float) -> bytes:
-        """Send the message that `make` builds for a request ID, and return its reply. Raises OutcomeUnknown."""
-        request_id, loop = next(self._ids), asyncio.get_running_loop()
-        request = self._requests[request_id] = _Request(
-            make(request_id), is_urgent, self._clock.monotonic(), loop.create_future()
-        )
-        (self._urgent if is_urgent else self._queue).append(request_id)
-        self._wakeup.wake()
-        slow = loop.call_later(FAILOVER_AFTER_S, self._is_slow.set) if is_urgent else None
-        reply = None
+    async def request(
+        self, messages: Sequence[Propose | Renew], *, is_urgent: bool, timeout_s: float
+    ) -> list[bytes | LogError]:
+        """Send messages that have IDs from `next_id`. Return each one's encoded reply, or OutcomeUnknown."""
+        loop, keys = asyncio.get_running_loop(), [message.request_id for message in messages]
+        batch = _Batch(is_urgent, self._clock.monotonic(), loop.create_future(), size=len(keys))
+        self._requests.update((message.request_id, (message, batch)) for message in messages)
+        if self.member is not None:
+            (self._urgent if is_urgent else self._queue).extend(keys)
+            self._wakeup.wake()
+        if is_urgent and self._slow_timer is None:
+            self._expect_progress()
+        timer = loop.call_later(timeout_s, lambda: batch.done.done() or batch.done.set_result(None))
         try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    reply = await request.reply
+            await batch.done
         finally:
-            del self._requests[request_id]
-            if slow is not None:
-                slow.cancel()
-        if reply is None:
-            raise OutcomeUnknown(self.error if self.member is None else f"member {self.member} did not commit it")
-        if is_urgent:
-            self._is_slow.clear()
-        return reply
+            timer.cancel()
+            for key in keys:
+                self._requests.pop(key, None)
+        return [batch.replies.get(key) or self._failure() for key in keys]
+
+    def _expect_progress(self, *, again: bool = True) -> None:
+        """Record that the member is working. With `again`, it is slow unless it shows that again in time."""
+        self._is_slow.clear()
+        if self._slow_timer is not None:
+            self._slow_timer.cancel()
+        loop = asyncio.get_running_loop()
+        self._slow_timer = loop.call_later(FAILOVER_AFTER_S, self._is_slow.set) if again else None
+
+    def _awaits_urgent(self) -> bool:
+        return any(batch.is_urgent for _, batch in self._requests.values())
+
+    def _failure(self) -> OutcomeUnknown:
+        return OutcomeUnknown(self.error if self.member is None else f"member {self.member} did not commit it")
 
     def _enqueue(self, output: AttemptOutput) -> None:
         if self.member is not None:
@@ -154,11 +175,11 @@ class Link:
         """Use a connection until it closes, or return a better one."""
         logger.info("connected to member %s at %s", current.welcome.member, current.address)
         self.member = current.welcome.member
-        self._is_slow.clear()
+        self._expect_progress(again=self._awaits_urgent())
         self._clock.observe(current.welcome.wall_ms, CONNECT_TIMEOUT_S)
         self._deliver(current.welcome)
-        self._urgent = deque(key for key, request in self._requests.items() if request.is_urgent)
-        reports = (key for key, request in self._requests.items() if not request.is_urgent)
+        self._urgent = deque(key for key, (_, batch) in self._requests.items() if batch.is_urgent)
+        reports = (key for key, (_, batch) in self._requests.items() if not batch.is_urgent)
         self._queue = deque([*self.output.rewind(), *reports])
         replacement = asyncio.create_task(self._replace_when_slow(current))
         tasks = [asyncio.create_task(self._send(current.channel)), asyncio.create_task(self._receive(current.channel))]
@@ -176,14 +197,16 @@ class Link:
                 waiting.cancel()
 
     async def _replace_when_slow(self, current: _Greeted) -> _Greeted:
+        delay_s = RETRY_S
         while True:
+            delay_s = min(delay_s * 2, RETRY_S_MAX) if self._is_slow.is_set() else RETRY_S
             await self._is_slow.wait()
-            found = await self._try_members(current.address)
+            found = await self._try_members(current.address, skip_last=True)
             if found is not None and self._is_slow.is_set():
                 return found
             if found is not None:
                 found.channel.close()
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(delay_s)
 
     async def _find_member(self, last: str | None, *, is_lost: bool = False) -> _Greeted:
         delay_s, logged = RETRY_S, None
@@ -197,10 +220,12 @@ class Link:
             delay_s = min(delay_s * 2, RETRY_S_MAX)
         return found
 
-    async def _try_members(self, last: str | None) -> _Greeted | None:
-        """Return a connection to the first member that admits the worker. The address `last` is tried last."""
+    async def _try_members(self, last: str | None, *, skip_last: bool = False) -> _Greeted | None:
+        """Return a connection to the first member that admits the worker. `last` is tried last, or only if alone."""
         known = dict.fromkeys([*self._addresses, *self._learned])
         waiting = sorted(known, key=lambda one: (one == last, one not in self._addresses, self._random()))
+        if skip_last and len(waiting) > 1 and waiting[-1] == last:
+            waiting.pop()
         errors: dict[str, str] = {}
         tasks: list[asyncio.Task[_Greeted | None]] = []
         found = None
@@ -254,19 +279,31 @@ class Link:
     def _handle(self, message: GatewayMessage) -> None:
         if isinstance(message, Members):
             self._learned = [address for address in map(self._address_of, message.addresses) if address is not None]
-        elif not isinstance(message, Response):
+        elif isinstance(message, Pending):
+            self._expect_progress(again=self._awaits_urgent())
+        elif isinstance(message, Response):
+            self._on_response(message)
+        else:
             self._deliver(message)
-        elif (request := self._requests.get(message.request_id)) is not None and not request.reply.done():
-            request.reply.set_result(message.reply)
-            if request.is_urgent:
-                self._clock.observe(message.wall_ms, self._clock.monotonic() - request.sent_s)
+
+    def _on_response(self, response: Response) -> None:
+        if (request := self._requests.pop(response.request_id, None)) is None:
+            return
+        batch = request[1]
+        batch.replies[response.request_id] = response.reply
+        if len(batch.replies) == batch.size and not batch.done.done():
+            batch.done.set_result(None)
+        if batch.is_urgent and response.reply is not None:
+            self._clock.observe(response.wall_ms, self._clock.monotonic() - batch.sent_s)
+            self._expect_progress(again=self._awaits_urgent())
 
     async def _send(self, channel: Channel) -> None:
         with suppress(ChannelClosed):
             await channel.send(encode_frame(self._next_messages()))  # Even if it is empty, it starts the connection.
             while True:
-                await self._wakeup.sleep(0 if self._urgent or self._queue else CONNECT_TIMEOUT_S)
-                await channel.send(encode_frame(self._next_messages()))
+                await self._wakeup.sleep(0 if self._urgent or self._queue else IDLE_S)
+                if messages := self._next_messages():
+                    await channel.send(encode_frame(messages))
 
     def _next_messages(self) -> list[WorkerMessage]:
         """Take the messages for one frame. It is at most half full before the last one, which then always fits."""
@@ -282,7 +319,7 @@ class Link:
                     queue.popleft()
             else:
                 queue.popleft()
-                message = self._requests[item].message if item in self._requests else None
+                message = self._requests[item][0] if item in self._requests else None
             if message is not None:
                 messages.append(message)
                 size += _size_max(message)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from node.agent.clock import MemberClock
 from node.agent.link import Link
@@ -30,9 +30,20 @@ class RemoteLog(Proposer):
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
     ) -> bytes:
-        return await self._link.request(
-            lambda key: Propose(request_id=key, command=command), is_urgent=lane is Lane.URGENT, timeout_s=timeout_s
-        )
+        return _reply_of(await self.propose_many([command], lane=lane, timeout_s=timeout_s))
+
+    async def propose_many(
+        self, commands: Sequence[bytes], *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
+    ) -> Sequence[bytes | LogError]:
+        messages = [Propose(request_id=self._link.next_id(), command=command) for command in commands]
+        return await self._link.request(messages, is_urgent=lane is Lane.URGENT, timeout_s=timeout_s)
+
+
+def _reply_of(results: Sequence[bytes | LogError]) -> bytes:
+    [result] = results
+    if isinstance(result, LogError):
+        raise result
+    return result
 
 
 class WorkerSessionClient(BaseSessionClient):
@@ -107,18 +118,17 @@ class WorkerSessionClient(BaseSessionClient):
         self.error = error
 
     async def _request_renewal(self, action: lease.Renew) -> AnyReply:
-        def message(request_id: int) -> Renew:
-            return Renew(
-                request_id=request_id,
-                incarnation=action.incarnation,
-                renewal=action.renewal,
-                wall_ms=self._clock.wall_ms(),
-                draining=action.draining,
-                running=self._running(),
-                down=tuple(sorted(self._down())),
-            )
-
-        return decode_reply(await self._link.request(message, is_urgent=True, timeout_s=self._config.propose_timeout_s))
+        message = Renew(
+            request_id=self._link.next_id(),
+            incarnation=action.incarnation,
+            renewal=action.renewal,
+            wall_ms=self._clock.wall_ms(),
+            draining=action.draining,
+            running=self._running(),
+            down=tuple(sorted(self._down())),
+        )
+        results = await self._link.request([message], is_urgent=True, timeout_s=self._config.propose_timeout_s)
+        return decode_reply(_reply_of(results))
 
     async def _propose(self, command: Command) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s

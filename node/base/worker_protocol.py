@@ -4,7 +4,7 @@
     Hello                               ─▶
                                         ◀─    Welcome, once the member has reached a quorum   |   Rejected
     [Propose | Renew | Output, …]       ─▶    (the first list makes this the worker's connection)
-                                        ◀─    [Response | Update | Members | Drain | TakeBack, …]
+                                        ◀─    [Response | Pending | Update | Members | Drain | TakeBack, …]
 
 A worker may be older or newer than the member. New fields are appended with a default; any other change needs a new
 PROTOCOL_VERSION.
@@ -135,6 +135,10 @@ class Response(Message, frozen=True, kw_only=True, tag="response"):
     wall_ms: int
 
 
+class Pending(Message, frozen=True, kw_only=True, tag="pending"):
+    """A request is slow, but the member is in touch with the cluster, so moving to another would not help."""
+
+
 class Assigned(Message, frozen=True, kw_only=True):
     """A claim of the worker, with all that its attempt needs."""
 
@@ -185,7 +189,7 @@ class TakeBack(Message, frozen=True, kw_only=True, tag="take_back"):
     token: int
 
 
-GatewayMessage = Response | Update | Members | Drain | TakeBack
+GatewayMessage = Response | Pending | Update | Members | Drain | TakeBack
 
 encode_frame: Callable[[Any], bytes] = msgspec.msgpack.Encoder().encode
 

@@ -20,6 +20,9 @@ from statemachine.store.keys import parse_run_id
 
 UPDATE_CLAIMS_MAX = 64
 """Claims per update. Small, so that responses to renewals do not wait behind a burst of large jobs."""
+_REFERENCE = b"${secret:"
+"""Searching the encoded target for this is much cheaper than expanding it."""
+_encode = msgspec.msgpack.Encoder().encode
 
 
 class _Sent(NamedTuple):
@@ -65,7 +68,7 @@ class ClaimFeed:
         """Find the claims that have ended, and the changes whose events were lost."""
         session = self._own(view.session(self._node))
         claims: dict[str, tuple[int, int]] = {}
-        if session is not None:
+        if session is not None and session.teams:  # It holds claims.
             # Started attempts of an earlier session are adopted in batches, and the worker must keep them meanwhile.
             for incarnation in (DISCONNECTED, session.incarnation - 1, session.incarnation):
                 claims.update((key, (token, incarnation)) for key, token in view.claims_of(self._node, incarnation))
@@ -101,7 +104,7 @@ class ClaimFeed:
             assigned=assigned, removed=removed, paused=status[2], complete=complete, incarnation=incarnation, live=live
         )
 
-    def _own(self, session: Session | None) -> Session | None:
+    def _own(self, session: Session | None) -> WorkerSession | None:
         """Return the session if it was opened with this connection's token."""
         return session if isinstance(session, WorkerSession) and session.token_id == self._token.token_id else None
 
@@ -118,9 +121,9 @@ class ClaimFeed:
         job = latest if latest.version == run.job_version else view.job_version(run.job_id, run.job_version) or latest
         team, key = view.team(run.team), parse_run_id(run.run_id) if run.kind is RunKind.BACKFILL else None
         denial = view.missing_grant(job)
-        is_runnable = denial is None and job.version == run.job_version
+        needs_secrets = denial is None and job.version == run.job_version and _REFERENCE in _encode(job.target)
         secrets, errors = (
-            self._secrets.referenced(view, job.team, msgspec.to_builtins(job.target)) if is_runnable else ({}, {})
+            self._secrets.referenced(view, job.team, msgspec.to_builtins(job.target)) if needs_secrets else ({}, {})
         )
         return Assigned(
             run=run,

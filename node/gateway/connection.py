@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 
 from node.base.clock import Clock
 from node.base.views import StateSource
@@ -15,6 +14,7 @@ from node.base.worker_protocol import (
     ChannelClosed,
     GatewayMessage,
     Output,
+    Pending,
     Propose,
     ProtocolError,
     Renew,
@@ -26,10 +26,9 @@ from node.base.worker_protocol import (
 )
 from node.gateway.claim_feed import ClaimFeed
 from node.gateway.log_receiver import LogReceiver
-from node.gateway.requests import Requests, Respond
+from node.gateway.requests import Requests
 from node.session.lease import RENEWALS_IN_FLIGHT_MAX
 from node.worker.reporter import Report
-from raftlog.base.interface import Lane
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_command, decode_event
 from statemachine.protocol.commands import ExpireSession, OpenSession, Start, WorkerRenewal
@@ -37,9 +36,10 @@ from statemachine.protocol.events import RunClaimed, StopRequested, WithdrawRequ
 
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
+YIELD_AFTER_MESSAGES = 64
 URGENT_PER_S = 4.0
 URGENT_BURST = 2 * RENEWALS_IN_FLIGHT_MAX
-"""Rate limit on a connection's requests to open, renew and end its session, which use the Raft log's urgent lane."""
+"""Rate limit on a connection's requests to open, renew and end its session."""
 
 
 class Connection:
@@ -69,8 +69,7 @@ class Connection:
         self._source = source
         self._clock = clock
         self._reconcile_every_s = reconcile_every_s
-        self._reports: list[tuple[bytes, Respond]] = []
-        """The reports of the current frame."""
+        self._session_requests: set[int] = set()
         self._unsent: list[GatewayMessage] = []
         self._urgent_until_s = float("-inf")
         self._is_stale = True
@@ -88,6 +87,15 @@ class Connection:
     def post(self, message: GatewayMessage) -> None:
         self._unsent.append(message)
         self._wakeup.wake()
+
+    def respond(self, request_id: int, reply: bytes | None) -> None:
+        if request_id in self._session_requests:
+            self._session_requests.remove(request_id)
+            self._is_stale = True
+        self.post(Response(request_id=request_id, reply=reply, wall_ms=self._clock.wall_ms()))
+
+    def report_pending(self) -> None:
+        self.post(Pending())
 
     def refresh(self) -> None:
         """Send the worker whatever has changed in the feed, its session or the cluster's pause."""
@@ -131,18 +139,18 @@ class Connection:
 
     async def receive(self, first: Sequence[WorkerMessage]) -> None:
         """Handle `first` and all further messages. Raises ChannelClosed or ProtocolError."""
-        messages = first
+        messages, handled = first, 0
         while True:
             for message in messages:
                 if self._is_closed:
                     return
                 await self._handle(message)
-            if self._reports:
-                reports, self._reports = self._reports, []
-                self._requests.propose(self.node, self.token_id, Lane.WORK, reports)
             if len(self._unsent) > UNSENT_MAX:
                 raise ProtocolError("responses are not being read")
-            await asyncio.sleep(0)  # `receive` does not yield while frames are buffered.
+            handled += len(messages) + 1
+            if handled >= YIELD_AFTER_MESSAGES:  # `receive` does not yield while frames are buffered.
+                handled = 0
+                await asyncio.sleep(0)
             messages = decode_worker_frame(await self._channel.receive())
             self.heard_s = self._clock.monotonic()
 
@@ -163,7 +171,7 @@ class Connection:
                     running=message.running,
                     down=tuple(kind for kind in TARGET_TYPES if kind in message.down),  # The batch must stay small.
                 )
-                self._requests.renew(renewal, partial(self._respond, message.request_id))
+                self._requests.renew(self, message.request_id, renewal)
 
     def _propose(self, request: Propose) -> None:
         try:
@@ -174,25 +182,18 @@ class Connection:
             if isinstance(command, Start) and command.intent:  # Send the current grant and secrets with the response.
                 self.feed.mark_held(command.run_id)
                 self.refresh()
-            self._reports.append((request.command, partial(self._respond, request.request_id)))
+            self._requests.propose(self, request.request_id, "report", request.command)
         elif not isinstance(command, OpenSession | ExpireSession):
             raise ProtocolError(f"a worker may not propose {type(command).__name__}")
         elif self._admit_urgent(request.request_id):
-            respond = partial(self._on_session_changed, request.request_id)
-            self._requests.propose(self.node, self.token_id, Lane.URGENT, [(request.command, respond)])
+            self._session_requests.add(request.request_id)
+            self._requests.propose(self, request.request_id, "session", request.command)
 
     def _admit_urgent(self, request_id: int) -> bool:
         """Count a request against the rate limit, or fail it."""
         now_s = self._clock.monotonic()
         if self._urgent_until_s > now_s + URGENT_BURST / URGENT_PER_S:
-            self._respond(request_id, None)
+            self.respond(request_id, None)
             return False
         self._urgent_until_s = max(self._urgent_until_s, now_s) + 1 / URGENT_PER_S
         return True
-
-    def _on_session_changed(self, request_id: int, reply: bytes | None) -> None:
-        self.refresh()
-        self._respond(request_id, reply)
-
-    def _respond(self, request_id: int, reply: bytes | None) -> None:
-        self.post(Response(request_id=request_id, reply=reply, wall_ms=self._clock.wall_ms()))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
@@ -50,14 +50,23 @@ logger = logging.getLogger(__name__)
 class Gateway:
     """The workers that are connected to this member. Implements WorkerService."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, logs: RunLogs, clock: Clock) -> None:
+    def __init__(
+        self,
+        *,
+        config: NodeConfig,
+        log: Log,
+        source: StateSource,
+        logs: RunLogs,
+        clock: Clock,
+        has_lease: Callable[[], bool],
+    ) -> None:
         self._config = config
         self._log = log
         self._source = source
         self._logs = logs
         self._clock = clock
         self._secrets = TargetSecrets(source, SecretCipher(config.keys))
-        self._requests = Requests(config=config, log=log, clock=clock)
+        self._requests = Requests(config=config, log=log, source=source, clock=clock, has_lease=has_lease)
         self._connections: dict[str, Connection] = {}
         self._members = Members(addresses=())
         self._changed_jobs: set[str] = set()

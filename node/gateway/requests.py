@@ -1,106 +1,163 @@
-"""Propose the requests of all workers that are connected to this member, within limits."""
+"""Propose the requests of all workers that are connected to this member, in batches and within limits."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
-from functools import partial
-from typing import Any
+from typing import Any, Literal, NamedTuple, Protocol
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.views import StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.model.limits import WORKER_RENEWALS_MAX
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_reply, encode_command, encode_reply
-from statemachine.protocol.commands import (
-    PlainReply,
-    RenewWorkers,
-    RenewWorkersReply,
-    WorkerRenewal,
-    WorkerRequest,
-)
+from statemachine.protocol.commands import PlainReply, RenewWorkers, RenewWorkersReply, WorkerRenewal, WorkerRequest
 
 RENEW_BATCH_S = 0.1
 """Time for which renewals are collected into one command."""
-IN_FLIGHT_MAX = {Lane.URGENT: 128, Lane.WORK: 8_192}
-"""Commands of all workers by lane, shared between tokens. A further one fails, and its worker sends it again. The
-urgent ones open or end a session, and are few enough not to delay renewals.
-"""
+COMMAND_BATCH_S = 0.025
+"""Time for which other commands are collected, because each log entry costs a commit on every member."""
+PENDING_EVERY_S = 0.4
+"""Interval at which workers are told that a request is slow but under way."""
 
-Respond = Callable[[bytes | None], None]
-"""A callback that receives the encoded reply, or None if the outcome is unknown."""
+Kind = Literal["report", "session"]
+IN_FLIGHT_MAX: dict[Kind, int] = {"report": 8_192, "session": 128}
+"""Commands of all workers, shared between tokens. A further one fails, and its worker sends it again."""
+
+
+class Requester(Protocol):
+    """A worker's connection."""
+
+    node: str
+    token_id: str
+
+    def respond(self, request_id: int, reply: bytes | None) -> None:
+        """Send the encoded reply, or None if the outcome is unknown."""
+        ...
+
+    def report_pending(self) -> None: ...
+
+
+class _Command(NamedTuple):
+    requester: Requester
+    request_id: int
+    kind: Kind
+    data: bytes
+
+
+class _Renewal(NamedTuple):
+    requester: Requester
+    request_id: int
+    renewal: WorkerRenewal
 
 
 class Requests:
-    """The proposer for workers. The state machine authorizes each request (statemachine/cluster/workers.py)."""
+    """The proposer for workers. The state machine authorizes each request (statemachine/cluster/workers.py).
 
-    def __init__(self, *, config: NodeConfig, log: Log, clock: Clock) -> None:
+    Only renewals use the urgent lane, so that workers cannot delay the members' own. `has_lease` returns whether those
+    are being committed.
+    """
+
+    def __init__(
+        self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, has_lease: Callable[[], bool]
+    ) -> None:
         self._config = config
         self._log = log
+        self._source = source
         self._clock = clock
-        self._renewals: list[tuple[WorkerRenewal, Respond]] = []
-        self._in_flight: dict[Lane, Counter[str]] = {lane: Counter() for lane in IN_FLIGHT_MAX}
-        """Commands in flight by lane and token ID."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._has_lease = has_lease
+        self._renewals: list[_Renewal] = []
+        self._commands: dict[str, list[_Command]] = {}
+        """Waiting commands by token ID. Tokens take turns in the Raft log."""
+        self._in_flight: dict[Kind, Counter[str]] = {kind: Counter() for kind in IN_FLIGHT_MAX}
+        self._totals: Counter[Kind] = Counter()
+        self._tasks: set[asyncio.Task[Any]] = set()
 
-    def renew(self, renewal: WorkerRenewal, respond: Respond) -> None:
+    def renew(self, requester: Requester, request_id: int, renewal: WorkerRenewal) -> None:
         if not self._renewals:
-            self._spawn(self._renew_batch())
-        self._renewals.append((renewal, respond))
+            self._spawn(self._batch_renewals())
+        self._renewals.append(_Renewal(requester, request_id, renewal))
 
-    def propose(self, node: str, token_id: str, lane: Lane, batch: Sequence[tuple[bytes, Respond]]) -> None:
-        """Propose a worker's encoded commands."""
-        counts, admitted = self._in_flight[lane], []
-        used = counts.total()
-        for command, respond in batch:
-            if within_share(held=counts[token_id], used=used + len(admitted), capacity=IN_FLIGHT_MAX[lane]):
-                counts[token_id] += 1
-                admitted.append((command, respond))
-            else:
-                respond(None)
-        if admitted:
-            self._spawn(self._propose(node, token_id, lane, admitted))
+    def propose(self, requester: Requester, request_id: int, kind: Kind, command: bytes) -> None:
+        token_id, counts = requester.token_id, self._in_flight[kind]
+        if not within_share(held=counts[token_id], used=self._totals[kind], capacity=IN_FLIGHT_MAX[kind]):
+            requester.respond(request_id, None)
+            if self._has_lease():
+                requester.report_pending()
+            return
+        counts[token_id] += 1
+        self._totals[kind] += 1
+        if not self._commands:
+            self._spawn(self._batch_commands())
+        self._commands.setdefault(token_id, []).append(_Command(requester, request_id, kind, command))
 
     def stop(self) -> None:
         for task in self._tasks:
             task.cancel()
 
-    async def _renew_batch(self) -> None:
+    async def _batch_renewals(self) -> None:
         await asyncio.sleep(RENEW_BATCH_S)
         waiting, self._renewals = self._renewals, []
         for start in range(0, len(waiting), WORKER_RENEWALS_MAX):
             self._spawn(self._renew(waiting[start : start + WORKER_RENEWALS_MAX]))
 
-    async def _renew(self, batch: Sequence[tuple[WorkerRenewal, Respond]]) -> None:
-        renewals = tuple(renewal for renewal, _ in batch)
-        command = RenewWorkers(now_ms=self._clock.wall_ms(), http=self._config.http, renewals=renewals)
-        reply = None
-        with suppress(LogError):
-            data, timeout_s = encode_command(command), self._config.propose_timeout_s
-            reply = decode_reply(await self._log.propose(data, lane=Lane.URGENT, timeout_s=timeout_s))
+    async def _renew(self, batch: Sequence[_Renewal]) -> None:
+        renewals = tuple(item.renewal for item in batch)
+        command = encode_command(RenewWorkers(now_ms=self._clock.wall_ms(), http=self._config.http, renewals=renewals))
+        [result] = await self._commit([command], Lane.URGENT, "", batch)
+        reply = None if isinstance(result, LogError) else decode_reply(result)
         codes = reply.codes if isinstance(reply, RenewWorkersReply) else ()
-        for index, (_, respond) in enumerate(batch):
-            respond(encode_reply(PlainReply(code=codes[index])) if codes else None)
+        replies = {code: encode_reply(PlainReply(code=code)) for code in set(codes)}
+        for index, item in enumerate(batch):
+            item.requester.respond(item.request_id, replies[codes[index]] if codes else None)
 
-    async def _propose(self, node: str, token_id: str, lane: Lane, batch: Sequence[tuple[bytes, Respond]]) -> None:
-        wrap = partial(
-            WorkerRequest, now_ms=self._clock.wall_ms(), node=node, token_id=token_id, http=self._config.http
-        )
-        commands = [encode_command(wrap(command=command)) for command, _ in batch]
-        try:
-            results = await self._log.propose_many(
-                commands, lane=lane, flow=token_id, timeout_s=self._config.propose_timeout_s
+    async def _commit(
+        self, commands: Sequence[bytes], lane: Lane, flow: str, batch: Sequence[_Renewal | _Command]
+    ) -> Sequence[bytes | LogError]:
+        """Propose commands. While this member is only slow, keep the batch's workers from adding load by moving."""
+        timeout_s, index = self._config.propose_timeout_s, self._applied_index()
+        proposal = self._spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
+        while not (await asyncio.wait([proposal], timeout=PENDING_EVERY_S))[0]:
+            previous, index = index, self._applied_index()
+            if index > previous and self._has_lease():
+                for requester in dict.fromkeys(item.requester for item in batch):
+                    requester.report_pending()
+        results: Sequence[bytes | LogError] = proposal.result()
+        return results
+
+    def _applied_index(self) -> int:
+        with self._source.view() as view:
+            return view.applied_index()
+
+    async def _batch_commands(self) -> None:
+        await asyncio.sleep(COMMAND_BATCH_S)
+        waiting, self._commands = self._commands, {}
+        for token_id, batch in waiting.items():
+            self._spawn(self._propose(token_id, batch))
+
+    async def _propose(self, token_id: str, batch: Sequence[_Command]) -> None:
+        now_ms, http = self._clock.wall_ms(), self._config.http
+        commands = [
+            encode_command(
+                WorkerRequest(now_ms=now_ms, node=item.requester.node, token_id=token_id, http=http, command=item.data)
             )
-        finally:
-            self._in_flight[lane] -= Counter({token_id: len(batch)})
-        for (_, respond), result in zip(batch, results, strict=True):
-            respond(None if isinstance(result, LogError) else result)
+            for item in batch
+        ]
+        results = await self._commit(commands, Lane.WORK, token_id, batch)
+        for item, result in zip(batch, results, strict=True):
+            counts = self._in_flight[item.kind]
+            counts[token_id] -= 1
+            self._totals[item.kind] -= 1
+            if not counts[token_id]:
+                del counts[token_id]
+            item.requester.respond(item.request_id, None if isinstance(result, LogError) else result)
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
