@@ -24,7 +24,9 @@ class WorkerConnector:
         self._tls = tls
         self._insecure = insecure
         connector = aiohttp.TCPConnector(limit=0, ssl=tls or True)
-        self._session = aiohttp.ClientSession(connector=connector, headers={"Authorization": f"Bearer {token}"})
+        self._session = aiohttp.ClientSession(
+            connector=connector, timeout=aiohttp.ClientTimeout(), headers={"Authorization": f"Bearer {token}"}
+        )
 
     def url_of(self, address: str) -> str | None:
         """Return the URL of a member's HOST:PORT, or None if the token would cross the network unencrypted."""
@@ -38,7 +40,7 @@ class WorkerConnector:
             socket = await self._session.ws_connect(url + CONNECT_PATH, max_msg_size=GATEWAY_FRAME_BYTES_MAX)
         except aiohttp.WSServerHandshakeError as error:
             if error.status == 401:
-                raise JoinRejected(f"{url}: {REJECTIONS[401]}") from None
+                raise JoinRejected(REJECTIONS[401]) from None
             raise ChannelClosed(REJECTIONS.get(error.status, f"HTTP status {error.status}")) from None
         except aiohttp.ClientConnectorCertificateError as error:
             raise ChannelClosed(f"its certificate is not trusted (--tls-ca): {error.certificate_error}") from None

@@ -226,7 +226,7 @@ class Link:
         waiting = sorted(known, key=lambda one: (one == last, one not in self._addresses, self._random()))
         if skip_last and len(waiting) > 1 and waiting[-1] == last:
             waiting.pop()
-        errors: dict[str, str] = {}
+        errors: dict[str, Exception] = {}
         tasks: list[asyncio.Task[_Greeted | None]] = []
         found = None
         try:
@@ -242,10 +242,13 @@ class Link:
                 if is_open and (other := task.result()) is not None and other is not found:
                     other.channel.close()
         if found is None:
-            self.error = "; ".join(f"{address}: {error}" for address, error in sorted(errors.items()))
+            self.error = "; ".join(f"{address}: {str(errors[address]) or 'no response'}" for address in sorted(errors))
+            # An address that was learned long ago may now belong to another cluster.
+            if not skip_last and any(isinstance(errors.get(address), JoinRejected) for address in self._addresses):
+                raise JoinRejected(self.error)
         return found
 
-    async def _greet(self, address: str, errors: dict[str, str]) -> _Greeted | None:
+    async def _greet(self, address: str, errors: dict[str, Exception]) -> _Greeted | None:
         channel = None
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -256,8 +259,8 @@ class Link:
                 raise (JoinRejected if greeting.final else ChannelClosed)(greeting.reason)
             greeted, channel = _Greeted(address, channel, greeting), None
             return greeted
-        except (ChannelClosed, ProtocolError, TimeoutError) as error:
-            errors[address] = str(error) or "no response"
+        except (ChannelClosed, JoinRejected, ProtocolError, TimeoutError) as error:
+            errors[address] = error
             return None
         finally:
             if channel is not None:

@@ -1,4 +1,4 @@
-"""The output of a worker's attempts, kept in memory until their claims have ended.
+"""The output of a worker's attempts, kept in memory until their results are committed.
 
 The member stores the log. After a failover, the next member receives it again from the start.
 """
@@ -6,14 +6,19 @@ The member stores the log. After a failover, the next member receives it again f
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 
 from executor.supervisor.output_buffer import OutputBuffer
 from node.base.worker_protocol import Output
 
 PIECE_BYTES_MAX = 64 * 1024
+FINISHED_BYTES_MAX = 128 * 1024 * 1024
+"""Memory for the logs of finished attempts whose results are not yet committed."""
 SEND_AFTER_S = 0.2
 """Delay before the output of a running attempt is sent, so that a short attempt needs only one message."""
+
+logger = logging.getLogger(__name__)
 
 
 class AttemptOutput(OutputBuffer):
@@ -30,11 +35,12 @@ class AttemptOutput(OutputBuffer):
         self._ended = False
         self._timer: asyncio.TimerHandle | None = None
 
-    def end(self) -> None:
+    def end(self, *, send: bool) -> None:
         self._ended = True
         if self._timer is not None:
             self._timer.cancel()
-        self._send()
+        if send:
+            self._send()
 
     def rewind(self) -> bool:
         """Start again for a new connection. Return whether there is something to send, which the caller queues."""
@@ -70,26 +76,43 @@ class AttemptOutput(OutputBuffer):
 
 
 class OutputQueue:
-    """The run logs of a worker, with the `open` and `close` methods of RunLogs."""
+    """The run logs of a worker. Implements AttemptLogs."""
 
     def __init__(self, enqueue: Callable[[AttemptOutput], None]) -> None:
         self._enqueue = enqueue
         self._kept: dict[str, AttemptOutput] = {}
+        self._finished: dict[str, int] = {}
+        """The size of each finished log that is still kept, by run ID."""
+        self._finished_bytes = 0
 
     def open(self, run_id: str, attempt: int, team: str = "") -> AttemptOutput:
+        self.release(run_id)
         output = self._kept[run_id] = AttemptOutput(run_id, attempt, self._enqueue)
         return output
 
     def close(self, live: AttemptOutput) -> int | None:
-        """Finish a log. Return the size that the member retains, or None if it is empty."""
-        live.end()
-        if not live.total_bytes and self._kept.get(live.run_id) is live:
+        """Finish a log. Return its retained size, or None if it is empty. The log is lost if too many are waiting."""
+        size, is_kept = live.retained_bytes, self._kept.get(live.run_id) is live
+        is_lost = self._finished_bytes + size > FINISHED_BYTES_MAX
+        if is_lost:
+            logger.error("dropped the log of run %s: too much output is waiting for the member", live.run_id)
+        live.end(send=not is_lost)
+        if is_kept and size and not is_lost:
+            self._finished[live.run_id] = size
+            self._finished_bytes += size
+        elif is_kept:
             del self._kept[live.run_id]
-        return live.retained_bytes or None
+        return size or None
+
+    def on_reported(self, run_id: str) -> None:
+        """Forget a finished log, once the cluster has responded to its attempt's result."""
+        if run_id in self._finished:
+            self.release(run_id)
 
     def release(self, run_id: str) -> None:
         """Forget the log of a run whose claim has ended."""
         self._kept.pop(run_id, None)
+        self._finished_bytes -= self._finished.pop(run_id, 0)
 
     def rewind(self) -> list[AttemptOutput]:
         """Return the logs to send on a new connection."""

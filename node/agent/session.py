@@ -15,8 +15,8 @@ from node.session.lease_client import BaseSessionClient, Notify, offered_kind_sl
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
-from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import ERROR_CODES, AnyReply, Command, OpenSession
+from statemachine.protocol.codec import decode_command, decode_reply, encode_command
+from statemachine.protocol.commands import ERROR_CODES, AnyReply, Command, Detach, Finish, OpenSession
 
 logger = logging.getLogger(__name__)
 
@@ -36,7 +36,11 @@ class RemoteLog(Proposer):
         self, commands: Sequence[bytes], *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
     ) -> Sequence[bytes | LogError]:
         messages = [Propose(request_id=self._link.next_id(), command=command) for command in commands]
-        return await self._link.request(messages, is_urgent=lane is Lane.URGENT, timeout_s=timeout_s)
+        results = await self._link.request(messages, is_urgent=lane is Lane.URGENT, timeout_s=timeout_s)
+        for command, result in zip(commands, results, strict=True):
+            if isinstance(result, bytes) and isinstance(report := decode_command(command), Finish | Detach):
+                self._link.output.on_reported(report.run_id)
+        return results
 
 
 def _reply_of(results: Sequence[bytes | LogError]) -> bytes:

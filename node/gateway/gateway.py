@@ -104,6 +104,8 @@ class Gateway:
             channel.close()
 
     async def _admit(self, hello: Hello, token_id: str) -> Token | Rejected:
+        if self._is_stopped:
+            return Rejected(reason="the member is shutting down")
         if hello.protocol != PROTOCOL_VERSION:
             versions = f"protocol version {PROTOCOL_VERSION}, not {hello.protocol}"
             return Rejected(reason=f"the member uses {versions}; run the members' release on this worker")

@@ -101,11 +101,21 @@ async def _wait_drained(client: Client, node: Json) -> Json:
             click.echo(f"waiting for {plural(shown, 'run')} on node {name}", err=True)
         await asyncio.sleep(POLL_S)
         try:
-            nodes = (await client.cluster())["nodes"]
+            node = await _reread(client, node)
         except NoQuorum:
             continue
-        node = next((other for other in nodes if other["node"] == name), {**node, "draining": False})
     return node
+
+
+async def _reread(client: Client, node: Json) -> Json:
+    name = node["node"]
+    found = next((other for other in (await client.cluster())["nodes"] if other["node"] == name), None)
+    if found is None and node["role"] == "worker":
+        for worker in (await client.workers(prefix=name, limit=1))["items"]:
+            if worker["node"] == name:
+                draining = worker["state"] not in ("available", "stopped")
+                return {**node, "claims": worker["claims"], "running": worker["running"], "draining": draining}
+    return found or {**node, "draining": False}
 
 
 def _as_text(node: Json) -> str:

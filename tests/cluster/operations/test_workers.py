@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from horae.server.worker import EXIT_REJECTED
+from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
 from tests.support.cluster.sink import Sink
 
@@ -50,7 +52,14 @@ async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
     await cluster.wait_ready("w1")
     drained = await api.call("POST", "/v1/cluster:drain", json={"node": "w1"})
     assert (drained["draining"], drained["claims"]) == (True, 1)
+    waiting = asyncio.create_task(horae("cluster", "drain", "w1", "--wait", "--server", cluster.urls[other]))
+
+    async def is_waiting() -> bool:
+        return len(await api.pages("/v1/audit?verb=drain")) == 2
+
+    await until("the CLI has drained the worker too", is_waiting, 30)
     (tmp_path / "go").touch()
+    assert (await waiting)[0] == 0
     [run] = await final_runs_of(api, command["job_id"])
     assert (run["state"], run["attempt"]) == ("succeeded", 1)
 

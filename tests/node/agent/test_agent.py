@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.agent.clock import MemberClock
+from node.agent.output import FINISHED_BYTES_MAX, AttemptOutput, OutputQueue
 from node.base.clock import rfc3339
 from node.base.worker_protocol import JoinRejected
 from node.interface import RunState, SecretRequest
@@ -112,3 +113,19 @@ def test_a_wrong_clock_is_replaced_with_the_time_of_the_members(ahead_ms: int, c
     clock.observe(own.wall_ms() - ahead_ms, 0.01)
     clock.observe(own.wall_ms() - ahead_ms - 9_000, 9.0)  # a delayed response says nothing about skew
     assert own.wall_ms() - clock.wall_ms() == corrected_ms
+
+
+async def test_logs_beyond_the_memory_limit_are_dropped_until_results_are_committed() -> None:
+    queued: list[AttemptOutput] = []
+    logs, data = OutputQueue(queued.append), bytes(HEAD_BYTES_MAX + TAIL_BYTES_MAX)
+
+    def finish(run_id: str) -> None:
+        (log := logs.open(run_id, 1)).write(data)
+        assert logs.close(log) == len(data)
+
+    fitting = [str(number) for number in range(FINISHED_BYTES_MAX // len(data))]
+    for run_id in (*fitting, "dropped"):
+        finish(run_id)
+    logs.on_reported("0")
+    finish("later")
+    assert [log.run_id for log in queued] == [*fitting, "later"]
