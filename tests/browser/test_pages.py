@@ -121,3 +121,14 @@ def test_links_navigate_without_a_reload(screen: Screen, sample: Sample) -> None
     screen.see("Jobs", "h1")
     assert screen.driver.execute_script("return window.sameDocument") is True  # type: ignore[no-untyped-call]
     assert screen.driver.execute_script("return document.activeElement.tagName") == "H1"  # type: ignore[no-untyped-call]
+
+
+def test_cluster_page_lists_workers(screen: Screen, node: NodeProcess, sample: Sample) -> None:
+    with node.worker("gpu-1"):
+        for size in ("desktop", "phone"):
+            with screen.emulate(size=size):
+                screen.open("/ui/cluster")
+                screen.see("1 live, 1 available")
+                screen.see("pool=gpu")
+                screen.screenshot(SCREENSHOTS / f"workers-{size}.png")
+                assert [problem for check in CHECKS[size, "light"] for problem in screen.check(check)] == []

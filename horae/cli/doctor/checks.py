@@ -136,6 +136,14 @@ def check_nodes(facts: Facts) -> Iterator[Note]:
     yield Note("ok", f"Ready: {', '.join(facts.reports)}")
 
 
+def check_workers(facts: Facts) -> Iterator[Note]:
+    totals = facts.status["workers"]
+    if unavailable := totals["live"] - totals["available"]:
+        detail = f"{unavailable} of {totals['live']} workers are draining or unresponsive, or have a skewed clock"
+        yield Note("warning", detail, "See their state in `horae cluster workers`.")
+    yield Note("ok", f"{totals['available']} available, with {totals['slots']} slots")
+
+
 def check_raft(facts: Facts) -> Iterator[Note]:
     remedy = "If both nodes are running, check --peers, DNS, the firewall, the certificates and the cluster secret."
     for name, status in facts.statuses.items():
@@ -320,6 +328,7 @@ CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
     "api": check_api,
     "quorum": check_quorum,
     "nodes": check_nodes,
+    "workers": check_workers,
     "raft": check_raft,
     "versions": check_versions,
     "clocks": check_clocks,

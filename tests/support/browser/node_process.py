@@ -9,7 +9,8 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +56,25 @@ class NodeProcess:
             self._process.terminate()
             self._process.wait(timeout=START_TIMEOUT_S)
             self._process = None
+
+    @contextmanager
+    def worker(self, name: str) -> Iterator[None]:
+        """Run a worker that takes only the runs with the tag pool=gpu."""
+        self.wait_until("workers are supported", lambda: self.call("GET", "/v1/cluster")["cluster_version"] >= 2, 20)
+        token = self.call("POST", "/v1/tokens", {"name": name, "role": "worker", "tags": {"pool": "gpu"}})["token"]
+        token_file = self._root / f"{name}.token"
+        token_file.write_text(token)
+        flags = ["worker", "--join", self.url, "--node-id", name, "--token-file", str(token_file)]
+        with (self._root / "log").open("ab") as log:
+            process = subprocess.Popen([*self._program, *flags], stdout=log, stderr=log, preexec_fn=death_signal())
+        try:
+            self.wait_until(
+                "the worker is live", lambda: self.call("GET", "/v1/cluster")["workers"]["live"], START_TIMEOUT_S
+            )
+            yield
+        finally:
+            process.kill()
+            process.wait()
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         """Send an API request and return the JSON response."""

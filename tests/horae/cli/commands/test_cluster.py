@@ -7,13 +7,24 @@ import json
 import pytest
 
 from tests.support.horae.cli import Horae
+from tests.support.httpapi.backend import NOW_MS
 from tests.support.httpapi.threaded import Server
+from tests.support.statemachine.workers import open_worker, worker_token
 
 
 def test_status_shows_the_leader_and_nodes(horae: Horae) -> None:
     assert json.loads(horae("cluster", "status").stdout)["leader"] == "n1"
     text = horae("cluster", "status", "--local", "-o", "table").stdout
     assert text.splitlines()[-1].split()[:3] == ["n1", "leader", "yes"]
+
+
+def test_workers_are_summarized_and_listed(horae: Horae, server: Server) -> None:
+    server.backend.apply(worker_token(now_ms=NOW_MS))
+    for node in ("gpu-1", "web-1"):
+        server.backend.apply(open_worker(node, now_ms=NOW_MS, tags={"zone": "a"}))
+    assert "2 live (2 available)" in horae("cluster", "status", "-o", "table").stdout
+    [_, row] = horae("cluster", "workers", "--prefix", "gpu", "-o", "table").stdout.splitlines()
+    assert row.split()[:6] == ["gpu-1", "available", "0", "0", "2", "zone=a"]
 
 
 def test_transfer_moves_leadership(horae: Horae, server: Server) -> None:
