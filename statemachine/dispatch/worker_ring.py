@@ -35,7 +35,7 @@ class WorkerRing:
 
     def candidates(self, *, ahead: bool) -> Iterator[WorkerState]:
         """Yield the next few workers of each `Room`, best room first."""
-        position = self._ctx.transaction.get(self._name, b"", db=self._ctx.tables.rotation)
+        position = self._ctx.workers.position(self._name)
         for room in Room:
             prefix = bytes((self._code, ahead, room))
             nodes = chain(self._nodes(prefix, position, LANE_END), self._nodes(prefix, b"", position))
@@ -47,7 +47,7 @@ class WorkerRing:
     def advance(self, worker: WorkerState) -> None:
         """Continue after this worker, which has just got a claim."""
         position = (worker.session.pool_id + worker.session.node).encode() + SEPARATOR
-        self._ctx.transaction.put(self._name, position, db=self._ctx.tables.rotation)
+        self._ctx.workers.set_position(self._name, position)
         self._ctx.workers.reindex(worker)
 
     def _nodes(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[str]:

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
+from functools import lru_cache
 from hashlib import blake2b
-from operator import attrgetter
+from operator import add, attrgetter, sub
 from typing import Any
 
 from msgspec.structs import replace
@@ -29,10 +30,6 @@ POOL_ID_LENGTH = 25
 
 decode_worker: Callable[[bytes], WorkerSession] = decoder_of(WorkerSession)
 _decode_pool: Callable[[bytes], WorkerPool] = decoder_of(WorkerPool)
-_indexed_fields = attrgetter(
-    *("pool_id", "is_available", "down", "kinds_known", "slots", "ahead"),
-    *("held_due", "held_ahead", "kinds_due", "kinds_ahead"),
-)
 
 
 class Room(IntEnum):
@@ -46,15 +43,27 @@ class Room(IntEnum):
     """Only teams that hold few of its slots are admitted (model/headroom.py)."""
 
 
-class WorkerState(NodeState):
-    """A worker's session during an apply. `indexed` is the record that `free_workers` and the pool's totals reflect."""
+_FULL = len(Room)
+_Rooms = tuple[int, int]
+"""The `Room`, or _FULL, for a due claim and for a claim ahead of time."""
+_Offer = tuple[_Rooms, ...]
+"""A worker's room for each target kind. It is empty if the worker gets no claims."""
+_NO_ROOM = (_FULL, _FULL)
 
-    __slots__ = ("indexed", "stored", "teams")
+
+class WorkerState(NodeState):
+    """A worker's session during an apply."""
+
+    __slots__ = ("counted", "offer", "stored", "teams")
     session: WorkerSession
 
     def __init__(self, session: WorkerSession, stored: WorkerSession | None) -> None:
         super().__init__(session)
-        self.stored = self.indexed = stored
+        self.stored = stored
+        self.counted = stored
+        """The record that the pool's totals include."""
+        self.offer: _Offer | None = None
+        """What `free_workers` says about the worker, or None while that is the offer of `stored`."""
         self.teams = session.teams
 
     def hold_for_team(self, run: Run, change: int) -> None:
@@ -83,6 +92,7 @@ class Workers:
         self._loaded: dict[str, WorkerState] = {}
         self._pools: dict[str, WorkerPool] | None = None
         self._changed_pools: dict[str, None] = {}
+        self._positions: dict[bytes, bytes] = {}
 
     def get(self, node: str) -> WorkerState | None:
         worker = self._loaded.get(node)
@@ -92,7 +102,7 @@ class Workers:
 
     @property
     def pools(self) -> dict[str, WorkerPool]:
-        """The pools by id. Their totals are as of the last `reindex`."""
+        """The pools by id. Their totals are as of the last `reindex_all`."""
         if self._pools is None:
             self._pools = read_pools(self._transaction, self._tables)
         return self._pools
@@ -102,41 +112,56 @@ class Workers:
         self.pools.setdefault(session.pool_id, pool)
         worker = self._loaded[session.node] = WorkerState(session, None)
         self.reindex(worker)
+        self._count(worker, worker.current())
 
     def remove(self, worker: WorkerState) -> None:
         """Delete a worker, and its pool if it was the last one."""
-        self._update_indexes(worker.indexed, None)
+        self._index(worker, ())
+        self._count(worker, None)
         del self._loaded[worker.session.node]
         self._transaction.delete(worker.session.node.encode(), db=self._tables.workers)
 
     def reindex(self, worker: WorkerState) -> None:
-        """Bring `free_workers` and the pool's totals up to date with a worker."""
-        session = worker.current()
-        if session is not worker.indexed:
-            self._update_indexes(worker.indexed, session)
-            worker.indexed = session
+        """Bring `free_workers` up to date with a worker."""
+        self._index(worker, _offer(worker.session, worker))
 
     def reindex_all(self) -> None:
+        """Bring `free_workers` and the totals of the pools up to date."""
         for worker in self._loaded.values():
-            self.reindex(worker)
+            if (session := worker.current()) is not worker.counted:
+                # Most renewals change no offer.
+                if worker.offer is not None or _offer_fields(session) != _offer_fields(worker.stored):
+                    self.reindex(worker)
+                self._count(worker, session)
 
-    def _update_indexes(self, old: WorkerSession | None, new: WorkerSession | None) -> None:
-        if old is None or new is None or _indexed_fields(old) != _indexed_fields(new):
-            old_keys, new_keys = free_keys(old), free_keys(new)
+    def position(self, name: bytes) -> bytes:
+        """Return the (pool id, node) in `free_workers` at which the round robin of this name continues."""
+        return self._positions.get(name) or self._transaction.get(name, b"", db=self._tables.rotation)
+
+    def set_position(self, name: bytes, position: bytes) -> None:
+        self._positions[name] = position
+
+    def _index(self, worker: WorkerState, offer: _Offer) -> None:
+        if worker.offer is None:
+            worker.offer = () if worker.stored is None else _offer(worker.stored, worker.stored)
+        if offer != worker.offer:
+            old_keys, new_keys = _keys(worker.session, worker.offer), _keys(worker.session, offer)
             for key in sorted(old_keys - new_keys):
                 self._transaction.delete(key, db=self._tables.free_workers)
             for key in sorted(new_keys - old_keys):
                 self._transaction.put(key, b"", db=self._tables.free_workers)
-        before, after = (WorkerTotals() if session is None else session.totals() for session in (old, new))
+            worker.offer = offer
+
+    def _count(self, worker: WorkerState, session: WorkerSession | None) -> None:
+        before, after = (WorkerTotals() if one is None else one.totals() for one in (worker.counted, session))
+        worker.counted = session
         if before != after:
-            session = new or old
-            assert session is not None
-            pool = self.pools[session.pool_id]
-            totals = WorkerTotals(*(total + a - b for total, a, b in zip(pool.totals, after, before, strict=True)))
-            self.pools[session.pool_id] = replace(pool, totals=totals)
+            pool_id = worker.session.pool_id
+            totals = WorkerTotals(*map(add, self.pools[pool_id].totals, map(sub, after, before)))
+            self.pools[pool_id] = replace(self.pools[pool_id], totals=totals)
             if not totals.known:
-                del self.pools[session.pool_id]
-            self._changed_pools[session.pool_id] = None
+                del self.pools[pool_id]
+            self._changed_pools[pool_id] = None
 
     def flush(self) -> None:
         """Write the changed workers and pools."""
@@ -145,6 +170,8 @@ class Workers:
         for node, worker in self._loaded.items():
             if worker.session is not worker.stored:
                 transaction.put(node.encode(), encode(worker.session), db=tables.workers)
+        for name, position in self._positions.items():
+            transaction.put(name, position, db=tables.rotation)
         for pool_id in self._changed_pools:
             if pool_id in self.pools:
                 transaction.put(pool_id.encode(), encode(self.pools[pool_id]), db=tables.worker_pools)
@@ -157,29 +184,39 @@ def pool_id_of(pool: WorkerPool) -> str:
     return "#" + blake2b(encode(pool), digest_size=POOL_ID_LENGTH // 2).hexdigest()
 
 
-def free_keys(session: WorkerSession | None) -> set[bytes]:
+def free_keys(session: WorkerSession) -> set[bytes]:
     """Return a worker's keys in `free_workers`."""
-    if session is None or not session.is_available:
-        return set()
+    return _keys(session, _offer(session, session))
+
+
+def _keys(session: WorkerSession, offer: _Offer) -> set[bytes]:
     suffix = (session.pool_id + session.node).encode()
-    overall = _rooms(session.slots, session.ahead, session.held_due, session.held_ahead)
-    keys = set()
-    for code, kind in enumerate(TARGET_TYPES[: session.kinds_known]):
+    places = ((code, ahead, room) for code, rooms in enumerate(offer) for ahead, room in enumerate(rooms))
+    return {bytes(place) + suffix for place in places if place[2] != _FULL}
+
+
+_offer_fields = attrgetter("is_available", "down", "kinds_known", "held_due", "held_ahead", "kinds_due", "kinds_ahead")
+"""The inputs of `_offer` that can change during a session."""
+
+
+def _offer(session: WorkerSession, held: WorkerSession | NodeState) -> _Offer:
+    if not session.is_available:
+        return ()
+    overall = _rooms(session.slots, session.ahead, held.held_due, held.held_ahead)
+    offer = []
+    for kind in TARGET_TYPES[: session.kinds_known]:
         limit, rooms = session.kind_slots.get(kind), overall
         if limit == 0 or kind in session.down:
-            continue
-        if limit is not None:
-            due, ahead = _rooms(limit, limit, session.kinds_due.get(kind, 0), session.kinds_ahead.get(kind, 0))
+            rooms = _NO_ROOM
+        elif limit is not None:
+            due, ahead = _rooms(limit, limit, held.kinds_due.get(kind, 0), held.kinds_ahead.get(kind, 0))
             rooms = max(due, overall[0]), max(ahead, overall[1])
-        keys |= {bytes((code, is_ahead, room)) + suffix for is_ahead, room in enumerate(rooms) if room != _FULL}
-    return keys
+        offer.append(rooms)
+    return tuple(offer)
 
 
-_FULL = len(Room)
-
-
-def _rooms(slots: int, ahead: int, held_due: int, held_ahead: int) -> tuple[int, int]:
-    """Return the `Room` for a due claim and for a claim ahead of time, or _FULL."""
+@lru_cache(maxsize=4096)
+def _rooms(slots: int, ahead: int, held_due: int, held_ahead: int) -> _Rooms:
     unreserved = Room.SPARE if slots - held_due - held_ahead > headroom(slots) else Room.UNRESERVED
 
     def room(capacity: int, used: int) -> int:
