@@ -41,16 +41,15 @@ class HistoryGrowth:
         return {GROWTH: at_most(1.1), BYTES_PER_RUN: at_most(60, 25), **EXACTLY_ONCE}
 
     async def measure(self, env: Environment) -> Round:
-        from bench.history.generate import archive_size  # imports pyarrow
-
-        async with env.cluster() as (cluster, api):
+        async with env.cluster() as (_, api):
             job_ids, ticks_s = await start_load(env, api, rate=self.rate, seconds=self.seconds)
             samples = []
             for number in range(1, SAMPLES + 1):
                 await env.sleep_until(ticks_s.start + self.seconds * number / SAMPLES)
                 samples.append((await api.call("GET", "/v1/cluster", node="n1"))["database"])
             await env.receiver.wait_for(job_ids, ticks_s)
-        runs, size_bytes = archive_size(cluster.places["n1"].data_dir)
+            archive = (await api.call("GET", "/v1/cluster", node="n1"))["archive"]
+        runs, size_bytes = archive["runs"], archive["size_bytes"]
         if not runs:
             raise BenchFailed("no run was archived; use --set seconds=1200")
         # Peaks, because the size rises and falls with each pass of the archiver.
@@ -84,7 +83,7 @@ class HistoryPages:
         return {SLOWEST_PAGE: at_most(500), BYTES_PER_RUN: at_most(60, 25)}
 
     async def measure(self, env: Environment) -> Round:
-        from bench.history.generate import archive_size, generate_archive  # imports pyarrow
+        from bench.history.generate import generate_archive  # imports pyarrow
 
         async with env.cluster(size=1) as (cluster, api):
             fields = {"schedule": distant_schedule(env.clock), "target": env.receiver.target}
@@ -94,8 +93,9 @@ class HistoryPages:
             data_dir = cluster.places["n1"].data_dir
             periods_ms = {job_id: PERIODS_S[kind] * 1000 for kind, job_ids in jobs.items() for job_id in job_ids}
             sizes = {"runs": self.runs, "days": self.days, "files_per_day": self.files_per_day}
-            await asyncio.to_thread(generate_archive, data_dir, periods_ms, now_ms=env.clock.wall_ms(), **sizes)
-            runs, size_bytes = archive_size(data_dir)
+            runs, size_bytes = await asyncio.to_thread(
+                generate_archive, data_dir, periods_ms, now_ms=env.clock.wall_ms(), **sizes
+            )
             cluster.start("n1")
             await cluster.wait_ready("n1")
             figures = {}

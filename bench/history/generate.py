@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from node.archive.folder import FOLDER_NAME, ArchiveFolder, sha256_of
@@ -37,8 +36,10 @@ FAILURE_RATE = 0.01
 
 def generate_archive(
     data_dir: Path, periods_ms: Mapping[str, int], *, runs: int, days: int, files_per_day: int, now_ms: int
-) -> None:
+) -> tuple[int, int]:
     """Add about `runs` runs on the `days` days before today, including those of the existing jobs in `periods_ms`.
+
+    Return the number of runs and of bytes in the files.
 
     Every day repeats the same random delays. That does not help compression, because no file spans two days.
     """
@@ -60,13 +61,7 @@ def generate_archive(
             active = rows.filter(pc.invert(pc.is_in(rows["job_id"], pa.array(idle, pa.string()))))
             files.append(_write(folder, len(files), active, day))
     _register(data_dir, files, list(periods_ms), created_ms=(today - days) * DAY_MS)
-
-
-def archive_size(data_dir: Path) -> tuple[int, int]:
-    """Return the number of runs and of bytes in a node's history files."""
-    folder = ArchiveFolder(data_dir / FOLDER_NAME)
-    sizes = folder.sizes()
-    return sum(pq.read_metadata(folder.root / path).num_rows for path in sizes), sum(sizes.values())
+    return sum(file.runs for file in files), sum(file.size_bytes for file in files)
 
 
 def _rows(ticks: list[tuple[str, int]], rng: random.Random) -> Iterator[pa.Table]:

@@ -14,7 +14,7 @@ from dataclasses import replace
 from node.history.selection import END, FIRST, Newest, Selection
 from node.interface import Consistency, NotFound, Read, SharedLimit, Unavailable
 from node.policy.pending_reasons import with_pending_reason
-from node.service.core.archive_search import search
+from node.service.core.archive_search import SEARCHES_MAX, search
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.scans import take_page
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
@@ -24,8 +24,6 @@ from statemachine.model.records import Job, Run
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parse_run_id
 
-SEARCHES_MAX = 4
-"""Concurrent searches of the archive on one node. Each uses a thread. One team gets up to half."""
 REQUEST_S_MAX = 10.0
 """Time after which a request that still has no result fails."""
 COUNT_PAGE = 1_000

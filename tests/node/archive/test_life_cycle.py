@@ -162,6 +162,29 @@ async def test_peer_requests_need_the_cluster_secret(nodes: Nodes, api: TestClie
         await archive_runs(*nodes)
 
 
+async def test_a_read_repairs_the_copy_that_it_needs(nodes: Nodes) -> None:
+    [run_id] = await archive_runs(*nodes)
+    [file] = files_of(nodes[0])
+    shutil.rmtree(store_of(nodes[2]).folder.root)
+    store_of(nodes[0]).folder.path_of(file).write_bytes(bytes(file.size_bytes))
+    assert [(await node.service.runs.get(run_id))[0].run_id for node in (nodes[2], nodes[0])] == [run_id] * 2
+
+
+async def test_a_cursor_survives_a_merge(nodes: Nodes) -> None:
+    leader, run_ids = nodes[0], []
+    job_id = await leader.create_job()
+    for _ in range(2):
+        run_ids += [leader.finish(leader.fire(job_id)) for _ in range(2)]
+        advance(nodes, 7 * 3_600_000)
+        await archive_of(leader).archiver.archive()
+    first = await leader.service.runs.list(job_id, limit=1)
+    advance(nodes, 3 * DAY_MS)
+    assert await archive_of(leader).archiver.maintain()
+    await collect_garbage(leader)
+    rest = await leader.service.runs.list(job_id, cursor=first.next_cursor)
+    assert [run.run_id for run in (*first.items, *rest.items)] == archived_ids(leader)[::-1] == run_ids[::-1]
+
+
 @pytest.mark.slow
 async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
@@ -182,6 +205,7 @@ async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.M
         assert archived_ids(nodes[1]) == run_ids
         assert set(bucket.sizes("c1")) == {file.path for file in files_of(leader) if file.store}
         assert await archive_of(leader).forget_lost() == ([], [])
+        assert (await nodes[1].service.runs.get(run_ids[-1]))[0].run_id == run_ids[-1]
     [run_id] = await finish_runs(leader)
     advance(nodes, DAY_MS)
     with pytest.raises(OSError, match="archive store"):
