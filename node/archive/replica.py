@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from dataclasses import replace
 
 from node.archive.folder import sequence_of
 from node.archive.manifest import read_manifest
@@ -72,7 +72,7 @@ class Replica:
         await asyncio.to_thread(self._store.folder.delete, self._obsolete("", paths, sequence, files))
         missing = [file for file in local if sizes.get(file.path) != file.size_bytes]
         self._report(files, len(missing))
-        self._report(files, len(missing) - await self._fetch(missing))
+        await self._fetch(missing)
         await self._check_bucket(sequence, files)
 
     def _report(self, files: Sequence[HistoryFile], missing: int) -> None:
@@ -83,19 +83,19 @@ class Replica:
             files_missing=missing + self._missing_in_bucket,
         )
 
-    async def _fetch(self, missing: list[HistoryFile]) -> int:
-        """Fetch files, newest first, and return how many arrived."""
+    async def _fetch(self, missing: list[HistoryFile]) -> None:
+        """Fetch files, newest first. That takes hours on a new member, so each file updates the status."""
         self._failed = {file.path: self._failed[file.path] for file in missing if file.path in self._failed}
-        fetched = failures = 0
+        failures = 0
         for file in sorted(missing, key=lambda file: self._failed.get(file.path, 0.0)):
             if failures == FETCH_FAILURES_MAX or self._log.status.node in self._log.status.low_disks:
                 break
-            self._failed[file.path] = self._clock.monotonic()
-            failures += 1
-            with suppress(Unavailable):
+            try:
                 await self._store.fetch([file])
-                fetched, failures = fetched + 1, failures - 1
-        return fetched
+                self.status = replace(self.status, files_missing=self.status.files_missing - 1)
+            except Unavailable:
+                self._failed[file.path] = self._clock.monotonic()
+                failures += 1
 
     async def _scrub(self, files: Sequence[HistoryFile]) -> None:
         now_s = self._clock.monotonic()

@@ -6,7 +6,9 @@ The scan runs on the event loop in short slices. In a thread, it would hold the 
 from __future__ import annotations
 
 import asyncio
+import sys
 from dataclasses import dataclass, field
+from importlib import import_module
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -28,6 +30,7 @@ PASS_BYTES_MAX = 32 * 1024 * 1024
 """Limits on the runs that one pass holds in memory, in number and stored size."""
 PASS_KEPT_MAX = 20_000
 """Old runs that must stay, such as unfinished ones, after which a pass stops. The next pass continues there."""
+_COLUMNS = "node.history.columns"
 
 
 class Partition(NamedTuple):
@@ -116,6 +119,8 @@ class Selection:
             with self._reader.read_view() as view:
                 rows = list(islice(view.stored_runs(after_id, due_before_ms), SLICE_ROWS))
                 kept += len(rows) - self._collect(view, rows, before_ms)
+            if self._runs >= SLICE_ROWS and _COLUMNS not in sys.modules:
+                await asyncio.to_thread(import_module, _COLUMNS)  # before a batch needs it: it would stall the loop
             if len(rows) < SLICE_ROWS:
                 return None
             after_id = rows[-1].run.run_id

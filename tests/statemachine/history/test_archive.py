@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.history.retention import RetentionRule
+from statemachine.history.retention import RetentionRule, retention_rule
 from statemachine.model.history_files import DAY_MS
-from statemachine.model.records import AttemptOutcome, RunKind, RunState
+from statemachine.model.records import AttemptOutcome, RunKind, RunState, Team
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
 from tests.support.statemachine.history import DEAD_RUN, a_file
 from tests.support.statemachine.runs import SECOND, claims, die, finish, manual, run_now
 
@@ -205,3 +206,24 @@ def test_scan_is_limited_by_id_and_due_time(owned: Driver) -> None:
     die(owned, "A")
     with owned.read_view() as view:
         assert list(view.stored_runs("", DUES[0])) == list(view.stored_runs("g", LATER_MS)) == []
+
+
+def test_snapshot_lists_the_files_of_its_own_state(owned: Driver) -> None:
+    change(owned, 0, added=FILE)
+    with closing(owned.machine.open_snapshot()) as snapshot:
+        change(owned, 1, removed=(FILE,))
+        assert snapshot.history_files() == [FILE]
+
+
+def test_only_old_enough_runs_are_archivable(owned: Driver) -> None:
+    die(owned, "A")
+    run = owned.run(run_id_of("A", DUES[0]))
+    with owned.read_view() as view:
+        assert [view.is_archivable(a_job(), run, at_ms) for at_ms in (NOW_MS, LATER_MS)] == [False, True]
+
+
+def test_retention_of_a_job_overrides_its_team_and_the_cluster() -> None:
+    team = Team(team="t", keep_days=2, keep_runs=5)
+    assert retention_rule(a_job(), None, 3, 9 * DAY_MS) == (6 * DAY_MS, None)
+    assert retention_rule(a_job(), team, 3, 9 * DAY_MS) == (7 * DAY_MS, 5)
+    assert retention_rule(a_job(keep_days=1, keep_runs=4), team, 3, 9 * DAY_MS) == (8 * DAY_MS, 4)

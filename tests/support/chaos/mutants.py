@@ -168,7 +168,7 @@ MUTANTS: dict[str, Mutant] = {
         "node.archive.manifest:Manifest._make_durable", "await self._copy_to_majority(file)", "pass"
     ),
     "merge-drops-a-file": Mutant("node.archive.archiver:_merge", "for file in sources", "for file in sources[1:]"),
-    "missing-file-not-fetched": Mutant("node.archive.replica:Replica.step", "await self._fetch(missing)", "0"),
+    "missing-file-not-fetched": Mutant("node.archive.replica:Replica.step", "await self._fetch(missing)", "pass"),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
         "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"
