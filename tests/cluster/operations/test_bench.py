@@ -10,6 +10,7 @@ import pytest
 
 from bench.burst import Burst
 from bench.harness.receiver import DUPLICATED, MISSING
+from bench.large_table import REJOIN, LargeTable
 from bench.results import load_results
 from bench.run import run_benchmark
 from tests.support.programs import program
@@ -39,3 +40,13 @@ async def test_burst_is_measured_at_the_receiver(tmp_path: Path) -> None:
     result = await run_benchmark(Burst(jobs=60, cron=False), print, directory=tmp_path, bare_requests=50)
     assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
     assert "CPU per run, leader: Raft (µs)" in result.figures
+
+
+@pytest.mark.long
+async def test_large_table_reuses_its_directory(tmp_path: Path) -> None:
+    program("nginx")
+    benchmark = LargeTable(jobs=12_000, keep=str(tmp_path / "kept"), burst_jobs=50, cron=False, rate=10)
+    for creates_jobs in (True, False):
+        result = await run_benchmark(benchmark, print, directory=tmp_path, bare_requests=50)
+        assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
+        assert ("creates per s" in result.figures, REJOIN in result.figures) == (creates_jobs, True)
