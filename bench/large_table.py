@@ -61,7 +61,8 @@ class LargeTable:
 
     async def measure(self, env: Environment) -> Round:
         directory = Path.cwd() / self.keep if self.keep else env.directory / "large"
-        async with env.cluster(str(directory)) as (cluster, api):
+        # A kept cluster may have been interrupted while a node was rejoining.
+        async with env.cluster(str(directory), start_timeout_s=REJOIN_TIMEOUT_S) as (cluster, api):
             peak = _PeakMemory(cluster)
             sampling = asyncio.create_task(peak.run())
             try:

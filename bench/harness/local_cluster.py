@@ -68,6 +68,7 @@ class LocalCluster:
         environment: Mapping[str, str] | None = None,
         clock: Clock | None = None,
         ca: Path | None = None,
+        start_timeout_s: float = START_TIMEOUT_S,
     ) -> None:
         self._tls = None if ca is None else ssl.create_default_context(cafile=ca)
         self._ports = PortBlock(2 * (size + learners))
@@ -76,6 +77,7 @@ class LocalCluster:
         names = [*self._members, *self._learners]
         self.places = _places(root, names, self._ports.ports, "http" if ca is None else "https")
         self.secret_file = root / "secret"
+        self._start_timeout_s = start_timeout_s
         self._flags = tuple(flags)
         self._environment = dict(environment or {})
         self.node_environments: dict[str, Mapping[str, str]] = {}
@@ -88,7 +90,7 @@ class LocalCluster:
     async def __aenter__(self) -> LocalCluster:
         try:
             self.start(*self.places)
-            await self.wait_ready(*self.places)
+            await self.wait_ready(*self.places, timeout_s=self._start_timeout_s)
         except BaseException:
             await self.close()
             raise
