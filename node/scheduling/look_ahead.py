@@ -17,7 +17,7 @@ PROBE_INSTANTS_MAX = 2_000
 WINDOW_MS = 1_000
 MARGIN = 1.5
 BUSY_TICKS = 500
-"""Ticks per second from which firing is timed for the middle of a second, when that second's runs have started."""
+"""Ticks per second from which the look-ahead grows. Firing then begins mid-second, after that second's starts."""
 
 
 class LookAhead:
@@ -44,9 +44,8 @@ class LookAhead:
         return self._horizon_ms - now_ms
 
     def _stretched_ms(self, busiest: int) -> int:
-        usual_s = self._settings.look_ahead_s
-        needed_s = MARGIN * busiest / self._settings.fires_per_s
-        reach_s = max(usual_s, usual_s / 2 + needed_s)
+        """Add the time that firing takes, so that the last tick of a burst is claimed as early as a single one."""
+        reach_s = self._settings.look_ahead_s
         if busiest >= BUSY_TICKS:
-            reach_s = math.ceil(reach_s - 0.5) + 0.5
+            reach_s = math.floor(reach_s + MARGIN * busiest / self._settings.fires_per_s) + 0.5
         return round(min(reach_s, self._settings.look_ahead_max_s) * 1000)
