@@ -178,10 +178,11 @@ class Jobs(BaseService):
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         creates = {number: _command(new, new.job) for number, new in enumerate(jobs) if isinstance(new.job, Job)}
+        replies: dict[int, JobReply | HoraeError]
         try:
             replies = dict(zip(creates, await self._propose_together(tuple(creates.values())), strict=False))
         except HoraeError as error:
-            return [error if number in creates else await self._outcome(new) for number, new in enumerate(jobs)]
+            replies = dict.fromkeys(creates, error)
         outcomes = (self._outcome(new, replies.get(number)) for number, new in enumerate(jobs))
         if len(replies) == len(jobs) and not any(create.job.exclude_calendars for create in creates.values()):
             return [await outcome for outcome in outcomes]  # None of them waits, so tasks would only cost time.
@@ -202,9 +203,9 @@ class Jobs(BaseService):
         assert isinstance(reply, CreateJobsReply)
         return reply.replies
 
-    async def _outcome(self, new: NewJob, reply: AnyReply | None = None) -> JobCreated | HoraeError:
+    async def _outcome(self, new: NewJob, reply: JobReply | HoraeError | None) -> JobCreated | HoraeError:
         try:
-            return await self._create(new, reply)
+            return reply if isinstance(reply, HoraeError) else await self._create(new, reply)
         except HoraeError as error:
             return error
 

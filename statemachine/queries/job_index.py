@@ -60,9 +60,11 @@ class JobIndex:
         for key, job_id in rows:
             yield key[len(scope) :], job_id.decode()
 
-    def name_entry(self, team: str | None, job_id: str) -> NameEntry:
-        """Compute a live job's entry in `by_name(team)`, without using the index."""
+    def name_entry(self, team: str | None, job_id: str) -> NameEntry | None:
+        """Compute a live job's entry in `by_name(team)`, without using the index. None if it is another team's."""
         job = decode_indexed_fields(self._transaction.get(job_id.encode(), db=self._tables.jobs))
+        if team not in (None, job.team):
+            return None
         return name_key(job.name) + (job.team.encode() if team is None else b""), job_id
 
     def _ids(self, table: Any, prefix: bytes, after_id: str | None) -> Iterator[str]:

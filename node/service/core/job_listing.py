@@ -116,7 +116,9 @@ async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str |
     else:  # An incomplete index means an upgrade is in progress. Reading every name is slow, but correct.
         entries = []
         async for job_id in in_turns(index.by_id(where.team) if few is None else few):
-            key, _ = entry = index.name_entry(where.team, job_id)
+            if (entry := index.name_entry(where.team, job_id)) is None:
+                continue  # A cursor must not reveal another team's names.
+            key, _ = entry
             if key.startswith(prefix) and (after is None or (key < after if descending else key > after)):
                 entries.append(entry)
             if len(entries) > 2 * JOBS_SCAN_MAX:

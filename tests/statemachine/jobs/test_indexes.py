@@ -87,6 +87,7 @@ def test_name_order_in_both_directions(driver: Driver, team: str | None) -> None
         index = view.job_index()
         entries = list(index.by_name(team))
         assert entries == [index.name_entry(team, job_id) for job_id in "ABCD"]
+        assert index.name_entry("blue", "A") is None
         assert list(index.by_name(team, descending=True)) == entries[::-1]
         assert list(index.by_name(team, b"a", entries[0][0])) == entries[1:3]
         assert list(index.by_name(team, b"a", descending=True)) == entries[2::-1]

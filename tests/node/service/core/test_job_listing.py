@@ -93,6 +93,19 @@ async def test_scan_limit_ends_a_page_with_a_cursor(
     assert await all_pages(table, JobFilter(target="http"), sort) == [[], [], []]
 
 
+async def test_cursor_has_no_name_of_another_team(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(job_listing, "JOBS_SCAN_MAX", 2)
+    driver = Driver(tmp_path)
+    for job_id, team in (("a", "red"), ("b", "red"), ("c", "red"), ("secret", "blue")):
+        driver.put(job_id, name=f"job {job_id}", team=team)
+    driver.apply(PauseJob(now_ms=NOW_MS, job_id="a"), PauseJob(now_ms=NOW_MS, job_id="secret"))
+    with driver.read_view() as view:
+        found = await find_jobs(view, JobFilter(team="red", text="job", state="paused"), None, None, 50)
+    assert [job.job_id for job in found.jobs] == ["a"]
+    assert "secret" not in str(found.place)
+    driver.environment.close()
+
+
 async def test_cursor_with_an_invalid_position_is_rejected(idle: LiveNode) -> None:
     for place in ("7", "x:1:A", "-1:1:A", "1:70000:A"):
         with pytest.raises(Malformed):
