@@ -6,6 +6,7 @@ a node id that its token owns, and only on the runs that this node holds. See "W
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 
@@ -15,12 +16,13 @@ from statemachine.access.tokens import find_token, is_worker_token
 from statemachine.cluster.leases import adopt
 from statemachine.cluster.sessions import end_session, latest_incarnation, renewal_error, session_of
 from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, WORKER_INCARNATION_MAX, WORKER_POOLS_MAX, WORKERS_MAX
-from statemachine.model.records import DISCONNECTED, Token
+from statemachine.model.records import DISCONNECTED, Run, Token
 from statemachine.model.shared_limits import within_share
 from statemachine.model.targets import target_types_at
 from statemachine.model.workers import WorkerPool, WorkerSession
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, command_version, decode_command
+from statemachine.runs.supersede import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.node_state import NodeState
@@ -53,9 +55,23 @@ def worker_request(
         if run is not None and run.node != request.node:
             ctx.count("fenced_writes")
             return c.PlainReply(code="fenced")
+        if run is not None and _holds_too_long(ctx, run, command):
+            return _MALFORMED
     elif not (isinstance(command, c.ExpireSession) and command.node == request.node):
         return _MALFORMED
     return handle(ctx, command)
+
+
+def _holds_too_long(ctx: ApplyContext, run: Run, report: _Report) -> bool:
+    """Return whether a report asks for a longer lease than the job has, which would outlast a revoked token."""
+    if isinstance(report, c.Start) and report.lease is not None:
+        asked_ms, limit = report.lease.length_ms, "lease_s"
+    elif isinstance(report, c.Detach):
+        asked_ms, limit = report.left_ms, "timeout_s"
+    else:
+        return False
+    job = definition_at(ctx, run.job_id, run.job_version)
+    return job is not None and asked_ms > math.ceil(getattr(job, limit) * 1000)
 
 
 def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:

@@ -106,6 +106,15 @@ def test_worker_cannot_report_the_run_of_another_node(cluster: Driver) -> None:
     assert cluster.run(RUN).state is RunState.CLAIMED
 
 
+@pytest.mark.parametrize(("length_ms", "code"), [(60_000, "ok"), (60_001, "malformed")])
+def test_worker_cannot_hold_a_run_for_longer_than_its_job_allows(cluster: Driver, length_ms: int, code: str) -> None:
+    cluster.apply(run_now("A", "1"))
+    report: dict[str, Any] = {"now_ms": NOW_MS, "run_id": RUN, "token": 1, "started_ms": NOW_MS}
+    start = c.Start(**report, lease=AttemptLease(length_ms=length_ms))
+    detach = c.Detach(**report, left_ms=length_ms, heartbeat_ms=length_ms, backoff_ms=0)
+    assert [cluster.apply(from_worker("w1", command)).reply.code for command in (start, detach)] == [code, code]
+
+
 def test_renewals_of_one_batch_are_independent(cluster: Driver) -> None:
     cluster.apply(renew_workers("w1", renewal=5))
     changes = [{"token_id": "none"}, {"token_id": "X"}, {"incarnation": 0}, {"incarnation": 2}, {"renewal": 4}, {}]
