@@ -94,8 +94,9 @@ class LocalWorkers:
         """Leave commands and containers to the member: they have their own processes, and must survive a restart."""
         member = self._settings
         shared = {field.name: getattr(member, field.name) for field in dataclasses.fields(ExecutionSettings)}
+        shared |= {"allow_commands": False, "docker_socket": None}
         settings = WorkerSettings(
-            **shared | {"allow_commands": False, "docker_socket": None},
+            **shared,
             join=member.node_config().own_url,
             token_file=self._token_file,
             node_id=node,

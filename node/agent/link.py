@@ -79,6 +79,10 @@ class _Batch:
     replies: dict[int, bytes | None] = field(default_factory=dict)
     size: int = 0
 
+    def finish(self) -> None:
+        if not self.done.done():
+            self.done.set_result(None)
+
 
 class Link:
     """The link of worker `node`. `addresses` are tried before the members that the worker learns of.
@@ -135,7 +139,7 @@ class Link:
             self._wakeup.wake()
         if is_urgent and self._slow_timer is None:
             self._expect_progress()
-        timer = loop.call_later(timeout_s, lambda: batch.done.done() or batch.done.set_result(None))
+        timer = loop.call_later(timeout_s, batch.finish)
         try:
             await batch.done
         finally:
@@ -294,8 +298,8 @@ class Link:
             return
         batch = request[1]
         batch.replies[response.request_id] = response.reply
-        if len(batch.replies) == batch.size and not batch.done.done():
-            batch.done.set_result(None)
+        if len(batch.replies) == batch.size:
+            batch.finish()
         if batch.is_urgent and response.reply is not None:
             self._clock.observe(response.wall_ms, self._clock.monotonic() - batch.sent_s)
             self._expect_progress(again=self._awaits_urgent())
