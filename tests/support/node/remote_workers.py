@@ -11,10 +11,12 @@ from typing import Any
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.agent.agent import Agent
+from node.agent.link import Connect
 from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
 from node.base.worker_protocol import ChannelClosed
 from node.interface import HttpTarget, Run, TokenRequest
+from node.interface.access import TokenCreated
 from tests.support.node.fixtures import CONFIG, WAIT_S, LiveNode, open_node
 from tests.support.node.jobs import job_request
 
@@ -31,6 +33,12 @@ class QueueChannel:
         """Drop the frames that arrive."""
         self.received: list[bytes] = []
         self._frames: asyncio.Queue[bytes | None] = asyncio.Queue()
+
+    @classmethod
+    def pair(cls) -> tuple[QueueChannel, QueueChannel]:
+        near, far = cls(), cls()
+        near.peer, far.peer = far, near
+        return near, far
 
     async def send(self, frame: bytes) -> None:
         if self.is_closed:
@@ -72,29 +80,28 @@ class HeldTarget:
 class Member:
     """A running node, a worker token for the jobs of `create_job`, and the workers' ends of all connections."""
 
-    def __init__(self, live: LiveNode, token_id: str) -> None:
+    def __init__(self, live: LiveNode, created: TokenCreated) -> None:
         self.live = live
         self.api = live.service
-        self.token_id = token_id
+        self.token, self.token_id = created.text, created.token.token_id
         self.target = HeldTarget()
         self.channels: list[QueueChannel] = []
         self.tasks: list[asyncio.Task[None]] = []
 
     def connect(self, token_id: str | None = None) -> QueueChannel:
-        near, far = QueueChannel(), QueueChannel()
-        near.peer, far.peer = far, near
+        near, far = QueueChannel.pair()
         self.channels.append(near)
         self.tasks.append(asyncio.create_task(self.api.workers.serve(far, token_id or self.token_id)))
         return near
 
-    async def start_worker(self, node: str = "w1") -> tuple[Agent, asyncio.Task[None]]:
-        async def connect(address: str) -> QueueChannel:
+    async def start_worker(self, node: str = "w1", connect: Connect | None = None) -> tuple[Agent, asyncio.Task[None]]:
+        async def connect_queue(address: str) -> QueueChannel:
             return self.connect()
 
         agent = Agent(
             config=NodeConfig(node=node, http="", raft="", shutdown_timeout_s=0),
             addresses=["n1"],
-            connect=connect,
+            connect=connect or connect_queue,
             executors={"http": self.target},
             clock=self.live.clock,
             random=lambda: 0.0,
@@ -121,7 +128,7 @@ async def open_member(directory: Path) -> AsyncIterator[Member]:
         running = asyncio.create_task(live.node.runtime.run())
         await live.wait_for_session()
         created = await live.service.tokens.create(TokenRequest(name="workers", role="worker", tags=TAGS))
-        member = Member(live, created.token.token_id)
+        member = Member(live, created)
         yield member
         for task in member.tasks:
             task.cancel()

@@ -1,0 +1,75 @@
+"""The WebSocket of a worker, on the real HTTP server."""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from httpapi.app import build_app
+from httpapi.client.worker_channel import WorkerConnector
+from httpapi.server.server import serving
+from node.base.worker_protocol import (
+    PROTOCOL_VERSION,
+    WORKER_FRAME_BYTES_MAX,
+    ChannelClosed,
+    JoinRejected,
+    encode_frame,
+)
+from node.interface import RunState, TokenRequest
+from tests.support.node.remote_workers import Member, open_member
+
+
+@pytest.fixture
+async def member(tmp_path: Path) -> AsyncIterator[Member]:
+    async with open_member(tmp_path) as opened:
+        yield opened
+
+
+@pytest.fixture
+async def url(member: Member, caplog: pytest.LogCaptureFixture) -> AsyncIterator[str]:
+    listening = socket.create_server(("127.0.0.1", 0))
+    async with serving(build_app(member.api), listening, close_s=0.1):
+        yield f"http://127.0.0.1:{listening.getsockname()[1]}"
+    assert not [record for record in caplog.get_records("call") if record.levelno >= logging.ERROR]
+
+
+@pytest.fixture
+async def connector(member: Member) -> AsyncIterator[WorkerConnector]:
+    yield (opened := WorkerConnector(member.token, tls=None))
+    await opened.close()
+
+
+async def test_a_large_log_arrives(member: Member, url: str, connector: WorkerConnector) -> None:
+    await member.start_worker(connect=lambda _: connector.connect(url))
+    member.target.output = b"x" * 1_000_000
+    member.target.done.set()
+    run = await member.live.wait_for_run(await member.start_run(), RunState.SUCCEEDED)
+    assert (await member.api.logs.read(run.run_id)).output == member.target.output + b" end"
+
+
+async def test_an_oversized_frame_closes_the_connection(url: str, connector: WorkerConnector) -> None:
+    async def greet(padding: int) -> bytes:
+        channel = await connector.connect(url)
+        await channel.send(encode_frame(["hello", PROTOCOL_VERSION, "w1", bytes(padding)]))  # new fields are ignored
+        return await channel.receive()
+
+    assert b"welcome" in await greet(WORKER_FRAME_BYTES_MAX - 100)
+    with pytest.raises(ChannelClosed):
+        await greet(WORKER_FRAME_BYTES_MAX)
+
+
+async def test_only_a_worker_token_connects_even_if_the_api_is_open(member: Member, url: str) -> None:
+    admin = await member.api.tokens.create(TokenRequest(name="admin", role="admin"))
+    for token, error in (("", JoinRejected), (member.token + "x", JoinRejected), (admin.text, ChannelClosed)):
+        connector = WorkerConnector(token, tls=None)
+        with pytest.raises(error, match="token"):
+            await connector.connect(url)
+        await connector.close()
+
+
+async def test_learned_addresses_never_expose_the_token(connector: WorkerConnector) -> None:
+    assert (connector.url_of("127.0.0.1:1"), connector.url_of("10.0.0.1:1")) == ("http://127.0.0.1:1", None)

@@ -1,0 +1,79 @@
+"""Failover of a worker between three members, on virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from chaos.sim.node import SimulatedClock
+from node.agent.agent import Agent
+from node.base.config import NodeConfig
+from node.base.worker_protocol import ChannelClosed
+from node.interface import TokenRequest
+from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
+from tests.support.node.remote_workers import QueueChannel
+
+
+class Scenario:
+    """A cluster with a worker that was given only n1's address. `channels` are its ends of all connections."""
+
+    def __init__(self, root: Path) -> None:
+        self.cluster = MemoryCluster(root)
+        self.channels: list[QueueChannel] = []
+        self.cluster.run(5)
+        created = self.cluster.call(lambda api: api.tokens.create(TokenRequest(name="w", role="worker")))
+        assert created is not None
+        self._token_id = created.token.token_id
+        self._tasks: list[asyncio.Task[None]] = []
+        self.cluster.wait_for(self._start())
+        self.cluster.run(2)
+
+    async def _start(self) -> None:
+        self.agent = Agent(
+            config=NodeConfig(node="w1", http="", raft=""),
+            addresses=["n1:80"],
+            connect=self._connect,
+            executors={},
+            clock=SimulatedClock(self.cluster.loop, EPOCH_MS, rate=1.0, offset_s=0.0, booted_s=1000.0),
+            random=lambda: 0.5,
+            version="0",
+        )
+        self._tasks.append(asyncio.create_task(self.agent.run()))
+
+    async def _connect(self, address: str) -> QueueChannel:
+        member = self.cluster.nodes[address.partition(":")[0]].node
+        if member is None:
+            raise ChannelClosed("connection refused")
+        near, far = QueueChannel.pair()
+        self.channels.append(near)
+        self._tasks.append(asyncio.create_task(member.service.workers.serve(far, self._token_id)))
+        return near
+
+    def assert_never_fenced(self, seconds: int) -> None:
+        for _ in range(seconds * 10):
+            self.cluster.run(0.1)
+            assert (self.agent.worker.session, self.agent.not_ready()) == (1, None)
+
+
+@pytest.fixture
+def scenario(tmp_path: Path) -> Iterator[Scenario]:
+    started = Scenario(tmp_path)
+    yield started
+    started.cluster.close()
+
+
+def test_worker_leaves_one_silent_member_after_another_without_being_fenced(scenario: Scenario) -> None:
+    for _ in range(3):
+        member = scenario.agent.link.member
+        scenario.channels[-1].is_muted = True
+        scenario.assert_never_fenced(4)
+        assert scenario.agent.link.member not in (None, member)
+
+
+def test_worker_opens_no_other_connection_while_its_member_is_only_slow(scenario: Scenario) -> None:
+    scenario.cluster.latency_s = 0.7
+    scenario.assert_never_fenced(15)
+    assert len(scenario.channels) == 1
