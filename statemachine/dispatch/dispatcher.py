@@ -22,7 +22,7 @@ from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerPool
 from statemachine.protocol.events import RunClaimed
 from statemachine.runs.abort import abort_run
-from statemachine.runs.deadlines import end_by_fields, missed_start_deadline
+from statemachine.runs.deadlines import end_by_ms, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, skip
 from statemachine.runs.supersede import is_superseded, supersede
@@ -309,7 +309,7 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
         token=max(run.token, ctx.scheduling.token_floor) + 1,
         ahead=run.release_ms > ctx.now_ms,
         claimed_ms=ctx.now_ms,
-        **end_by_fields(ctx, run),
+        end_by_ms=end_by_ms(ctx, run),
     )
     ctx.emit(session.node, claim_event(claimed))
 

@@ -114,7 +114,7 @@ def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms:
 
 def end_attempt(ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: int, **fields: Any) -> None:
     """Append a finished attempt, then end the run or schedule a retry."""
-    fields |= {"attempts": with_attempt(run, attempt), "finished_ms": attempt.finished_ms}
+    fields["attempts"], fields["finished_ms"] = with_attempt(run, attempt), attempt.finished_ms
     if run.stop is not None:
         end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:

@@ -40,8 +40,8 @@ def enforce(ctx: ApplyContext, run: Run) -> None:
 
 def missed_start_deadline(ctx: ApplyContext, run: Run) -> bool:
     """Return whether an unstarted run is past its start deadline."""
-    start_by_ms, clock_ms = run.start_by_ms, ctx.clock_ms
-    return start_by_ms is not None and clock_ms is not None and start_by_ms <= clock_ms and is_unstarted(run)
+    at_ms = run.start_by_ms
+    return at_ms is not None and ctx.clock_ms is not None and at_ms <= ctx.clock_ms and is_unstarted(run)
 
 
 def missed_start_deadline_at(ctx: ApplyContext, run: Run, at_ms: int) -> bool:
@@ -75,12 +75,12 @@ def backfill_deadline_fields(ctx: ApplyContext, job: Job, run: Run) -> dict[str,
     return {"release_ms": release_ms, "start_by_ms": start_by_ms(job, release_ms)}
 
 
-def end_by_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:
-    """Return the `end_by_ms` field for a run's first claim. The timeout never starts before the release time."""
+def end_by_ms(ctx: ApplyContext, run: Run) -> int | None:
+    """Return the deadline of a run that is being claimed. Its first claim sets it, never before its release."""
     job = ctx.job(run.job_id)
     if run.end_by_ms is not None or job is None or job.version != run.job_version or job.run_timeout_s is None:
-        return {}
-    return {"end_by_ms": _after(max(run.release_ms, ctx.now_ms), job.run_timeout_s)}
+        return run.end_by_ms
+    return _after(max(run.release_ms, ctx.now_ms), job.run_timeout_s)
 
 
 def _after(time_ms: int, seconds: float) -> int:

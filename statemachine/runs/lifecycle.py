@@ -63,7 +63,8 @@ def create(ctx: ApplyContext, run: Run) -> Run:
     if run.state is _QUEUED and not run.lane:
         run = msgspec.structs.replace(run, **waiting_fields(ctx, run))
     _enter(ctx, run)
-    _set_deadline(ctx, run, None, deadline_ms(run))
+    if run.start_by_ms is not None:  # only a claim sets `end_by_ms`
+        _set_deadline(ctx, run, None, deadline_ms(run))
     record_creation(ctx, run)
     ctx.put_run(run)
     ctx.mark_changed(run)
@@ -87,16 +88,18 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields |= waiting_fields(ctx, run)
     if run.parked and state is not _QUEUED:
         fields["parked"] = False
-    new = msgspec.structs.replace(run, state=state, **fields)
+    fields["state"] = state
+    new = msgspec.structs.replace(run, **fields)
     if new.budget_id is not None and state in FINAL_STATES and not new.attempts:
         refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
-    if not (is_held(new) and is_held(run)):
+    if state is not _RUNNING or not (is_held(new) and is_held(run)):
         _leave(ctx, run)
         _enter(ctx, new)
     if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
-    record_change(ctx, run, new)
+    if state is not _CLAIMED:
+        record_change(ctx, run, new)
     ctx.put_run(new)
     ctx.mark_changed(new)
     return new
@@ -255,14 +258,14 @@ def _enter(ctx: ApplyContext, run: Run) -> None:
             ctx.transaction.put(key, catch_up_value(run), db=ctx.tables.parked)
         else:
             ctx.waiting.add(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
+    elif state in FINAL_STATES:
+        _end(ctx, run)
     elif is_held(run):
         ctx.transaction.put(claim_key(run), U64.pack(run.token), db=ctx.tables.claims)
         hold(ctx, run, 1)
-    elif has_timer(run):
+    else:
         ctx.transaction.put(timer_key(run), timer_value(run), db=ctx.tables.timers)
         count_detached(ctx, run, 1)
-    else:
-        _end(ctx, run)
 
 
 def _list_outstanding(ctx: ApplyContext, run: Run) -> None:

@@ -208,7 +208,9 @@ class Transaction:
         if old is None:
             self._verify_absent(db, key)
             return False
-        self._record(db, key, -db.verify(key, old))
+        if crc32(old, crc32(key, db.seed ^ len(key))) != _VALID:
+            raise db.corrupt("wrong checksum", key)
+        self._record(db, key, -_unpack_from(old, -CHECKSUM_BYTES)[0])
         return True
 
     def cursor(self, *, db: Table) -> Cursor:

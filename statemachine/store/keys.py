@@ -164,6 +164,7 @@ def parked_key(job_id: str, release_ms: int, run_id: str) -> bytes:
     return parked_prefix(job_id) + U64.pack(release_ms) + run_id.encode()
 
 
+@lru_cache(maxsize=256)
 def session_prefix(node: str, incarnation: int) -> bytes:
     """Return a session's key in `ended_sessions`, which is also its prefix in `claims`, `stops` and `results`."""
     return node.encode() + SEPARATOR + U64.pack(incarnation)
