@@ -70,7 +70,9 @@ class ClaimFeed:
         claims: dict[str, tuple[int, int]] = {}
         if session is not None and session.teams:  # It holds claims.
             # Started attempts of an earlier session are adopted in batches, and the worker must keep them meanwhile.
-            for incarnation in (DISCONNECTED, session.incarnation - 1, session.incarnation):
+            has_earlier = session.claims > session.held_due + session.held_ahead
+            earlier = (DISCONNECTED, session.incarnation - 1) if has_earlier else ()
+            for incarnation in (*earlier, session.incarnation):
                 claims.update((key, (token, incarnation)) for key, token in view.claims_of(self._node, incarnation))
             stops = view.stops_of(self._node, session.incarnation)
             self.mark_runs(key for key, _ in stops if key in self._sent and not self._sent[key].is_stopping)

@@ -19,7 +19,7 @@ from statemachine.protocol.commands import PlainReply, RenewWorkers, RenewWorker
 
 RENEW_BATCH_S = 0.1
 """Time for which renewals are collected into one command."""
-COMMAND_BATCH_S = 0.025
+COMMAND_BATCH_S = 0.05
 """Time for which other commands are collected, because each log entry costs a commit on every member."""
 PENDING_EVERY_S = 0.4
 """Interval at which workers are told that a request is slow but under way."""

@@ -396,7 +396,8 @@ class Worker:
             self._reporter.report(command, self._on_response, claim.team)
 
     def _sleep_s(self, now_s: float) -> float:
-        is_idle = not self._timers and not self.attempts and self._drain_by_s is None
+        # Only attempts and a drain deadline need polling. A thousand workers mostly wait for a release time.
+        is_idle = not self.attempts and not self.attempts.waiting and self._drain_by_s is None
         longest_s = self._config.cluster.renew_every_s if is_idle else self._config.step_every_s
         waits = [longest_s, self._keeper.next_step_s(now_s) - now_s]
         release_ms = self._timers.next_release_ms()
