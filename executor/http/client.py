@@ -16,6 +16,7 @@ from aiohappyeyeballs import start_connection
 from executor.base.pacing import CURRENT_TEAM
 from executor.http.connection import Connection, RequestFailed, Response
 from executor.http.egress import AddressBlocked, EgressRules
+from executor.http.keepalive import KeepaliveLimits
 from executor.http.resolver import AddressCache, Resolver, system_resolver
 from executor.http.urls import Endpoint
 
@@ -23,10 +24,8 @@ CONNECT_TIMEOUT_S = 10.0
 """Time to connect and complete the TLS handshake, unless the request's own timeout expires first."""
 NEXT_ADDRESS_AFTER_S = 0.25
 """Time after which the next address of a host is tried in parallel (Happy Eyeballs, RFC 8305)."""
-KEEPALIVE_S = 0.25
-"""Time to keep an idle connection. It is well below any server's idle timeout, because an attempt fails if the server
-closes a connection just as it is reused.
-"""
+EXPIRE_EVERY_S = 0.25
+"""Interval at which idle connections are closed if they are too old to reuse."""
 
 
 class HttpClient:
@@ -43,7 +42,8 @@ class HttpClient:
         self._idle: dict[tuple[str, Endpoint], list[Connection]] = {}
         """Idle connections by team and endpoint, oldest first. Another team's may be left broken or authenticated."""
         self._count = 0
-        """Connections that are idle, in use or being opened."""
+        """Connections that are idle, in use or being opened. A probe is not counted."""
+        self._keepalive = KeepaliveLimits()
         self._expiry: asyncio.TimerHandle | None = None
 
     @cached_property
@@ -62,8 +62,10 @@ class HttpClient:
             connection = await self._open(endpoint)
         try:
             await connection.send(request, response)
-        except BaseException:
+        except BaseException as error:
             self._discard(connection)
+            if isinstance(error, RequestFailed):
+                self._keepalive.forget(key)
             raise
         if not (reuse and connection.is_open):
             self._discard(connection)
@@ -71,7 +73,7 @@ class HttpClient:
         connection.idle_since_s = loop.time()
         self._idle.setdefault(key, []).append(connection)
         if self._expiry is None:
-            self._expiry = loop.call_later(KEEPALIVE_S, self._expire)
+            self._expiry = loop.call_later(EXPIRE_EVERY_S, self._expire)
 
     async def close(self) -> None:
         """Close the idle connections. The caller cancels running requests first."""
@@ -80,6 +82,7 @@ class HttpClient:
             self._expiry = None
         while self._idle:
             self._discard_oldest(next(iter(self._idle)))
+        self._keepalive.close()
         self._addresses.close()
         await asyncio.sleep(0)  # transports release their sockets in the next iteration
 
@@ -89,17 +92,20 @@ class HttpClient:
             connection = idle.pop()
             if not idle:
                 del self._idle[key]
-            if connection.is_open and now_s - connection.idle_since_s < KEEPALIVE_S:
+            if connection.is_open and now_s - connection.idle_since_s < self._keepalive.limit_s(key, now_s):
                 return connection
             self._discard(connection)
         return None
 
     def _expire(self) -> None:
-        loop = self.loop
+        loop, now_s = self.loop, self.loop.time()
         for key, idle in list(self._idle.items()):
-            while idle and loop.time() - idle[0].idle_since_s >= KEEPALIVE_S:
+            if self._keepalive.needs_probe(key, len(idle), now_s):
+                self._count -= 1
+                self._keepalive.probe(key, idle.pop(0))
+            while idle and now_s - idle[0].idle_since_s >= self._keepalive.limit_s(key, now_s):
                 self._discard_oldest(key)
-        self._expiry = loop.call_later(KEEPALIVE_S, self._expire) if self._idle else None
+        self._expiry = loop.call_later(EXPIRE_EVERY_S, self._expire) if self._idle else None
 
     def _discard_oldest(self, key: tuple[str, Endpoint]) -> None:
         self._discard(self._idle[key].pop(0))
