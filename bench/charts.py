@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from bench.report import NOT_MEASURED, format_number
 
-WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 760, 330, 340, 24
+WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 820, 400, 320, 24
 BLUE, ORANGE = "#2b6cb0", "#c05621"
 
 

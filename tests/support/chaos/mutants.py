@@ -72,7 +72,9 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.async_completion:_attempted_run", "run.token != command.token or ", ""
     ),
     "token-reused": Mutant("statemachine.dispatch.dispatcher:claim", "token_floor) + 1", "token_floor, 1)"),
-    "lease-never-lapses": Mutant("node.session.lease:SessionKeeper.may_run", "self._run_s", "1e6", LEASES),
+    "lease-never-lapses": Mutant(
+        "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "True", LEASES
+    ),
     "attempt-lease-never-lapses": Mutant(
         "node.base.config:ClusterSettings.lease_kill_s", "lease_s * (", "1e6 * (", LEASES
     ),
