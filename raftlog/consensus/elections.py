@@ -75,6 +75,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
 
     _SyncObj__raftState: int
     _SyncObj__raftCurrentTerm: int
+    _SyncObj__raftElectionDeadline: float
     _SyncObj__raftLeader: PeerNode | None
 
     def __init__(
