@@ -18,7 +18,7 @@ Stateless workers are checked by the same rules, a slice of them in each step (w
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 
 from node.base.config import ClusterSettings
@@ -28,6 +28,7 @@ from node.leader.workers import WorkerSweep
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import WORKER_RENEWALS_MAX
 from statemachine.model.records import DISCONNECTED, Session
+from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     AssignBuckets,
@@ -50,8 +51,8 @@ LEASE_CHECK_EVERY_S = 2.0
 
 REVOKED_CLAIMS_MAX = 2_000
 """Claims after which one step stops ending sessions of workers, so that a mass failure is handled in short applies."""
-ACTION_CLAIMS = 4
-"""The cost of an action itself, in claims."""
+ACTION_CLAIMS = 16
+"""The cost of an action itself, in claims. It allows 125 actions in flight."""
 FORGET_AFTER_S = 600.0
 """Time after which a worker that is gone is forgotten. No command about its sessions can still be in flight."""
 
@@ -71,6 +72,8 @@ class Action:
 
     key: ActionKey
     command: LeaderCommand
+    is_urgent: bool = True
+    """False if it concerns a worker. When thousands fail at once, the renewals of the others must go first."""
 
 
 @dataclass(slots=True)
@@ -179,7 +182,7 @@ class Coordinator:
         if gone:
             sessions = tuple((session.node, session.incarnation) for session in gone[:WORKER_RENEWALS_MAX])
             actions.append(Action(key=("forget", "", 0), command=ForgetWorkers(now_ms=now_ms, sessions=sessions)))
-        return actions
+        return [replace(action, is_urgent=False) for action in actions]
 
     def _is_gone(self, now_s: float, session: Session, view: CoordinatorView) -> bool:
         is_old = not session.live and now_s - self._first_seen[session.node].seen_s >= FORGET_AFTER_S
@@ -225,7 +228,8 @@ class Coordinator:
         for node, incarnation in view.ended_sessions():
             session = view.session(node)
             renewal = session.renewal if session is not None and session.incarnation == incarnation else 0
-            actions.append(_expire(now_ms, node, incarnation, renewal))
+            is_urgent = not isinstance(session, WorkerSession)
+            actions.append(replace(_expire(now_ms, node, incarnation, renewal), is_urgent=is_urgent))
             budget -= ACTION_CLAIMS + sum(1 for _ in islice(view.claims_of(node, incarnation), REAP_SLICE_MAX))
             if budget <= 0:
                 break

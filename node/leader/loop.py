@@ -150,11 +150,12 @@ class LeaderLoop:
         self._finished_repairs.append(RepairFinished())
 
     async def _propose(self, action: Action) -> None:
+        lane = Lane.URGENT if action.is_urgent else Lane.WORK
         try:
-            reply = await self._propose_once(action.command, Lane.URGENT)
+            reply = await self._propose_once(action.command, lane)
             while isinstance(reply, SessionReply) and reply.remaining:
                 # Repeat without delay: a dead node may hold tens of thousands of claims.
-                reply = await self._propose_once(action.command, Lane.URGENT)
+                reply = await self._propose_once(action.command, lane)
         except LogError as error:
             logger.warning("failed to %s: %s", _describe(action.command), error)
         else:

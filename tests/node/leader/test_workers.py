@@ -39,6 +39,7 @@ class Leader:
                 self.driver.apply(renew_workers(*renewing, renewal=len(self.steps) + 1))
             with self.driver.read_view() as view:
                 actions = self.coordinator.step(self.now_s, NOW_MS, view, self._done)
+            assert not any(action.is_urgent for action in actions)
             self.steps.append([action.command for action in actions])
             self.driver.apply(*self.steps[-1])
             self._done = [ActionDone(key=action.key) for action in actions]
