@@ -38,6 +38,8 @@ STEP_S = 0.02
 """A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
 FIRE_RECORDS_MAX = 256
 """Maximum runs and skips in one Fire command. A renewal may wait for all Fires in flight: 0.15 s of CPU in total."""
+SLOW_FIRE_MS = 500
+"""After a Fire that took longer, only one is in flight, so that a saturated log still commits renewals in time."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 SCAN_ROWS_MAX = 4_096
@@ -140,7 +142,7 @@ class Ticker:
         self._node = node
         self._plans = plans
         self._look_ahead = look_ahead
-        self._fires_max = fires_max
+        self._fires_max = self._fires_allowed = fires_max
         self._releases_max = releases_max
         self._rescan_every_ms = rescan_every_ms
         self._read_to: DueTick | None = None
@@ -178,7 +180,9 @@ class Ticker:
         fires = self._fires(now_ms, view, firing)
         added_ms = {event.at_ms for event in events if isinstance(event, DueAdded)}
         releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
-        more = bool(firing) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
+        more = bool(firing) and (
+            not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_allowed)
+        )
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
 
     def _handle(self, now_ms: int, event: TickerEvent) -> None:
@@ -196,6 +200,8 @@ class Ticker:
 
     def _on_fired(self, now_ms: int, event: FireResult) -> None:
         self._fires_in_flight -= 1
+        is_slow = now_ms - event.fire.now_ms > SLOW_FIRE_MS
+        self._fires_allowed = 1 if is_slow else min(self._fires_allowed + 1, self._fires_max)
         self._catching_up -= {item.job_id for item in event.fire.items}
         codes = event.codes if event.codes is not None else ("no_answer",) * len(event.fire.items)
         for item, code in zip(event.fire.items, codes, strict=True):
@@ -240,7 +246,7 @@ class Ticker:
         self._has_backlog = bool(self._queue) and has_backlog(view)
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
-        for _ in range(min(self._fires_max - self._fires_in_flight, STEP_FIRES_MAX)):
+        for _ in range(min(self._fires_allowed - self._fires_in_flight, STEP_FIRES_MAX)):
             items = self._next_items(now_ms, horizon_ms, view, owned, deadline_s)
             if not items:
                 break

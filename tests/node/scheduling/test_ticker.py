@@ -92,6 +92,17 @@ def test_tick_in_flight_is_not_proposed_twice(state: State) -> None:
     assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, apply_fires(state, step))) == [("a", next_ms)]
 
 
+def test_fewer_fires_are_in_flight_while_the_log_is_slow() -> None:
+    state, one = State(), ticker()
+    for number in range(1500):
+        state.add(job_of(f"job{number}", "0 * * * *"), BEGIN_MS)
+    step = one.step(BEGIN_MS, state, OWNED)
+    assert len(step.fires) == 2
+    step = one.step(BEGIN_MS + 600, state, OWNED, apply_fires(state, step))
+    assert (len(step.fires), step.more) == (1, False)
+    assert len(one.step(BEGIN_MS + 610, state, OWNED, apply_fires(state, step)).fires) == 2
+
+
 def test_frequent_jobs_are_fired_in_different_seconds() -> None:
     state, one, owned, fired = State(), ticker(), {0: 1, 1: 1, 2: 1}, []
     state.epochs = dict(owned)
