@@ -96,7 +96,7 @@ def find_expired(
         if _is_prunable(run_id, value and decode_run(value), needed_ms, min(ended_before_ms, latest_ms)):
             found[run_id] = None
     versions = next(_old_versions(transaction, tables, job), None) is not None
-    backfills = _expired_backfills(transaction, tables, job, now_ms)
+    backfills = _expired_backfills(transaction, tables, job, keep, now_ms)
     tombstone = _is_tombstone_expired(transaction, tables, job, min(keep.after_ms, latest_ms))
     if not (found or versions or backfills or tombstone):
         return ExpiredRecords(None, scanned)
@@ -122,9 +122,11 @@ def _expiry_candidates(
     return chain(expired, ((run_id, latest_ms) for run_id in surplus))
 
 
-def _expired_backfills(transaction: Any, tables: Tables, job: Job, now_ms: int) -> list[str]:
+def _expired_backfills(transaction: Any, tables: Tables, job: Job, keep: RetentionRule, now_ms: int) -> list[str]:
     """Return the ids of the job's oldest expired backfills."""
     before_ms = _backfills_before_ms(transaction, tables, job, now_ms)
+    if job.deleted_ms is not None and job.deleted_ms >= keep.after_ms:
+        before_ms = now_ms - BACKFILLS_KEPT_MS  # The archive may still have runs of the job.
     oldest = islice(_backfills_of(transaction, tables, job.job_id), BACKFILLS_SCAN_MAX)
     return [
         backfill.backfill_id for backfill in oldest if _is_backfill_expired(transaction, tables, backfill, before_ms)

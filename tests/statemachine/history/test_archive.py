@@ -227,3 +227,14 @@ def test_retention_of_a_job_overrides_its_team_and_the_cluster() -> None:
     assert retention_rule(a_job(), None, 3, 9 * DAY_MS) == (6 * DAY_MS, None)
     assert retention_rule(a_job(), team, 3, 9 * DAY_MS) == (7 * DAY_MS, 5)
     assert retention_rule(a_job(keep_days=1, keep_runs=4), team, 3, 9 * DAY_MS) == (8 * DAY_MS, 4)
+
+
+def test_backfill_of_a_deleted_job_is_kept_as_long_as_its_archived_runs(owned: Driver) -> None:
+    owned.put(first_due_ms=None)
+    owned.apply(c.StartBackfill(now_ms=NOW_MS, backfill_id="b", job_id="A", from_ms=1, to_ms=9))
+    owned.apply(c.CancelBackfill(now_ms=NOW_MS, backfill_id="b"), c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    with owned.read_view() as view:
+        job = view.job("A")
+        assert job is not None
+        kept, expired = (view.find_expired(job, RetentionRule(at_ms, None), LATER_MS).item for at_ms in (0, LATER_MS))
+    assert kept is None and expired is not None and expired.backfills == ("b",)
