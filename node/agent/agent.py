@@ -66,6 +66,7 @@ class Agent:
             config=config,
             link=self.link,
             clock=member_clock,
+            random=random,
             version=version,
             running=lambda: len(self.worker.attempts),
             kinds=executors.keys(),

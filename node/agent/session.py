@@ -18,6 +18,12 @@ from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command, decode_reply, encode_command
 from statemachine.protocol.commands import ERROR_CODES, AnyReply, Command, Detach, Finish, OpenSession
 
+HEALTHY_RENEWALS = 6
+BACKOFF_S_MAX = 8.0
+"""Longest delay before an idle worker replaces a session that keeps lapsing early. That happens in an overloaded
+cluster, to which each new session adds load. A worker with attempts never waits, as their leases need a session.
+"""
+
 logger = logging.getLogger(__name__)
 
 
@@ -59,6 +65,7 @@ class WorkerSessionClient(BaseSessionClient):
         config: NodeConfig,
         link: Link,
         clock: MemberClock,
+        random: Callable[[], float],
         version: str,
         running: Callable[[], int],
         kinds: Collection[str],
@@ -73,6 +80,9 @@ class WorkerSessionClient(BaseSessionClient):
         self._kind_slots = offered_kind_slots(config, kinds)
         self._down = down
         self._flush_reports = flush_reports
+        self._random = random
+        self._short_sessions = 0
+        """Consecutive sessions that have not reached HEALTHY_RENEWALS."""
         self._latest = 0
         self._has_latest = asyncio.Event()
         self.error: str | None = None
@@ -85,6 +95,8 @@ class WorkerSessionClient(BaseSessionClient):
 
     async def _open(self, action: lease.Open, notify: Notify) -> None:
         await self._has_latest.wait()
+        if self._short_sessions > 1 and not self._running():
+            await asyncio.sleep(self._random() * min(2.0 ** (self._short_sessions - 1), BACKOFF_S_MAX))
         await self._flush_reports()
         incarnation, sent_s = self._latest + 1, self._clock.boottime()
         command = OpenSession(
@@ -112,6 +124,7 @@ class WorkerSessionClient(BaseSessionClient):
         if reply.code in ("ok", "stale_incarnation"):
             self.observe_incarnation(incarnation)
             self.error = None
+            self._short_sessions = min(self._short_sessions + (reply.code == "ok"), 10)
         else:
             self._set_error(reply.detail or ERROR_CODES.get(reply.code, reply.code))
         notify(lease.Opened(opening=action.opening, incarnation=incarnation, code=reply.code, sent_s=sent_s))
@@ -122,6 +135,8 @@ class WorkerSessionClient(BaseSessionClient):
         self.error = error
 
     async def _request_renewal(self, action: lease.Renew) -> AnyReply:
+        if action.renewal >= HEALTHY_RENEWALS:
+            self._short_sessions = 0
         message = Renew(
             request_id=self._link.next_id(),
             incarnation=action.incarnation,

@@ -16,7 +16,7 @@ from horae.server.worker_settings import WorkerSettings
 from httpapi.client.worker_channel import WorkerConnector
 from node.telemetry.log_format import set_up_logging
 
-STARTS_PER_S = 200
+STARTS_PER_S = 50
 
 
 async def run_workers(settings: WorkerSettings, prefix: str, count: int) -> None:
