@@ -20,7 +20,7 @@ from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
 
-CREATES_PER_S = 1_000
+CREATES_PER_S = 250
 """A low estimate of the creation rate, so that all jobs exist before their first tick."""
 START_AFTER_S = 8
 SAMPLE_EVERY_S = 2.0

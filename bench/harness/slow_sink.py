@@ -25,8 +25,8 @@ async def _serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
             await asyncio.sleep(float(head.split(b" ", 2)[1].lstrip(b"/") or 0))
             writer.write(RESPONSE)
             await writer.drain()
-    except (asyncio.IncompleteReadError, ConnectionError):
-        pass  # the client disconnected
+    except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+        pass  # The client disconnected, or the benchmark ended. asyncio would log a cancelled handler as an error.
     finally:
         writer.close()
 
