@@ -16,7 +16,10 @@ from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.keyring import KeyStore
 from node.base.views import DefinitionView
+from node.cron.schedule import InvalidSchedule, compile_schedule
+from node.policy.validation import spec_of
 from node.worker.timers import ClaimKey
+from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import Job, RunKind
 from statemachine.protocol.codec import encode
 from statemachine.protocol.events import RunClaimed
@@ -75,6 +78,17 @@ class ClaimedAttempt:
     def log_fields(self) -> dict[str, object]:
         """Structured logging fields for this attempt."""
         return {"run_id": self.claim.run_id, "job_id": self.claim.job_id, "attempt": self.claim.attempt}
+
+    def blocks_tick_by(self, at_ms: int) -> bool:
+        """Return whether the job's next tick is due by `at_ms` and would count this run as an overlap."""
+        job = self.definition.job
+        if not has_concurrency_limit(job):
+            return False
+        try:
+            next_ms = compile_schedule(spec_of(job), job.job_id).next(self.claim.due_ms)
+        except InvalidSchedule:  # such as a time zone that this machine lacks
+            return True
+        return next_ms is not None and next_ms <= at_ms
 
     def assignment(self, started_ms: int, traceparent: str | None = None) -> Assignment:
         """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""

@@ -39,7 +39,7 @@ from node.worker.attempts import Attempts
 from node.worker.leases import AttemptLeases
 from node.worker.outcomes import internal_error_report, report_of
 from node.worker.reconciliation import Reconciliation
-from node.worker.reporter import Report, Reporter
+from node.worker.reporter import BURST_HOLD_S, Report, Reporter
 from node.worker.target_secrets import SecretResolver
 from node.worker.timers import (
     Claimed,
@@ -474,15 +474,18 @@ class Worker:
             log_bytes=log_bytes,
             random=self._random,
         )
-        if outcome.kind is OutcomeKind.SUCCEEDED and self._may_hold_result(attempt.claim, started_ms, finished_ms):
+        if outcome.kind is OutcomeKind.SUCCEEDED and self._may_hold_result(attempt, started_ms, finished_ms):
             self._reporter.hold(report, self._on_response, attempt.claim.team, self._clock.monotonic())
         else:
             self._reporter.report(report, self._on_response, attempt.claim.team)
         self._wakeup.wake()
 
-    def _may_hold_result(self, claim: RunClaimed, started_ms: int, finished_ms: int) -> bool:
-        """Return whether a success can be reported later without a risk to a deadline or to at-most-once delivery."""
+    def _may_hold_result(self, attempt: ClaimedAttempt, started_ms: int, finished_ms: int) -> bool:
+        """Return whether a success can be reported later without changing the outcome of this run or the next."""
+        claim = attempt.claim
         if claim.commit_start or claim.start_by_ms is not None or claim.end_by_ms is not None:
+            return False
+        if attempt.blocks_tick_by(finished_ms + round(2 * BURST_HOLD_S * 1000)):  # twice, to allow for the commit
             return False
         # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
         is_prompt = started_ms - claim.release_ms <= PROMPT_MS

@@ -87,6 +87,16 @@ def test_results_are_not_held_if_a_delay_could_change_them(cluster: MemoryCluste
     assert succeeded(cluster) == 9
 
 
+def test_a_burst_does_not_make_a_frequent_job_overlap_itself(cluster: MemoryCluster) -> None:
+    create(cluster, 105)
+    target = HttpTarget(url="http://target/200")
+    request = JobRequest(name="often", schedule="@every 2s", overlap_policy="skip", priority=9, target=target)
+    job_id = cluster.call(lambda service: service.jobs.create(request)).job_id
+    run_until(cluster, DUE_S + 7)
+    due = [attempt.run_id for attempt in cluster.attempts if attempt.run_id.endswith(job_id)]
+    assert len(due) == 7
+
+
 def test_a_graceful_stop_during_a_burst_repeats_no_call(cluster: MemoryCluster) -> None:
     create(cluster, 60)
     run_until(cluster, DUE_S + 1.1)
