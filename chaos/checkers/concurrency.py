@@ -178,13 +178,15 @@ def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
     capacity: dict[tuple[str, int], int] = {}
     held: defaultdict[tuple[str, int], set[str]] = defaultdict(set)
     holder: dict[str, tuple[str, int]] = {}
+    released_at: dict[str, int] = {}
     for entry in history.truth:
         match entry:
             case SessionOpened(node=node, incarnation=incarnation, capacity=offered) if offered is not None:
                 capacity[node, incarnation] = offered
             case SessionEnded(node=node, incarnation=incarnation):
                 capacity.pop((node, incarnation), None)
-            case Adopted(run_id=run_id, node=node, session=session):
+            # An entry's events are recorded after its commands, one of which may have released the adopted claim.
+            case Adopted(run_id=run_id, node=node, session=session) if released_at.get(run_id) != entry.index:
                 holder[run_id] = (node, session)
                 held[node, session].add(run_id)
             case Claimed(run_id=run_id, node=node, session=session):
@@ -199,6 +201,7 @@ def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
                 entry.run_id in holder
             ):
                 held[holder[entry.run_id]].discard(entry.run_id)
+                released_at[entry.run_id] = entry.index
 
 
 def teams_stay_within_quota(history: History) -> Iterator[Violation]:
