@@ -16,7 +16,7 @@ import heapq
 import warnings
 from asyncio import events
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
@@ -24,6 +24,23 @@ CALLBACK_S = 1e-6
 """Virtual seconds that a callback takes."""
 
 _process: ContextVar[Process | None] = ContextVar("process", default=None)
+
+
+class _ClosedLoop:
+    """The loop that a killed process's `finally` blocks see. It closes a coroutine instead of starting it."""
+
+    def create_task(self, coro: Coroutine[Any, Any, Any], **_: Any) -> None:
+        coro.close()
+        raise RuntimeError("the process is dead")
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        outer = events._get_running_loop()
+        events._set_running_loop(self)  # type: ignore[arg-type]
+        try:
+            yield
+        finally:
+            events._set_running_loop(outer)
 
 
 class Process:
@@ -62,7 +79,7 @@ class Process:
 
         Coroutines that never started are expected here, so their warnings are suppressed.
         """
-        with warnings.catch_warnings():
+        with warnings.catch_warnings(), _ClosedLoop().running():
             warnings.filterwarnings("ignore", message="coroutine .* was never awaited", category=RuntimeWarning)
             for task in self.tasks:
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
