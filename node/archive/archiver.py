@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.archive.compaction import expired_files, merges
+from node.archive.expiry import find_kept_runs
 from node.archive.manifest import ArchiveError, Manifest
 from node.archive.selection import Batch, Selection
 from node.archive.store import ArchiveStore
@@ -23,7 +24,7 @@ from node.runlogs.remote import StoreError
 from node.runlogs.store import RunLogs
 from raftlog.base.interface import Log, Role
 from statemachine.model.history_files import HistoryFile
-from statemachine.model.limits import ARCHIVED_RUNS_MAX, HISTORY_FILES_REMOVED_MAX
+from statemachine.model.limits import ARCHIVED_RUNS_MAX
 from statemachine.model.records import Run
 from statemachine.protocol.commands import ArchiveRuns
 from statemachine.reader import StateReader
@@ -120,12 +121,7 @@ class Archiver:
         if now_ms is None:
             return False
         files = await self._manifest.files()
-        if expired := expired_files(files, now_ms, self._config.runs_keep_days)[:HISTORY_FILES_REMOVED_MAX]:
-            for file in expired:
-                await self._delete_logs(file)
-            async with self._changing:
-                await self._manifest.remove(expired)
-            logger.info("removed %d expired history files", len(expired))
+        if await self._expire_all(expired_files(files, now_ms, self._config.runs_keep_days), now_ms):
             return True
         if self._log.status.low_disks:
             return False  # A merge needs room for two copies.
@@ -137,17 +133,51 @@ class Archiver:
                 logger.warning("failed to merge history files: %s", error)
         return False
 
-    async def _delete_logs(self, file: HistoryFile) -> None:
+    async def _expire_all(self, files: Sequence[HistoryFile], now_ms: int) -> bool:
+        """Return whether any file was removed. A file that cannot be checked or rewritten stays for the next try."""
+        has_changed = False
+        for file in files:
+            try:
+                await self._expire(file, now_ms)
+                has_changed = True
+            except (ArchiveError, OSError, Unavailable, ValueError) as error:
+                logger.warning("failed to remove the expired history file %s: %s", file.path, error)
+                if self._now_ms() is None:
+                    break
+        return has_changed
+
+    async def _expire(self, file: HistoryFile, now_ms: int) -> None:
+        """Remove a file, or replace it with one that has the runs whose retention has been raised."""
+        await self._fetch_intact([file])
+        kept = await find_kept_runs(self._store, self._reader, file, now_ms, self._config.runs_keep_days)
+        if 0 in kept.mask:
+            await self._delete_logs(file, kept.mask)
+        if 1 in kept.mask:
+            async with self._incoming(file.size_bytes) as incoming:
+                runs = await asyncio.to_thread(_filter, self._store, file, incoming, kept.mask)
+                draft = _draft(kept.keep_hours, [file.from_ms, file.until_ms], [file.ended_ms], runs)
+                async with self._changing:
+                    await self._manifest.add(incoming, draft, [file])
+        else:
+            async with self._changing:
+                await self._manifest.remove([file])
+        logger.info("removed the expired history file %s, keeping %d of its runs", file.path, kept.mask.count(1))
+
+    async def _delete_logs(self, file: HistoryFile, kept: bytes) -> None:
+        runs = (run for run, is_kept in zip(_read(self._store, file), kept, strict=True) if not is_kept)
         try:
-            await self._run_logs.remove_from_store(_read(self._store, file))
+            await self._run_logs.remove_from_store(runs)
         except (StoreError, OSError, ValueError, Unavailable) as error:
             logger.warning("failed to delete the run logs of %s from the log store: %s", file.path, error)
 
-    async def _merge(self, sources: Sequence[HistoryFile]) -> None:
-        for file in sources:
+    async def _fetch_intact(self, files: Sequence[HistoryFile]) -> None:
+        for file in files:
             if file.store is None:
                 await self._store.verify(file)
-        await self._store.fetch(sources)
+        await self._store.fetch(files)
+
+    async def _merge(self, sources: Sequence[HistoryFile]) -> None:
+        await self._fetch_intact(sources)
         async with self._incoming(sum(file.size_bytes for file in sources)) as incoming:
             runs = await asyncio.to_thread(_merge, self._store, sources, incoming)
             due_ms = [at_ms for file in sources for at_ms in (file.from_ms, file.until_ms)]
@@ -181,6 +211,12 @@ def _merge(store: ArchiveStore, sources: Sequence[HistoryFile], path: Path) -> i
     from node.history.parquet import merge_files
 
     return merge_files([store.source(file) for file in sources], path)
+
+
+def _filter(store: ArchiveStore, file: HistoryFile, path: Path, mask: bytes) -> int:
+    from node.history.parquet import filter_file
+
+    return filter_file(store.source(file), path, mask)
 
 
 def _draft(keep_hours: int | None, due_ms: Sequence[int], ended_ms: Sequence[int], runs: int) -> HistoryFile:

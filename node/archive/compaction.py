@@ -19,7 +19,7 @@ SETTLED_AFTER_MS = 12 * 3600 * 1000
 
 
 def expired_files(files: Iterable[HistoryFile], now_ms: int, keep_days: float) -> list[HistoryFile]:
-    """Return the files in which every run has expired. `keep_days` applies to files without a retention class."""
+    """Return the files whose retention class has expired. `keep_days` applies to files without a retention class."""
     return [
         file
         for file in files

@@ -142,7 +142,7 @@ class Selection:
             # Only the database can count a job's runs, and a file is not worth writing for less than an hour.
             if keep_runs is not None or (keep_days is not None and keep_days * 24 < KEEP_HOURS[0]):
                 continue
-            partition = partition_of(run.due_ms, ended_ms(run), _retention_class(keep_days))
+            partition = partition_of(run.due_ms, ended_ms(run), retention_class(keep_days))
             batch = self._batches.get(partition) or self._batches.setdefault(partition, Batch(partition))
             batch.add(run, checksum)
             self._runs += 1
@@ -150,5 +150,6 @@ class Selection:
         return self._runs - before
 
 
-def _retention_class(keep_days: float | None) -> int | None:
+def retention_class(keep_days: float | None) -> int | None:
+    """Return the `keep_hours` of the files for a job's or team's `keep_days`."""
     return None if keep_days is None else next(hours for hours in KEEP_HOURS if hours >= keep_days * 24)

@@ -69,6 +69,28 @@ def read_runs(source: Source) -> Iterator[Run]:
             yield from runs_of(batch)
 
 
+def job_counts(source: Source) -> Iterator[list[tuple[str, int]]]:
+    """Yield batches of (job id, number of runs), in file order. A job can continue in the next batch."""
+    with open_parquet(source) as file:
+        for batch in file.iter_batches(GROUP_ROWS_MIN, columns=["job_id"], use_threads=False):
+            job_ids, counts = pc.value_counts(batch["job_id"]).flatten()
+            yield list(zip(job_ids.to_pylist(), counts.to_pylist(), strict=True))
+
+
+def filter_file(source: Source, path: Path, mask: bytes) -> int:
+    """Write the runs whose byte in `mask` is not 0 to a new file, and return their number."""
+
+    def selected(file: pq.ParquetFile) -> Iterator[pa.Table]:
+        start = 0
+        for batch in _batches(file):
+            yield batch.filter(is_selected.slice(start, len(batch)))
+            start += len(batch)
+
+    is_selected = pa.Array.from_buffers(pa.uint8(), len(mask), [None, pa.py_buffer(mask)]).cast(pa.bool_())
+    with open_parquet(source) as file:
+        return write_sorted(path, selected(file), len(mask) - mask.count(0))
+
+
 def open_parquet(source: Source, dictionaries: Sequence[str] = ()) -> pq.ParquetFile:
     """Open a file, and verify page checksums on reading. The columns in `dictionaries` stay dictionary-encoded."""
     return pq.ParquetFile(source, read_dictionary=dictionaries, page_checksum_verification=True, pre_buffer=False)

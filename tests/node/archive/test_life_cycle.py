@@ -126,6 +126,46 @@ async def test_each_retention_class_expires_on_its_own_with_its_logs(nodes: Node
     assert archived_ids(leader) == longest
 
 
+async def test_raised_retention_applies_to_archived_runs(backend: Backend, api: TestClient) -> None:
+    assert (await api.put("/v1/teams/red", json={"keep_days": 1})).status == 200
+    by_job = await finish_runs(backend, 2, b"output", keep_days=1)
+    unchanged = await finish_runs(backend, 3, b"output", keep_days=1)
+    by_team = await finish_runs(backend, 1, b"output", team="red")
+    by_cluster = await finish_runs(backend, 1, b"output", keep_days=1)
+    job_urls = [f"/v1/jobs/{backend.run(runs[0]).job_id}" for runs in (by_job, by_cluster)]
+    await backend.archive_logs()
+    advance([backend], 7 * 3_600_000)
+    await archive_of(backend).archiver.archive()
+    assert archived_ids(backend) == sorted(by_job + unchanged + by_team + by_cluster)
+
+    assert (await api.put("/v1/teams/red", json={"keep_days": 5})).status == 200
+    for url, keep_days in zip(job_urls, (200, None), strict=True):
+        assert (await api.patch(url, json={"keep_days": keep_days})).status == 200
+    for days, kept in ((2, by_job + by_team + by_cluster), (6, by_job + by_cluster), (83, by_job), (180, [])):
+        advance([backend], days * DAY_MS)
+        assert await archive_of(backend).archiver.maintain()
+        assert not await archive_of(backend).archiver.maintain()
+        assert archived_ids(backend) == sorted(kept)
+        assert len(backend.log_store.objects) == len(kept)
+        page = await (await api.get(f"{job_urls[0]}/runs")).json()
+        assert sorted(run["run_id"] for run in page["items"]) == (by_job if kept else [])
+
+
+async def test_expired_file_stays_until_it_can_be_checked(nodes: Nodes) -> None:
+    leader = nodes[0]
+    await finish_runs(leader, keep_days=1)
+    await archive_runs(*nodes, keep_days=2)
+    unreadable, _ = files_of(leader)
+    store_of(leader).folder.path_of(unreadable).unlink()
+    advance(nodes, 3 * DAY_MS)
+    disconnect(*nodes[1:])
+    await archive_of(leader).archiver.maintain()
+    assert files_of(leader) == [unreadable]
+    async with serve(nodes[1]):
+        await archive_of(leader).archiver.maintain()
+    assert files_of(leader) == []
+
+
 async def test_wiped_and_corrupt_copies_are_repaired(nodes: Nodes) -> None:
     run_ids = await archive_runs(*nodes)
     [file] = files_of(nodes[0])

@@ -92,3 +92,14 @@ def test_damage_to_the_index_never_hides_a_job(tmp_path: Path) -> None:
                 assert find_groups(file, "a")
             except ValueError:
                 continue
+
+
+def test_runs_are_counted_by_job_and_filtered_in_file_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(parquet, "GROUP_ROWS_MIN", 16)
+    runs = [finished_run(f"job{job:02}", DUE_MS + tick) for job in range(30) for tick in range(job + 1)]
+    source = written(tmp_path / "all", runs)
+    job_ids = [job_id for counts in parquet.job_counts(source) for job_id, count in counts for _ in range(count)]
+    assert job_ids == [run.job_id for run in runs]
+    kept = [run for run in runs if run.job_id.endswith("7")]
+    assert parquet.filter_file(source, tmp_path / "kept", bytes(run in kept for run in runs)) == len(kept)
+    assert list(read_runs(tmp_path / "kept")) == kept
