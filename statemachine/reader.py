@@ -33,7 +33,7 @@ class StateReader:
         """
         self._owned = not isinstance(source, lmdb.Environment)
         self.closed = False
-        self._databases: list[Any] = []
+        self._databases: dict[bytes, Any] = {}
         try:
             self._environment = open_environment(source, readonly=True, map_bytes=map_bytes) if self._owned else source
             self._state = State(self._environment)
@@ -80,12 +80,20 @@ class StateReader:
         if not self._databases:
             with environment.begin() as raw:
                 names = list(raw.cursor().iternext(values=False))
-            self._databases = [environment.open_db(name, create=False) for name in names]
+            self._databases = {name: environment.open_db(name, create=False) for name in names}
         with environment.begin() as raw:
-            stats = [raw.stat(database) for database in self._databases]
-        pages = sum(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats)
+            stats = {name: raw.stat(database) for name, database in self._databases.items()}
         info, page_bytes = environment.info(), environment.stat()["psize"]
-        return DiskUsage((info["last_pgno"] + 1) * page_bytes, pages * page_bytes, info["map_size"])
+        sizes = {
+            name: (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]) * page_bytes
+            for name, stat in stats.items()
+        }
+        return DiskUsage(
+            file_bytes=(info["last_pgno"] + 1) * page_bytes,
+            live_bytes=sum(sizes.values()),
+            state_bytes=sum(size for name, size in sizes.items() if name.startswith(b"state/")),
+            max_bytes=info["map_size"],
+        )
 
     def close(self) -> None:
         """Close the reader, and the environment if the reader opened it."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from bench.harness.api import Api
@@ -16,6 +16,7 @@ from bench.harness.targets import Target, at_most
 from bench.sustained import start_load, sustained_figures
 
 GROWTH = "database growth (last quarter / second quarter)"
+STATE_GROWTH = "state growth (last quarter / second quarter)"
 BYTES_PER_RUN = "bytes per archived run"
 SLOWEST_PAGE = "slowest page (ms)"
 SAMPLES = 240
@@ -52,17 +53,27 @@ class HistoryGrowth:
         runs, size_bytes = archive["runs"], archive["size_bytes"]
         if not runs:
             raise BenchFailed("no run was archived; use --set seconds=1200")
-        # Peaks, because the size rises and falls with each pass of the archiver.
-        step = SAMPLES // 4
-        peaks = [max(item["live_bytes"] for item in samples[start : start + step]) for start in range(0, SAMPLES, step)]
         return {
-            GROWTH: peaks[3] / peaks[1],
-            **{f"database in quarter {number} (MB)": peak / 1e6 for number, peak in enumerate(peaks, 1)},
+            **growth_figures(samples),
             "database file (MB)": samples[-1]["file_bytes"] / 1e6,
             "archived runs": runs,
             BYTES_PER_RUN: size_bytes / runs,
             **sustained_figures(await env.receiver.deliveries(job_ids, ticks_s), ticks_s),
         }
+
+
+def growth_figures(samples: Sequence[Mapping[str, int]]) -> dict[str, float]:
+    """Summarize evenly spaced samples of the `database` status, for the whole database and for the state alone.
+
+    The Raft log grows to a fixed limit. Before that it adds growth, and afterwards it makes growth look smaller.
+    """
+    figures, step = {}, len(samples) // 4
+    for growth, label, field in ((GROWTH, "database", "live_bytes"), (STATE_GROWTH, "state", "state_bytes")):
+        # Peaks, because the size rises and falls with each pass of the archiver.
+        peaks = [max(item[field] for item in samples[start : start + step]) for start in range(0, 4 * step, step)]
+        figures[growth] = peaks[3] / peaks[1]
+        figures |= {f"{label} in quarter {number} (MB)": peak / 1e6 for number, peak in enumerate(peaks, 1)}
+    return figures
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -538,6 +538,7 @@ class DatabaseResponse(ResponseBody, frozen=True, kw_only=True):
 
     file_bytes: Annotated[int, doc("Size of the file. Only `horae cluster defrag` lowers it.")]
     live_bytes: Annotated[int, doc("The part of the file that holds data. The rest is reused for new data.")]
+    state_bytes: Annotated[int, doc("The part of `live_bytes` that holds the state, without the Raft log.")]
     max_bytes: Annotated[int, doc("Maximum size, set by `--db-max-mib`.")]
 
 

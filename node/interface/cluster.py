@@ -86,7 +86,7 @@ class ClusterView:
     nodes: Sequence[NodeView]
     workers: WorkerTotals = field(default_factory=WorkerTotals)
     pause: ClusterPause | None = None
-    database: DiskUsage = field(default=DiskUsage(0, 0, 0))
+    database: DiskUsage = field(default=DiskUsage(0, 0, 0, 0))
     backups: BackupStatus = field(default_factory=BackupStatus)
     archive: ArchiveStatus = field(default_factory=ArchiveStatus)
     backup_interval_s: int | None = None

@@ -67,4 +67,6 @@ class DiskUsage(NamedTuple):
     """The high-water mark of the LMDB file, which reuses freed pages but never shrinks."""
     live_bytes: int
     """The pages that hold data."""
+    state_bytes: int
+    """The part of `live_bytes` that holds the replicated state, without the Raft log."""
     max_bytes: int

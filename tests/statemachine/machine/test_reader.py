@@ -100,6 +100,7 @@ def test_disk_usage_grows_within_the_map_size(driver: Driver) -> None:
         driver.put(f"J{number}", args=b"x" * 4000)
     after = driver.reader.space()
     assert before.live_bytes + 50 * 4000 < after.live_bytes <= after.file_bytes < after.max_bytes == before.max_bytes
+    assert before.state_bytes + 50 * 4000 < after.state_bytes <= after.live_bytes
 
 
 def test_a_reader_opens_a_snapshot_of_the_whole_state(driver: Driver, tmp_path: Path) -> None:
@@ -118,3 +119,14 @@ def test_a_reader_opens_a_snapshot_of_the_whole_state(driver: Driver, tmp_path: 
     with StateReader(environment).read_view() as view:
         assert [job.job_id for job in view.jobs()] == ["A"]
     environment.close()
+
+
+def test_state_size_excludes_the_raft_log(tmp_path: Path) -> None:
+    with open_environment(str(tmp_path / "state")) as environment:
+        Machine(environment)
+        log, reader = environment.open_db(b"raft/log"), StateReader(environment)
+        before = reader.space()
+        with environment.begin(write=True) as transaction:
+            transaction.put(b"entry", bytes(100_000), db=log)
+        after = reader.space()
+    assert 0 < before.state_bytes == after.state_bytes < after.live_bytes - 100_000
