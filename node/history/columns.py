@@ -76,7 +76,7 @@ _decode_attempts = msgspec.json.Decoder(list[_JsonAttempt]).decode  # type: igno
 
 
 def table_of(runs: Iterable[Run]) -> pa.Table:
-    """Return finished runs as rows, in the same order. Only dead runs keep their `args`, which a redrive needs."""
+    """Return finished runs as rows, in the same order."""
     columns = list(zip(*map(_row_of, runs), strict=True)) or [()] * len(SCHEMA)
     return pa.table(
         [pa.array(values, field.type) for values, field in zip(columns, SCHEMA, strict=True)], schema=SCHEMA
@@ -98,8 +98,6 @@ def ended_ms_of(rows: pa.Table) -> pa.ChunkedArray:
 
 def _row_of(run: Run) -> tuple[object, ...]:
     extra = _Extra(*_extra_values(run))
-    if run.state is not RunState.DEAD:
-        extra.args = None
     outcome = status = detail = attempts = None
     if run.attempts:
         last = run.attempts[-1]

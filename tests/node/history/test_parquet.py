@@ -47,9 +47,9 @@ def test_a_round_trip_sorts_runs_and_changes_nothing(tmp_path: Path, runs: list[
     assert list(read_runs(written(tmp_path / "f", runs[::-1]))) == runs
 
 
-def test_args_are_not_written_unless_the_run_can_be_redriven(tmp_path: Path) -> None:
-    run = finished_run("a", DUE_MS, "n", args=b'{"password": "x"}')
-    assert list(read_runs(written(tmp_path / "f", [run]))) == [replace(run, args=None)]
+def test_args_of_a_manual_run_are_kept(tmp_path: Path) -> None:
+    run = finished_run("a", DUE_MS, "n", args=b'{"month": "May"}')
+    assert list(read_runs(written(tmp_path / "f", [run]))) == [run]
 
 
 def test_a_merge_keeps_the_newest_copy_of_each_run(tmp_path: Path) -> None:
