@@ -561,7 +561,7 @@ class ArchiveResponse(ResponseBody, frozen=True, kw_only=True):
     runs: Annotated[int, doc("Number of runs.")]
     size_bytes: Annotated[int, doc("Size of one copy of all files.")]
     files_missing: Annotated[int, doc("Files that the node lacks or found corrupt, or that the leader misses in S3.")]
-    lag_s: Annotated[float, doc("On the leader, the time since archiving last caught up.")]
+    lag_s: Annotated[float, doc("On the leader, the time since archiving last caught up, rounded down to minutes.")]
     last_error: Annotated[str | None, doc("Why the leader's last pass failed, or null.")]
 
 

@@ -95,7 +95,8 @@ class OutputQueue:
         size, is_kept = live.retained_bytes, self._kept.get(live.run_id) is live
         is_lost = self._finished_bytes + size > FINISHED_BYTES_MAX
         if is_lost:
-            logger.error("dropped the log of run %s: too much output is waiting for the member", live.run_id)
+            message = "dropped the log of run %s: too much output is waiting for the member"
+            logger.error(message, live.run_id, extra={"run_id": live.run_id})
         live.end(send=not is_lost)
         if is_kept and size and not is_lost:
             self._finished[live.run_id] = size

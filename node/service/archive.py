@@ -32,7 +32,8 @@ class Archive(BaseService):
         return self._store.serve(signed)
 
     def status(self) -> ArchiveStatus:
-        return replace(self.replica.status, lag_s=round(self.archiver.lag_s, 3), last_error=self.archiver.last_error)
+        lag_s = self.archiver.lag_s // 60 * 60  # whole minutes, so that a healthy cluster's status does not change
+        return replace(self.replica.status, lag_s=lag_s, last_error=self.archiver.last_error)
 
     async def download(self, name: str) -> AsyncGenerator[bytes]:
         file = next((file for file in await self._files() if file.name == name), None)

@@ -190,7 +190,11 @@ def _archive(status: ArchiveStatus) -> Iterable[Metric]:
         ("horae_archive_runs", "Runs in the history archive.", status.runs),
         ("horae_archive_bytes", "Size of one copy of the history archive.", status.size_bytes),
         ("horae_archive_files_missing", "History files that this node lacks or found corrupt.", status.files_missing),
-        ("horae_archive_lag_seconds", "On the leader, the time since archiving last caught up.", status.lag_s),
+        (
+            "horae_archive_lag_seconds",
+            "On the leader, the time since archiving last caught up.",
+            status.lag_s,
+        ),
     ):
         yield GaugeMetricFamily(name, text, value=value)
 

@@ -25,6 +25,8 @@ from tests.support.paths import ROOT
 BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMANDS = {"", "sh", "bash", "text"}
 """Checked by tests/cluster/docs/test_docs_run.py, tests/horae/cli/test_examples.py."""
+DUCKDB_QUERIES = ("docs/history.md", "sql")
+"""Checked by tests/node/history/test_columns.py."""
 
 
 class Example(NamedTuple):
@@ -36,9 +38,9 @@ class Example(NamedTuple):
 def examples() -> Iterator[Example]:
     for path in [ROOT / "README.md", ROOT / "deploy" / "README.md", *sorted((ROOT / "docs").glob("*.md"))]:
         page = path.relative_to(ROOT).as_posix()
-        yield from (
-            Example(page, kind, text) for kind, text in BLOCKS.findall(path.read_text()) if kind not in COMMANDS
-        )
+        for kind, text in BLOCKS.findall(path.read_text()):
+            if kind not in COMMANDS and (page, kind) != DUCKDB_QUERIES:
+                yield Example(page, kind, text)
 
 
 def accept_job(body: Any) -> None:

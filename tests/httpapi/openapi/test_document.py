@@ -37,7 +37,8 @@ def test_document_lists_exactly_the_routes(app: web.Application, spec: dict[str,
         if route.resource is not None and route.method != "HEAD" and not FOR_BROWSERS.match(route.resource.canonical)
     }
     documented = {(path, method) for path, operations in spec["paths"].items() for method in operations}
-    assert documented == routes - {("/v1/workers:connect", "get")}, "the worker protocol is internal"
+    internal = {("/v1/workers:connect", "get"), ("/internal/archive", "get")}
+    assert documented == routes - internal
 
 
 def test_operation_ids_are_unique(spec: dict[str, Any]) -> None:

@@ -143,10 +143,11 @@ async def send(
     """Send a request and return its status and text. An event stream is read from the start until it is idle."""
     method, path = route.format(file_name="x", **names).split(" ")
     operation = operation_of(HANDLERS[route])
-    body = operation.example if body is None else body
+    if body is None and method != "GET":
+        body = operation.example
     if body is not None:
         body = {key: value.format(**names) if isinstance(value, str) else value for key, value in body.items()}
-    if operation.body_media == NDJSON:
+    if method != "GET" and operation.body_media == NDJSON:
         headers = headers | {"Content-Type": NDJSON}
     if path == "/v1/events":
         headers = headers | {"Last-Event-ID": "1"}
@@ -180,7 +181,7 @@ async def test_team_token_cannot_see_or_change_another_team(
     before = stored(backend, red)
     for route, query, body, expected in CASES:
         required = endpoint_of(HANDLERS[route]).role
-        required = {"attempt": "operator", "probe": "viewer"}.get(required, required)
+        required = {"attempt": "operator", "probe": "viewer", "worker": "admin"}.get(required, required)
         status, text = await send(api, blue, red, route, query, body)
         assert status == (expected if ROLES.index(role) >= ROLES.index(required) else 403), (route, query, text)
         if status == 200 and route != "POST /v1/jobs:batch":  # its error quotes the team in the request

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.history import lateness
 from statemachine.model.job_spec import Notify
+from statemachine.model.limits import ALONE_RENEWALS, MEMBER_RENEWALS_FACTOR
 from statemachine.model.records import AttemptOutcome, Notification, RunState, Team
 from statemachine.protocol import commands as c
 from statemachine.store.tables import LATE_KEY
@@ -90,7 +91,7 @@ def test_a_waiting_redelivery_is_late_only_if_it_never_started(full: Driver, sta
         full.apply(c.Start(now_ms=NOW_MS, run_id=run_id, token=1, started_ms=NOW_MS))
     full.apply(c.ExpireSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=0))
     assert (full.run(run_id).state, full.run(run_id).attempt) == (RunState.QUEUED, 2)
-    for renewal in range(1, 4):
+    for renewal in range(1, ALONE_RENEWALS * MEMBER_RENEWALS_FACTOR + 2):  # until the sole node may move the clock
         renew(full, renewal)
     assert [notification.event for notification in notifications(full)] == ([] if started else ["late"])
 
