@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from chaos.fuzz import invariants
 from statemachine.model.records import AttemptOutcome, Job, Team
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.protocol.codec import decode_reply, encode, encode_command
 from statemachine.protocol.commands import RepairTable
 from statemachine.store.keys import bucket_of, due_key
 from tests.support.statemachine.driver import VERSION, Driver, Proposal, scratch_driver
@@ -62,11 +62,13 @@ def test_random_bytes(data: list[bytes]) -> None:
 @st.composite
 def mutated_commands(draw: st.DrawFn) -> bytes:
     """Draw a sample command with one byte or one nested value replaced."""
-    data = encode_command(draw(st.sampled_from(COMMANDS)))
+    command = draw(st.sampled_from(COMMANDS))
+    data = encode_command(command)
     if draw(st.booleans()):
         place = draw(st.integers(1, len(data) - 1))
         return data[:place] + bytes((draw(st.integers(0, 255)),)) + data[place + 1 :]
-    return VERSION + msgspec.msgpack.encode(_mutated(msgspec.msgpack.decode(data[1:]), draw))
+    body = encode(command)[1:]
+    return data.removesuffix(body) + msgspec.msgpack.encode(_mutated(msgspec.msgpack.decode(body), draw))
 
 
 def _mutated(value: Any, draw: st.DrawFn) -> Any:
