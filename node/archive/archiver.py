@@ -148,7 +148,7 @@ class Archiver:
 
     async def _expire(self, file: HistoryFile, now_ms: int) -> None:
         """Remove a file, or replace it with one that has the runs whose retention has been raised."""
-        await self._fetch_intact([file])
+        await self._store.fetch_intact([file])
         kept = await find_kept_runs(self._store, self._reader, file, now_ms, self._config.runs_keep_days)
         if 0 in kept.mask:
             await self._delete_logs(file, kept.mask)
@@ -170,14 +170,8 @@ class Archiver:
         except (StoreError, OSError, ValueError, Unavailable) as error:
             logger.warning("failed to delete the run logs of %s from the log store: %s", file.path, error)
 
-    async def _fetch_intact(self, files: Sequence[HistoryFile]) -> None:
-        for file in files:
-            if file.store is None:
-                await self._store.verify(file)
-        await self._store.fetch(files)
-
     async def _merge(self, sources: Sequence[HistoryFile]) -> None:
-        await self._fetch_intact(sources)
+        await self._store.fetch_intact(sources)
         async with self._incoming(sum(file.size_bytes for file in sources)) as incoming:
             runs = await asyncio.to_thread(_merge, self._store, sources, incoming)
             due_ms = [at_ms for file in sources for at_ms in (file.from_ms, file.until_ms)]

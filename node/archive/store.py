@@ -41,7 +41,7 @@ class ArchiveStore:
         if self._has(file):  # After a restore, that includes files from the original cluster's bucket.
             return self.folder.path_of(file)
         if file.store is None or self.bucket is None:
-            raise _unavailable(file)
+            raise self._unavailable(file)
         return self.bucket.open(file)
 
     def parts(self, file: HistoryFile) -> Iterator[bytes]:
@@ -70,6 +70,12 @@ class ArchiveStore:
                 del self._fetching[file.path]
                 done.set_result(None)
 
+    async def fetch_intact(self, files: Sequence[HistoryFile], source: str | None = None) -> None:
+        """Like `fetch`, but also verify the local copies and replace corrupt ones. Raise Unavailable."""
+        for file in files:
+            await self.verify(file)
+        await self.fetch(files, source)
+
     async def verify(self, file: HistoryFile) -> bool:
         """Return whether the local copy is intact. If it is damaged, the next `fetch` replaces it."""
         if await asyncio.to_thread(self.folder.is_intact, file):
@@ -86,6 +92,15 @@ class ArchiveStore:
         except OSError:
             return False
 
+    def _unavailable(self, file: HistoryFile) -> Unavailable:
+        if file.path in self._damaged:
+            cause = f"the copy on node {self._node} is corrupt, and has not been replaced from another node"
+        elif file.store is None:
+            cause = "no reachable node has it"
+        else:
+            cause = "it is in S3, and this node has no --archive-store"
+        return Unavailable(f"The history file {file.path} is not available: {cause}. See `horae doctor`.")
+
     async def _download_from_any(self, file: HistoryFile, nodes: Sequence[str]) -> None:
         errors = []
         for node in nodes:
@@ -95,7 +110,7 @@ class ArchiveStore:
                 except OSError as error:
                     errors.append(f"{node}: {error.strerror or str(error) or 'timed out'}")
         logger.warning("failed to fetch the history file %s: %s", file.path, "; ".join(errors) or "no other node")
-        raise _unavailable(file)
+        raise self._unavailable(file)
 
     async def _download(self, file: HistoryFile, node: str) -> None:
         incoming = await asyncio.to_thread(self.folder.incoming, file.size_bytes)
@@ -153,11 +168,12 @@ class ArchiveStore:
         try:
             match self.peers.verify(signed):
                 case Download(file):
+                    # The replica repairs a corrupt copy. Fetching here could make two nodes wait for each other.
+                    await self.verify(file)
                     async for part in self.stream(file):
                         yield part
                 case Copy(file, source):
-                    await self.verify(file)
-                    await self.fetch([file], source)
+                    await self.fetch_intact([file], source)
                     yield COPIED
                 case Inventory():
                     yield await self._encoded_inventory()
@@ -168,8 +184,3 @@ class ArchiveStore:
 async def _next_part(parts: AsyncGenerator[bytes]) -> bytes:
     async with asyncio.timeout(SILENCE_S):
         return await anext(parts, b"")
-
-
-def _unavailable(file: HistoryFile) -> Unavailable:
-    cause = "no reachable node has it" if file.store is None else "it is in S3, and this node has no --archive-store"
-    return Unavailable(f"The history file {file.path} is not available: {cause}. See `horae doctor`.")

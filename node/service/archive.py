@@ -39,7 +39,7 @@ class Archive(BaseService):
         file = next((file for file in await self._files() if file.name == name), None)
         if file is None:
             raise NotFound(f"The archive has no file {name}. It may have been merged into another.")
-        await self._store.fetch([file])
+        await self._store.fetch_intact([file])
         try:
             async with aclosing(self._store.stream(file)) as parts:
                 async for part in parts:

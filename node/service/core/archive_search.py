@@ -66,8 +66,7 @@ async def search(
             if file in repaired:
                 raise Unavailable(f"Cannot read the history file {file.path}. Retry, or use another node.")
             repaired.add(file)
-            await store.verify(file)
-            await store.fetch([file])
+            await store.fetch_intact([file])
     finally:
         is_abandoned.set()
 

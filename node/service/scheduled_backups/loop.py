@@ -122,8 +122,7 @@ class ScheduledBackups(BaseService):
         await copy_history(files, target, self._read_history, best_effort=best_effort)
 
     async def _read_history(self, file: HistoryFile) -> AsyncIterator[bytes]:
-        await self._deps.archive.verify(file)
-        await self._deps.archive.fetch([file])
+        await self._deps.archive.fetch_intact([file])
         async for part in self._deps.archive.stream(file):
             yield part
 

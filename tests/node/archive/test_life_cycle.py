@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -9,14 +10,19 @@ from pathlib import Path
 
 import pytest
 from aiohttp.test_utils import TestClient
+from click.testing import CliRunner
 
+from horae.cli.cluster.group import cluster
 from node.archive import selection
 from node.archive.bucket import ArchiveBucket
 from node.archive.manifest import ArchiveError
+from node.archive.replica import SCRUB_EVERY_S
 from node.archive.store import ArchiveStore
 from node.base.keyring import Keyring
 from node.history.parquet import read_runs
-from node.interface import Conflict
+from node.interface import Conflict, HistoryFile
+from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
+from node.service.scheduled_backups.stores import FolderBackupStore
 from raftlog.base.errors import OutcomeUnknown
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
@@ -45,6 +51,10 @@ def paths_on(node: Backend) -> set[str]:
 
 def archived_ids(node: Backend) -> list[str]:
     return sorted(run.run_id for file in files_of(node) for run in read_runs(store_of(node).source(file)))
+
+
+def corrupt(node: Backend, file: HistoryFile) -> None:
+    store_of(node).folder.path_of(file).write_bytes(bytes(file.size_bytes))
 
 
 def disconnect(*nodes: Backend) -> None:
@@ -170,10 +180,61 @@ async def test_wiped_and_corrupt_copies_are_repaired(nodes: Nodes) -> None:
     run_ids = await archive_runs(*nodes)
     [file] = files_of(nodes[0])
     shutil.rmtree(store_of(nodes[2]).folder.root)
-    store_of(nodes[0]).folder.path_of(file).write_bytes(bytes(file.size_bytes))
+    corrupt(nodes[0], file)
     for node in (nodes[2], nodes[0]):
         await archive_of(node).replica.step()
         assert archived_ids(node) == run_ids and archive_of(node).status().files_missing == 0
+
+
+async def test_manual_backup_repairs_a_corrupt_copy(nodes: Nodes, api: TestClient, tmp_path: Path) -> None:
+    await archive_runs(*nodes)
+    [file] = files_of(nodes[0])
+    corrupt(nodes[0], file)
+    arguments = ["backup", str(tmp_path / "a.backup"), "--server", str(api.make_url("/"))]
+    result = await asyncio.to_thread(CliRunner().invoke, cluster, arguments)
+    assert result.exit_code == 0, result.output
+    assert store_of(nodes[0]).folder.is_intact(file)
+
+    for node in nodes:
+        corrupt(node, file)
+    assert "the copy on node n1 is corrupt" in await (await api.get(f"/v1/cluster/history/{file.name}")).text()
+
+
+async def test_scheduled_backup_repairs_a_corrupt_copy(nodes: Nodes, tmp_path: Path) -> None:
+    await archive_runs(*nodes)
+    [file] = files_of(nodes[0])
+    corrupt(nodes[0], file)
+    schedule = BackupSchedule(store=FolderBackupStore(tmp_path), interval_s=3600, keep=2)
+    assert await ScheduledBackups(archive_of(nodes[0])._deps, schedule).step()
+    assert store_of(nodes[0]).folder.is_intact(file)
+
+
+async def test_merge_repairs_a_corrupt_copy(nodes: Nodes) -> None:
+    run_ids = await archive_runs(*nodes) + await archive_runs(*nodes)
+    for file in files_of(nodes[0]):
+        corrupt(nodes[0], file)
+    advance(nodes, 3 * DAY_MS)
+    assert await archive_of(nodes[0]).archiver.maintain()
+    assert len(files_of(nodes[0])) == 1 and archived_ids(nodes[0]) == run_ids
+
+
+async def test_corrupt_copy_is_found_by_a_transfer_or_the_next_scrub(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await archive_runs(*nodes)
+    [file], replica, folder = files_of(nodes[0]), archive_of(nodes[0]).replica, store_of(nodes[0]).folder
+    await replica.step()
+    corrupt(nodes[0], file)
+    shutil.rmtree(store_of(nodes[2]).folder.root)
+    await store_of(nodes[2]).fetch([file])
+    await replica.step()
+    assert folder.is_intact(file) and store_of(nodes[2]).folder.is_intact(file)
+
+    corrupt(nodes[0], file)
+    later_s = nodes[0].clock.monotonic() + SCRUB_EVERY_S
+    monkeypatch.setattr(replica._clock, "monotonic", lambda: later_s)
+    await replica.step()
+    assert folder.is_intact(file)
 
 
 async def test_last_copy_blocks_a_removal_and_a_lost_file_can_be_forgotten(nodes: Nodes, api: TestClient) -> None:
@@ -206,7 +267,7 @@ async def test_a_read_repairs_the_copy_that_it_needs(nodes: Nodes) -> None:
     [run_id] = await archive_runs(*nodes)
     [file] = files_of(nodes[0])
     shutil.rmtree(store_of(nodes[2]).folder.root)
-    store_of(nodes[0]).folder.path_of(file).write_bytes(bytes(file.size_bytes))
+    corrupt(nodes[0], file)
     assert [(await node.service.runs.get(run_id))[0].run_id for node in (nodes[2], nodes[0])] == [run_id] * 2
 
 
