@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Callable, Sequence
 
 from node.base.clock import Clock
@@ -43,6 +44,8 @@ CHECK_EVERY_S = 1.0
 """Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
 SILENCE_S = 10.0
 """Time without a frame after which a connection is closed. Longer than a session's TTL."""
+LOCAL_WORKER_ID = re.compile(r".+-w[0-9]+")
+"""The IDs that `serve --local-workers` uses on any present or future member. A team must not be able to take them."""
 
 logger = logging.getLogger(__name__)
 
@@ -117,8 +120,11 @@ class Gateway:
             token, session = self._valid_token(view, token_id), view.session(hello.node)
         if token is None:
             return Rejected(reason="the token has been revoked or has expired", final=True)
-        if hello.node in self._log.status.members:
+        if hello.node in (self._config.node, *self._log.status.members):
             return Rejected(reason=f"node-id: {hello.node} is a member of the cluster; choose another", final=True)
+        if token.team is not None and LOCAL_WORKER_ID.fullmatch(hello.node):
+            reason = f"node-id: {hello.node} ends in -w and a number, which is reserved for local workers"
+            return Rejected(reason=f"{reason}; choose another", final=True)
         if (
             session is not None
             and session.live

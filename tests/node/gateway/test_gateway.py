@@ -62,6 +62,15 @@ async def test_greeting_is_rejected(member: Member) -> None:
     assert not member.channels[0].is_closed
 
 
+async def test_a_team_cannot_take_the_id_of_a_local_worker(member: Member) -> None:
+    team_token = await other_token(member)
+    for node in ("n1-w1", "n4-w12"):
+        greeting = await greet(member.connect(team_token), node)
+        assert isinstance(greeting, wire.Rejected) and greeting.final and "local workers" in greeting.reason
+        assert isinstance(await greet(member.connect(), node), wire.Welcome)
+    assert isinstance(await greet(member.connect(team_token), "n1-web1"), wire.Welcome)
+
+
 @pytest.mark.parametrize(
     "frame",
     [
