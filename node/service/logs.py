@@ -95,12 +95,15 @@ class Logs(BaseService):
         if ended is None:
             return None
         subject, node = f"attempt {attempt} of run {run.run_id}", self._deps.identity.node
+        # The state does not record which members received a worker's output, so this node must not name itself.
+        is_worker = self._ran_on_worker(run, attempt)
+        holder = f"the member that worker {ended.node} was connected to" if is_worker else f"node {node}"
         if ended.outcome is AttemptOutcome.LOST:
-            raise LogLost(f"Node {node} has no log of {subject}. The attempt was lost, and so was any output it wrote.")
+            raise LogLost(f"There is no log of {subject} on {holder}. The attempt was lost, and so was its output.")
         is_latest = attempt == run.attempt
         if size := ended.log_bytes or (run.log_bytes if is_latest else None):
             raise LogLost(
-                f"The log of {subject} ({size} bytes) is no longer on node {node}: its data directory was replaced, "
+                f"The log of {subject} ({size} bytes) is no longer on {holder}: its data directory was replaced, "
                 "the log was evicted (--log-mib), or it could not be written. Use --log-store to keep logs."
             )
         return None

@@ -10,7 +10,7 @@ import pytest
 from node.base import worker_protocol as wire
 from node.base.isolation import error_counts
 from node.gateway.connection import URGENT_BURST
-from node.interface import AttemptOutcome, RunState, TokenRequest
+from node.interface import AttemptOutcome, LogLost, RunState, TokenRequest
 from statemachine.protocol import commands
 from statemachine.protocol.codec import decode_reply, encode_command
 from tests.support.node.remote_workers import Member, QueueChannel, eventually, open_member
@@ -108,6 +108,25 @@ async def test_a_worker_cannot_touch_the_run_of_another(member: Member) -> None:
     await member.live.wait_for_run(run, RunState.SUCCEEDED)
     assert (await member.api.logs.read(run.run_id)).output == b"start end"
     assert run.job_id.encode() not in b"".join(thief.received)
+
+
+async def test_a_member_does_not_claim_to_have_lost_a_workers_log(member: Member) -> None:
+    await member.start_worker("w1")
+    run = await member.start_run()
+    claimed = (await member.api.runs.get(run.run_id))[0]
+    finish = commands.Finish(
+        now_ms=member.live.clock.wall_ms(),
+        run_id=run.run_id,
+        token=claimed.token,
+        outcome=AttemptOutcome.SUCCEEDED,
+        started_ms=0,
+        finished_ms=0,
+        log_bytes=9,
+    )
+    member.channels[0].close()
+    await member.live.log.propose(encode_command(finish))
+    with pytest.raises(LogLost, match="no longer on the member that worker w1 was connected to"):
+        await member.api.logs.read(run.run_id, local=True)
 
 
 async def test_renewals_are_rate_limited_and_batched(member: Member) -> None:
