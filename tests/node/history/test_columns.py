@@ -26,7 +26,7 @@ def test_every_column_is_documented() -> None:
 def test_the_documented_queries_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (folder := tmp_path / "history").mkdir()
-    slow = finished_run("a", DUE_MS, "x", finished_ms=DUE_MS + 1007, retries=1)
+    slow = finished_run("a", DUE_MS, "x", started_ms=DUE_MS + 5000, finished_ms=DUE_MS + 6000, retries=1)
     dead = finished_run("b", DUE_MS, state=RunState.DEAD)
     write_history_file(folder, 0, [finished_run("a", DUE_MS, "x", state=RunState.DEAD), dead])
     write_history_file(folder, 1, [slow])
