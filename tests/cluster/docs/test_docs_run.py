@@ -24,7 +24,6 @@ ELSEWHERE = {
     "docs/members.md": "tests/cluster/operations/test_members.py",
     "docs/schedules.md": "tests/node/cron/test_docs.py",
     "docs/chaos.md": "tests/chaos/: the commands take minutes",
-    "docs/performance.md": "tests/cluster/operations/test_bench.py: the commands take minutes",
     "docs/cli.md": "tests/horae/cli/test_examples.py: the examples come from the help text",
 }
 SKIPPED_COMMANDS = ("horae dev", "horae serve", "make ", "pip install")
