@@ -31,7 +31,7 @@ class _ClosedLoop:
 
     def create_task(self, coro: Coroutine[Any, Any, Any], **_: Any) -> None:
         coro.close()
-        raise RuntimeError("the process is dead")
+        raise GeneratorExit  # not an Exception, which the dead process's code would report as a bug
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
