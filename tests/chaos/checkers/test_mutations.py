@@ -19,7 +19,7 @@ from tests.support.chaos.mutations import MUTATIONS, Mutation, NothingToMutate, 
 
 PICKS = 3
 """Number of random choices that each mutation is tried with."""
-SEED, STEPS = 7, 8
+SEED, STEPS = 12, 8
 
 
 @pytest.fixture(scope="module")

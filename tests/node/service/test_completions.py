@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from aiohttp import ClientSession
 from aiohttp.test_utils import TestServer
+from msgspec.structs import replace
 
 from executor.base.interface import Outcome, OutcomeKind
 from httpapi.app import build_app
@@ -101,6 +102,7 @@ async def test_log_stays_on_the_node_that_received_the_first_report(idle: LiveNo
         tzdata="",
     )
     await idle.log.propose(encode_command(session))
+    await idle.log.propose(encode_command(replace(session, node="n3", slots=0)))
     command = Complete(
         now_ms=idle.clock.wall_ms(),
         run_id=run_id,

@@ -12,6 +12,7 @@ import msgspec
 
 from chaos.checkers.concurrency import exclusive_jobs
 from chaos.checkers.convergence import REQUEST_S_MAX
+from chaos.checkers.notifications import DELIVERY_S
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import (
     CalendarSet,
@@ -367,12 +368,14 @@ def exceed_max_runs(history: History, rng: random.Random) -> History:
 
 
 def lose_a_notification(history: History, rng: random.Random) -> History:
-    """Remove every delivery of one dead run's notification."""
-    runs = {run.run_id for run in runs_of(history, RunState.DEAD)}
+    """Remove every delivery of one run's notifications. The checker skips recent events and redriven runs."""
+    redriven = {op.subject for op in history.operations if op.kind.startswith("redrive")}
+    runs = {run.run_id for run in runs_of(history, *RunState) if not redriven & {run.run_id, run.job_id}}
     sent = [
         notification
         for notification in history.notifications
-        if notification.event == "dead" and notification.accepted and notification.run_id in runs
+        if notification.event in ("dead", "failed", "skipped") and notification.accepted and notification.run_id in runs
+        if notification.at_s < history.end_s - DELIVERY_S
     ]
     subscribed = [op for op in sent if _notifies_every_event(history, op.job_id)]
     removed = pick(rng, subscribed).run_id
