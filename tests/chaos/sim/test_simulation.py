@@ -142,5 +142,6 @@ def test_acknowledgements_sent_before_the_commit_are_caught() -> None:
 def test_starts_after_lease_expiry_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the lease guard disabled, a node resumes from a pause and starts runs from its expired session."""
     monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)
+    monkeypatch.setattr(ClusterSettings, "member_fence_s", 1e6)
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
-    assert finds_violation("lease-safety", 38, steps=2, faults=("pause",))
+    assert finds_violation("lease-safety", 42, steps=2, faults=("pause",))
