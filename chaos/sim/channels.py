@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
+from collections.abc import Callable
 
 from chaos.sim.network import NO_PROCESS, Link, Network
 from chaos.sim.virtual_loop import Process, VirtualLoop
@@ -17,10 +18,19 @@ RESET_RATE = 0.7
 
 
 class SimulatedChannel:
-    """One end of a connection, owned by `process`. It sends over `link`. Implements Channel."""
+    """One end of a connection, owned by `process`. It sends over `link`, with a mean latency of `delay_s()`.
+
+    Implements Channel.
+    """
 
     def __init__(
-        self, loop: VirtualLoop, network: Network, link: Link, process: Process, rng: random.Random, delay_s: float
+        self,
+        loop: VirtualLoop,
+        network: Network,
+        link: Link,
+        process: Process,
+        rng: random.Random,
+        delay_s: Callable[[], float],
     ) -> None:
         self.peer = self
         self._loop = loop
@@ -57,7 +67,7 @@ class SimulatedChannel:
             self._transmit(None)
 
     def _transmit(self, frame: bytes | None) -> None:
-        delay_s = self._rng.expovariate(1 / self._delay_s)
+        delay_s = self._rng.expovariate(1 / self._delay_s())
         self._in_flight.append((self._loop.now_s + delay_s, frame))
         if len(self._in_flight) == 1:
             self._loop.call_later(delay_s, self._arrive, context=NO_PROCESS)

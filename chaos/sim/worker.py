@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 TOKEN_POLL_S = 0.5
 """Interval at which the operator asks for a worker's token until the cluster has it."""
+HEALED_DELAY_S = 0.02
+"""Highest mean latency to a member after healing. A committed start crosses it three times, within the 2 s bound."""
 
 
 class SimulatedWorker:
@@ -110,12 +112,15 @@ class SimulatedWorker:
         if member.node is None or self.process is None:
             raise ChannelClosed("connection refused")
         near, far = (
-            SimulatedChannel(sim.loop, sim.network, link, process, self._rng, sim.plan.delay_s)
+            SimulatedChannel(sim.loop, sim.network, link, process, self._rng, self._delay_s)
             for link, process in zip(links, (self.process, member.process), strict=True)
         )
         near.peer, far.peer = far, near
         sim.loop.create_task(member.node.service.workers.serve(far, self._token_id), context=member.process.context)
         return near
+
+    def _delay_s(self) -> float:
+        return min(self._sim.plan.delay_s, HEALED_DELAY_S) if self._sim.is_healed else self._sim.plan.delay_s
 
     def crash(self, reason: str = "killed", downtime_s: float | None = None) -> None:
         """Kill the process. It restarts after `downtime_s` (default: random)."""
