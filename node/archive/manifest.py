@@ -102,12 +102,17 @@ class Manifest:
             except OSError as error:
                 errors.append(f"{node}: {str(error) or 'timed out'}")
 
-        async with asyncio.TaskGroup() as group:
-            copies = [group.create_task(copy_to(node)) for node in members if node != own]
+        # Not a TaskGroup, which waits on exit, so that the simulator can close this coroutine when it kills the node.
+        copies = [asyncio.create_task(copy_to(node)) for node in members if node != own]
+        try:
             while not (self._is_majority(holders) or all(copy.done() for copy in copies)):
                 await asyncio.wait([copy for copy in copies if not copy.done()], return_when=asyncio.FIRST_COMPLETED)
             if copies:
                 await asyncio.wait(copies, timeout=STRAGGLER_S)
+            for copy in copies:
+                if copy.done():
+                    copy.result()  # Raises an unexpected error.
+        finally:
             for copy in copies:
                 copy.cancel()
         if not self._is_majority(holders):
