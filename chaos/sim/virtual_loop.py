@@ -59,7 +59,7 @@ class Process:
         self.tasks: dict[asyncio.Task[Any], None] = {}
         """Unfinished tasks. They are kept after a kill, because garbage collection would run their `finally` blocks."""
         self.on_exit: list[Callable[[], None]] = []
-        """What the kernel does when the process is killed, such as closing its sockets."""
+        """Callbacks that run when the process is killed, for example to close its sockets."""
         self._context = Context()
         self._context.run(_process.set, self)
 

@@ -34,7 +34,7 @@ _COLUMNS = "node.history.columns"
 
 
 class Partition(NamedTuple):
-    """What the runs of a file have in common."""
+    """The partition key shared by all runs of a history file."""
 
     day: int
     keep_hours: int | None

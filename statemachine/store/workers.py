@@ -63,7 +63,7 @@ class WorkerState(NodeState):
         self.counted = stored
         """The record that the pool's totals include."""
         self.offer: _Offer | None = None
-        """What `free_workers` says about the worker, or None while that is the offer of `stored`."""
+        """The worker's offer as indexed in `free_workers`, or None if it is still that of `stored`."""
         self.teams = session.teams
 
     def hold_for_team(self, run: Run, change: int) -> None:
