@@ -55,6 +55,8 @@ ACTION_CLAIMS = 16
 """The cost of an action itself, in claims. It allows 125 actions in flight."""
 FORGET_AFTER_S = 600.0
 """Time after which a worker that is gone is forgotten. No command about its sessions can still be in flight."""
+FORGET_OBSERVED_S = 60.0
+"""The part of that time that the leader must have measured itself, in case the cluster clock has jumped."""
 
 LeaderCommand = ForgetWorkers | ExpireSession | ExpireLeases | SuspectSession | AssignBuckets
 
@@ -185,8 +187,10 @@ class Coordinator:
         return [replace(action, is_urgent=False) for action in actions]
 
     def _is_gone(self, now_s: float, session: Session, view: CoordinatorView) -> bool:
-        is_old = not session.live and now_s - self._first_seen[session.node].seen_s >= FORGET_AFTER_S
-        return is_old and not any(view.claims_of(session.node, DISCONNECTED))
+        silent_s = now_s - self._first_seen[session.node].seen_s
+        if isinstance(session, WorkerSession) and silent_s >= FORGET_OBSERVED_S:  # Count the time under other leaders.
+            silent_s = max(silent_s, ((view.clock_ms() or 0) - session.renewed_ms) / 1000)
+        return not session.live and silent_s >= FORGET_AFTER_S and not any(view.claims_of(session.node, DISCONNECTED))
 
     def _forget(self, node: str) -> None:
         for by_node in (self._last_renewals, self._first_seen, self._lease_check_s):

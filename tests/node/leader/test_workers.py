@@ -9,14 +9,14 @@ import pytest
 
 from node.base.config import ClusterSettings
 from node.leader import coordinator
-from node.leader.coordinator import FORGET_AFTER_S, ActionDone, Coordinator
+from node.leader.coordinator import FORGET_AFTER_S, FORGET_OBSERVED_S, ActionDone, Coordinator
 from node.leader.workers import SLICE_MIN
 from statemachine.model.records import AttemptLease, RunState
 from statemachine.model.workers import WorkerTotals
 from statemachine.protocol import commands as c
-from tests.support.statemachine.driver import NOW_MS, Driver, put_job
+from tests.support.statemachine.driver import NOW_MS, Driver, open_session, put_job
 from tests.support.statemachine.runs import manual, run_now
-from tests.support.statemachine.workers import from_worker, open_worker, renew_workers, worker_token
+from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
 
 SETTINGS = ClusterSettings()
 STEP_S = 0.25
@@ -63,6 +63,18 @@ def test_silent_worker_is_suspected_then_expired_then_forgotten(leader: Leader) 
     assert leader.run(FORGET_AFTER_S - 10, step_s=10).known == 2
     assert leader.run(20, step_s=10).known == 1
     assert "w1" not in leader.coordinator._first_seen
+
+
+@pytest.mark.parametrize(("stopped_s", "known"), [(FORGET_AFTER_S - 1, 1), (FORGET_AFTER_S, 0)])
+def test_new_leader_counts_the_time_for_which_a_worker_has_been_gone(
+    leader: Leader, stopped_s: float, known: int
+) -> None:
+    leader.driver.apply(open_worker("w1"), expire("w1", renewal=0))
+    member = open_session("n1", 1, now_ms=NOW_MS + round(stopped_s * 1000), slots=1, ahead=1)
+    leader.driver.apply(member)
+    leader.driver.apply(expire("n1", renewal=0))
+    assert leader.run(FORGET_OBSERVED_S, step_s=10).known == 1
+    assert leader.run(10, step_s=10).known == known
 
 
 def test_new_leader_grants_every_worker_a_full_ttl(leader: Leader) -> None:
