@@ -138,7 +138,11 @@ def _limit_error(ctx: ApplyContext, pool: WorkerPool, *, is_new_worker: bool) ->
         (pool.team is not None and len(own) >= TEAM_WORKER_POOLS_MAX)
         or not may_take(held=len(own), used=len(pools), capacity=WORKER_POOLS_MAX)
     ):
-        return f"this {owner}'s workers have {len(own)} combinations of token, tags and limits; use one of those"
+        return (
+            f"this {owner} has reached its limit of {len(own)} worker pools (combinations of token, tags and slot "
+            "limits per target type); remove any --tag that differs between workers, such as a host name. "
+            "A pool counts until ten minutes after its last worker has stopped"
+        )
     return None
 
 

@@ -210,6 +210,7 @@ def test_more_tokens_do_not_give_a_team_more_pools(cluster: Driver) -> None:
     cluster.apply(*(worker_token(name, team="u") for name in names))
     replies = cluster.apply(*(open_worker(name, token_id=name) for name in names)).replies
     assert [reply.code for reply in replies] == ["ok"] * TEAM_WORKER_POOLS_MAX + ["workers_limit"]
+    assert f"limit of {TEAM_WORKER_POOLS_MAX} worker pools" in replies[-1].detail and "--tag" in replies[-1].detail
 
 
 def test_forgotten_workers_leave_no_row(cluster: Driver) -> None:
