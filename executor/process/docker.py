@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 import aiohttp
@@ -69,14 +69,12 @@ class DockerClient:
 
     async def remove(self, name: str) -> None:
         """Kill and remove the container and its anonymous volumes. A missing container is not an error."""
-        try:
-            await self._call("DELETE", f"/containers/{name}", {"force": "1", "v": "1"})
-        except DockerError as error:
-            if error.status == 409:  # another process is removing it, but may not have killed it yet
-                with suppress(DockerError):
-                    await self._call("POST", f"/containers/{name}/wait")
-            elif error.status != 404:
-                raise
+        with _ignoring(404):
+            with _ignoring(409):
+                await self._call("DELETE", f"/containers/{name}", {"force": "1", "v": "1"})
+                return
+            # Another process is removing it, but may not have killed it yet.
+            await self._call("POST", f"/containers/{name}/wait")
 
     async def labelled(self, labels: Mapping[str, str]) -> dict[str, Mapping[str, str]]:
         """Return all labels of each container that has these labels, in any state, by container name."""
@@ -87,13 +85,10 @@ class DockerClient:
         return {str(item["Names"][0]).removeprefix("/"): item.get("Labels") or {} for item in found if item["Names"]}
 
     async def has_image(self, image: str) -> bool:
-        try:
+        with _ignoring(404):
             await self._call("GET", f"/images/{image}/json")
-        except DockerError as error:
-            if error.status == 404:
-                return False
-            raise
-        return True
+            return True
+        return False
 
     async def pull(self, image: str) -> None:
         """Pull an image, with no timeout. Raises DockerError if the registry rejects the pull."""
@@ -185,6 +180,15 @@ def split_image(image: str) -> tuple[str, str]:
         return image, ""
     name, colon, tag = image.rpartition(":")
     return (name, tag) if colon and "/" not in tag else (image, "latest")
+
+
+@contextmanager
+def _ignoring(status: int) -> Iterator[None]:
+    try:
+        yield
+    except DockerError as error:
+        if error.status != status:
+            raise
 
 
 async def _error_message(response: aiohttp.ClientResponse) -> str:

@@ -264,8 +264,11 @@ async def test_concurrent_removal_waits_for_the_exit(engine: FakeEngine) -> None
     engine.handlers["/wait"] = responding('{"message": "no such container"}', 404)
     created = DockerClient(engine.path)
     await created.remove("a")
-    await created.close()
     assert engine.calls[-1] == "POST /v1.41/containers/a/wait"
+    engine.handlers["/wait"] = responding('{"message": "cannot kill"}', 500)
+    with pytest.raises(DockerError, match="cannot kill"):
+        await created.remove("a")
+    await created.close()
 
 
 @pytest.mark.parametrize(
