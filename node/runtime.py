@@ -10,7 +10,7 @@ from executor.base.interface import Executor
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
-from node.base.isolation import Component, supervise
+from node.base.isolation import Component, run_with_cleanup, supervise
 from node.base.views import StateSource
 from node.gateway.gateway import Gateway
 from node.leader.loop import LeaderLoop
@@ -179,12 +179,7 @@ class Runtime:
 
     async def run(self) -> None:
         """Run until `stop` is called, then drain. An exception from any loop propagates and must stop the node."""
-        try:
-            await self._run()
-        except (Exception, asyncio.CancelledError):  # Not `finally`: a coroutine that is being closed cannot await.
-            await self._exit()
-            raise
-        await self._exit()
+        await run_with_cleanup(self._run, self._exit)
 
     async def _exit(self) -> None:
         self.gateway.stop()

@@ -13,7 +13,7 @@ from node.agent.link import Connect, Link
 from node.agent.session import RemoteLog, WorkerSessionClient
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.isolation import supervise
+from node.base.isolation import run_with_cleanup, supervise
 from node.base.worker_protocol import Drain, GatewayMessage, TakeBack, Update, Welcome
 from node.telemetry.metrics import AttemptMetrics
 from node.worker.orphans import Reaper
@@ -104,12 +104,7 @@ class Agent:
 
     async def run(self) -> None:
         """Run until `stop` is called, then drain. Raises an ExceptionGroup, for example of JoinRejected."""
-        try:
-            await self._run()
-        except (Exception, asyncio.CancelledError):  # Not `finally`: a coroutine that is being closed cannot await.
-            await self._exit()
-            raise
-        await self._exit()
+        await run_with_cleanup(self._run, self._exit)
 
     async def _exit(self) -> None:
         self.worker.stop()

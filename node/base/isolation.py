@@ -59,6 +59,16 @@ async def supervise(component: Component, loop: Callable[[], Awaitable[None]]) -
         await asyncio.sleep(RESTART_DELAY_S)
 
 
+async def run_with_cleanup(run: Callable[[], Awaitable[None]], clean_up: Callable[[], Awaitable[None]]) -> None:
+    """Await `run` and then `clean_up`, also after an error or a cancellation."""
+    try:
+        await run()
+    except (Exception, asyncio.CancelledError):  # Not `finally`: a coroutine that is being closed cannot await.
+        await clean_up()
+        raise
+    await clean_up()
+
+
 def describe_error(error: BaseException) -> str:
     """Return the exception's type and stack. Its message is omitted because it may quote a secret."""
     return f"{type(error).__name__}\n{''.join(traceback.format_tb(error.__traceback__))}".rstrip()
