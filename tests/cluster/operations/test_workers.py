@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
+
+import pytest
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from horae.server.worker import EXIT_REJECTED
+from node.base.access_keys import cluster_token
+from node.base.keyring import read_keyring
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
-from tests.support.cluster.sink import Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
+from tests.support.docker_engine import IMAGE, engine_request
 
 ON_WORKER = {"schedule": RARE_SCHEDULE, "run_on": {"pool": "test"}}
 
@@ -77,6 +83,76 @@ async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
 async def create_token(api: Api) -> Json | None:
     status, token = await api.once("POST", "/v1/tokens", json={"name": "w", "role": "worker", "tags": {"pool": "test"}})
     return token if status == 201 else None
+
+
+async def test_target_completes_asynchronously_after_its_worker_is_killed(sink: Sink, tmp_path: Path) -> None:
+    async def accept(request: RecordedRequest) -> int:
+        return 202
+
+    sink.respond, sink.headers = accept, {"Horae-Completion": "async"}
+    async with LocalCluster(tmp_path, size=1, flags=("--auth", "tokens")) as cluster:
+        admin = cluster_token(read_keyring(cluster.secret_file).cluster_secret.primary, int(time.time()) + 300)
+        async with Api(cluster.urls, token=admin) as api:
+            cluster.start_worker("w1", await write_token(api, tmp_path))
+            target = http_target(sink.url, heartbeat_s=120)
+            job = await create(api, "async", target=target, timeout_s=600, **ON_WORKER)
+            path = f"/v1/runs/{(await api.call('POST', '/v1/jobs/' + job['job_id'] + ':run'))['run_id']}"
+
+            async def is_leased() -> bool:
+                return "lease_until" in await api.call("GET", path)
+
+            await until("the target holds the lease", is_leased, 60)
+            await cluster.kill("w1")
+            [request] = sink.requests
+            async with Api({"run": request.callback_url}, token=request.completion_token) as callback:
+                report = {"fence_token": request.token}
+                await callback.call("POST", ":heartbeat", json=report)
+                await callback.call("POST", ":complete", json=report | {"outcome": "succeeded", "output": "312 rows"})
+            run = await api.call("GET", path)
+            assert [(one["node"], one["outcome"]) for one in run["attempts"]] == [("w1", "succeeded")]
+            assert await api.text(f"{path}/log", node="n1") == (200, "312 rows")
+
+
+@pytest.mark.long
+async def test_container_on_a_worker_survives_its_restart_and_can_be_cancelled(
+    docker_socket: str, tmp_path: Path
+) -> None:
+    async def containers() -> list[Json]:
+        return list(await asyncio.to_thread(engine_request, docker_socket, "GET", "/containers/json?all=1"))
+
+    async def wait_for_log(expected: str) -> None:
+        async def has_log() -> bool:
+            return await api.text(f"{path}/log", node="n1") == (200, expected)
+
+        await until(f"the log is {expected!r}", has_log, 60)
+
+    async with LocalCluster(tmp_path, size=1) as cluster, Api(cluster.urls) as api:
+        token_file = await write_token(api, tmp_path)
+        flags = ("--docker-socket", f"unix://{docker_socket}", "--data-dir", str(tmp_path / "w1"))
+        cluster.start_worker("w1", token_file, flags=flags)
+        await api.call("PUT", "/v1/secrets/key", json={"value": "hunter2-hunter2"})
+        script = "trap 'echo away' USR1; echo ${#KEY}; while :; do sleep 600 & wait; done"
+        target = {"type": "container", "image": IMAGE, "command": ["sh", "-c", script], "network": "none"}
+        target |= {"env": {"KEY": "${secret:key}"}}
+        job = await create(api, "container", target=target, timeout_s=600, kill_grace_s=1, **ON_WORKER)
+        path = f"/v1/runs/{(await api.call('POST', '/v1/jobs/' + job['job_id'] + ':run'))['run_id']}"
+        await wait_for_log("15\n")
+        [held] = await containers()
+        await cluster.kill("w1", parent_only=True)
+        await asyncio.to_thread(engine_request, docker_socket, "POST", f"/containers/{held['Id']}/kill?signal=USR1")
+        cluster.start_worker("w1", token_file, flags=flags)
+        await wait_for_log("15\naway\n")
+        await api.call("POST", f"{path}:cancel")
+        [run] = await final_runs_of(api, job["job_id"])
+        assert [(one["node"], one["outcome"]) for one in run["attempts"]] == [("w1", "cancelled")]
+        await wait_for_log("15\naway\n")
+        assert await containers() == []
+
+
+async def write_token(api: Api, folder: Path) -> Path:
+    token = await until("the cluster supports workers", lambda: create_token(api), 30)
+    (token_file := folder / "token").write_text(token["token"])
+    return token_file
 
 
 async def test_local_workers_run_callbacks_and_stop_with_their_member(sink: Sink, tmp_path: Path) -> None:

@@ -23,6 +23,8 @@ class RecordedRequest:
     token: int
     due_at: str
     idempotency_key: str
+    callback_url: str
+    completion_token: str
     arrived_s: float
 
 
@@ -71,6 +73,8 @@ class Sink:
             token=int(headers["Horae-Fence-Token"]),
             due_at=headers["Horae-Due-At"],
             idempotency_key=headers["Idempotency-Key"],
+            callback_url=headers.get("Horae-Callback-Url", ""),
+            completion_token=headers.get("Horae-Completion-Token", ""),
             arrived_s=time.time(),
         )
         self.requests.append(request)
