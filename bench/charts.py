@@ -8,20 +8,21 @@ from typing import NamedTuple
 
 from bench.report import NOT_MEASURED, format_number
 
-WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 820, 400, 320, 24
+WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 820, 380, 240, 24
 BLUE, ORANGE = "#2b6cb0", "#c05621"
 
 
 class Bar(NamedTuple):
-    """One row of a chart. A `value` of None is shown as not measured."""
+    """One row of a chart. A `value` of None is shown as not measured. `text` replaces the printed value."""
 
     label: str
     value: float | None
     color: str = BLUE
+    text: str | None = None
 
 
 def bar_chart(title: str, bars: Sequence[Bar], *, mark: float | None = None, value_max: float | None = None) -> str:
-    """Return a horizontal bar chart, with a dashed line at `mark`. Bars are cut off at `value_max`."""
+    """Return a horizontal bar chart, with a dashed line at `mark`. Bars beyond `value_max` end in an arrow."""
     longest = value_max or max([mark or 0.0, *(bar.value or 0.0 for bar in bars)]) or 1.0
     height = (len(bars) + 2) * ROW_HEIGHT
     parts = [
@@ -40,7 +41,11 @@ def bar_chart(title: str, bars: Sequence[Bar], *, mark: float | None = None, val
 
 def _row(bar: Bar, top: int, longest: float) -> Iterator[str]:
     width = round(BAR_WIDTH * min((bar.value or 0.0) / longest, 1.0))
-    text = NOT_MEASURED if bar.value is None else format_number(bar.value)
+    text = NOT_MEASURED if bar.value is None else bar.text or format_number(bar.value)
+    end = LABEL_WIDTH + BAR_WIDTH
     yield f'<text x="{LABEL_WIDTH - 8}" y="{top + 13}" text-anchor="end">{escape(bar.label)}</text>'
     yield f'<rect x="{LABEL_WIDTH}" y="{top}" width="{width}" height="17" fill="{bar.color}"/>'
-    yield f'<text x="{LABEL_WIDTH + width + 6}" y="{top + 13}">{text}</text>'
+    if (bar.value or 0.0) > longest:
+        yield f'<path d="M{end} {top}l8 8.5l-8 8.5z" fill="{bar.color}"/>'
+    color = ORANGE if bar.color == ORANGE else "black"
+    yield f'<text x="{end + 12}" y="{top + 13}" fill="{color}">{escape(text)}</text>'

@@ -9,13 +9,19 @@ from pathlib import Path
 from bench.catalog import BENCHMARKS
 from bench.charts import BLUE, ORANGE, Bar, bar_chart
 from bench.harness.receiver import EXACTLY_ONCE
-from bench.report import format_limits, format_value
+from bench.report import format_limits, format_number, format_value
 from bench.results import BARE, Results, judge, load_results, median_of
+from bench.sustained import ARCHIVED
 
 RESULTS = Path(__file__).with_name("results.json")
 BEGIN, END = "<!-- Generated from bench/results.json by `make docs`. -->\n", "<!-- End of the generated part. -->\n"
 RATE, CPU = "callbacks per s", "CPU per run (µs)"
-CALLBACK_BENCHMARKS = ("burst", "burst-skip", "burst-100k", "sustained")
+CALLBACK_BENCHMARKS = {
+    "burst": "one burst of 10,000",
+    "burst-skip": "one burst of 10,000",
+    "burst-100k": "one burst of 100,000",
+    "sustained": "continuous load",
+}
 
 
 def performance_files(docs: Path) -> dict[str, Callable[[], str]]:
@@ -68,25 +74,39 @@ def _sources(results: Results) -> Iterator[str]:
 
 
 def targets_chart(results: Results) -> str:
-    """Chart each result as a multiple of its `must` limit, inverted for upper limits. Counts of errors are left out."""
-    bars = []
-    for name, benchmark in BENCHMARKS.items():
-        for figure, target in benchmark.targets.items():
-            if target.must:
-                verdict, value = judge(results, name, figure, target, target.must), median_of(results, name, figure)
-                ratio = None
-                if value is not None and verdict.limit is not None:
-                    ratio = value / verdict.limit if target.is_minimum else verdict.limit / max(value, 1e-3)
-                bars.append(Bar(f"{name}: {figure}", ratio, BLUE if verdict.is_met else ORANGE))
-    return bar_chart("Result relative to the required target (1 or more meets it)", bars, mark=1, value_max=3)
+    """Chart each result as a multiple of its `must` limit, inverted for upper limits."""
+    bars = [bar for name in BENCHMARKS for bar in _target_bars(results, name)]
+    title = "Results against the required targets, scaled as in the table (longer is better; dashed line: target)"
+    return bar_chart(title, bars, mark=1, value_max=3)
+
+
+def _target_bars(results: Results, name: str) -> Iterator[Bar]:
+    """Yield a bar for each `must` limit. Pass-or-fail checks, such as counts of errors, appear only if they fail."""
+    for figure, target in BENCHMARKS[name].targets.items():
+        if target.must is None:
+            continue
+        verdict, value = judge(results, name, figure, target, target.must), median_of(results, name, figure)
+        if (target.must == 0 or figure == ARCHIVED) and verdict.is_met is not False:
+            continue
+        label = f"{name}: {figure}"
+        if value is None or verdict.limit is None:
+            yield Bar(label, None)
+            continue
+        ratio = value / verdict.limit if target.is_minimum else verdict.limit / max(value, 1e-3)
+        text = f"{format_number(value)} ({'≥' if target.is_minimum else '≤'} {format_number(verdict.limit)})"
+        yield Bar(label, ratio, BLUE, text) if verdict.is_met else Bar(label, ratio, ORANGE, f"{text} missed")
 
 
 def callbacks_chart(results: Results) -> str:
-    bars = [Bar(name, median_of(results, name, RATE)) for name in CALLBACK_BENCHMARKS]
-    return bar_chart("Callbacks per second", [*bars, Bar("bare client", median_of(results, "burst", BARE), "gray")])
+    bars = [Bar(f"{name} ({load})", median_of(results, name, RATE)) for name, load in CALLBACK_BENCHMARKS.items()]
+    bare = Bar("bare client (one process, before burst)", median_of(results, "burst", BARE), "gray")
+    return bar_chart("Callbacks per second from three nodes on one machine", [*bars, bare])
 
 
 def cpu_chart(results: Results) -> str:
-    roles = ("leader: Raft", "followers: Raft", "leader: node", "followers: node")
-    bars = [Bar(role, median_of(results, "sustained", f"CPU per run, {role} (µs)")) for role in roles]
-    return bar_chart("CPU per run under sustained load, in µs (the two followers are added up)", bars)
+    bars = []
+    for process in ("Raft", "node"):
+        leader = median_of(results, "sustained", f"CPU per run, leader: {process} (µs)")
+        followers = median_of(results, "sustained", f"CPU per run, followers: {process} (µs)")
+        bars += [Bar(f"leader: {process}", leader), Bar(f"each follower: {process}", followers and followers / 2)]
+    return bar_chart("CPU time per run and process in the sustained benchmark, in µs", bars)
