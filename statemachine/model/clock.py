@@ -32,7 +32,21 @@ def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None, version
         # This node is the first one back after an outage, or the others are restarting. Its clock may be wrong, so keep
         # the previous time until the others return: a false jump would skip ticks.
         return last_ms
+    if version >= 2 and clock_ms is not None and last_ms is not None and _is_lone_lead(live, clock_ms, last_ms):
+        return last_ms
     return clock_ms
+
+
+def _is_lone_lead(live: Collection[Session], clock_ms: int, last_ms: int) -> bool:
+    """Return whether only one reading supports a jump forward to `clock_ms`, while another one lags the cluster clock.
+
+    The lagging node is probably down, so the leading one is in effect alone. The wait ends when the lagging node
+    catches up or its session ends. A node that reported a skewed clock may do neither, so it does not count.
+    """
+    if clock_ms - last_ms <= ALONE_SKEW_MAX_MS:
+        return False
+    supporters = sum(session.wall_ms >= clock_ms - ALONE_SKEW_MAX_MS for session in live)
+    return supporters == 1 and any(session.wall_ms < last_ms and session.off_at_ms is None for session in live)
 
 
 def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: int) -> bool:

@@ -225,3 +225,27 @@ def test_a_slightly_skewed_node_cannot_move_the_clock_during_a_rolling_restart(
     assert agreed_ms() == NOW_MS
     monkeypatch.setattr(clock, "ALONE_SKEW_MAX_MS", clock.CLOCK_SKEW_MAX_MS)
     assert agreed_ms() == NOW_MS + by_ms
+
+
+def test_a_slightly_skewed_node_cannot_move_the_clock_while_its_only_peer_is_silent(three: Driver) -> None:
+    """After an outage, n2 is still down but has a session, n3 is 10 s ahead, and n1 shuts down."""
+    back_ms = NOW_MS + 13_000
+
+    def renew(node: str, now_ms: int) -> int | None:
+        three.apply(RenewSession(now_ms=now_ms, node=node, incarnation=1, renewal=1), node=node)
+        with three.read_view() as view:
+            return view.clock_ms()
+
+    renew("n1", back_ms)
+    assert renew("n3", back_ms + 10_000) == back_ms
+    three.apply(ExpireSession(now_ms=back_ms, node="n1", incarnation=1, renewal=1), node="n1")
+    assert renew("n3", back_ms + 10_500) == back_ms
+    assert renew("n2", back_ms + 1000) == back_ms + 1000
+
+
+def test_a_peer_whose_clock_is_far_behind_does_not_hold_the_clock(three: Driver) -> None:
+    three.apply(RenewSession(now_ms=NOW_MS - 60_000, node="n2", incarnation=1, renewal=1), node="n2")
+    three.apply(ExpireSession(now_ms=NOW_MS, node="n3", incarnation=1, renewal=0))
+    three.apply(RenewSession(now_ms=NOW_MS + 10_000, node="n1", incarnation=1, renewal=1))
+    with three.read_view() as view:
+        assert view.clock_ms() == NOW_MS + 10_000

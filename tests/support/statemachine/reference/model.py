@@ -130,8 +130,10 @@ class Model:
         stale = [item for item in live if item.suspect or abs((item.off_at_ms or before_ms) - before_ms) > 2 * SECOND]
         votes = sum(item not in stale and abs(item.wall_ms - median) <= 15 * SECOND for item in live)
         if stale and self.off_at_ms(median) and votes * 2 <= len(live):
-            return self.off_at_ms(nearest) or nearest
-        return median
+            median = self.off_at_ms(nearest) or nearest
+        lagging = [item for item in live if item.wall_ms < before_ms and item.off_at_ms is None]
+        is_lone = len([item for item in live if item.wall_ms >= median - 4 * SECOND]) == 1
+        return before_ms if median > before_ms + 4 * SECOND and is_lone and lagging else median
 
     @property
     def now_ms(self) -> int:
