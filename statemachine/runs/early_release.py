@@ -19,9 +19,12 @@ from statemachine.store.schedule_cursor import rows_before
 
 
 def may_release_early(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether the run of the job's next tick, which is not stored yet, may be released now."""
+    """Return whether the run of the job's next tick, which is not stored yet, may be released now.
+
+    An overdue tick may too: its Release would only delay it by another commit.
+    """
     is_in_order = run.catch_up or job.misfire_policy == "catch_up"
-    if ctx.version < 2 or is_in_order or not 0 < run.release_ms - ctx.now_ms <= FIRE_AHEAD_MAX_MS:
+    if ctx.version < 2 or is_in_order or run.release_ms - ctx.now_ms > FIRE_AHEAD_MAX_MS:
         return False
     prefix, active = parked_prefix(job.job_id), ctx.transaction.cursor(db=ctx.tables.active_by_job)
     return not (active.set_range(prefix) and active.key().startswith(prefix)) and not _has_scheduled_tick(ctx, job)

@@ -731,7 +731,7 @@ class Model:
         waits = next(
             (run.state is RunState.SCHEDULED for run in newest if run.token or run.state is RunState.SCHEDULED), False
         )
-        is_soon = self.now_ms < release_ms <= self.now_ms + 90 * SECOND
+        is_soon = release_ms <= self.now_ms + 90 * SECOND
         return is_soon and job.misfire_policy != "catch_up" and not self.active(job) and not waits
 
     def is_early(self, run: Run) -> bool:
