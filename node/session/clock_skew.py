@@ -27,6 +27,10 @@ SAMPLES_MAX = 24
 """Renewals kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
 DELAY_MAX_MS = 6_000
 """Longest plausible delay of a renewal (the session TTL). If one appears later, the sender's clock was set back."""
+UNCONFIRMED_MAX_MS = 10_000
+"""Largest setback to the replicated cluster clock, which may be stale after an outage. A correct clock then misses a
+start deadline by at most this, and a clock that is ahead, but not enough to get no claims, starts a run 5 s early.
+"""
 RENEWALS_BEFORE_ALARM = 9
 """Renewals to see before logging skew. After an outage the first ones are old, so a correct clock looks ahead."""
 SAMPLES_EXPIRE_S = 60.0
@@ -130,7 +134,7 @@ class ClockSkews:
         """
         if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_SKEW_MAX_MS + DELAY_MAX_MS:
             return own_ms
-        return boot_ms + self._agreed_ms
+        return max(boot_ms + self._agreed_ms, own_ms - UNCONFIRMED_MAX_MS)
 
     def _log_change(self) -> None:
         own_ms = self._clock.wall_ms()  # Read once, because two readings may differ.

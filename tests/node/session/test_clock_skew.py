@@ -167,11 +167,19 @@ def test_replicated_clock_is_used_until_another_node_renews(clock: FakeClock, sk
     clock.off_ms = jump_ms
     assert skews.time_ms() == clock.wall_ms()
     skews.observe_cluster_clock(clock.true_ms() - 1500)
-    assert skews.time_ms() == clock.true_ms() - 1500
+    assert -1500 <= skews.time_ms() - clock.true_ms() <= 0
     clock.off_ms = 0
     assert skews.time_ms() == clock.wall_ms()
     skews.observe_cluster_clock(None)
     assert skews.time_ms() == clock.wall_ms()
+
+
+def test_stale_replicated_clock_sets_a_correct_clock_back_by_at_most_ten_seconds(
+    clock: FakeClock, skews: ClockSkews
+) -> None:
+    """After a 14 s outage, the first node back gets claims, and checks their start deadlines with this time."""
+    skews.observe_cluster_clock(clock.true_ms() - 14_000)
+    assert skews.time_ms() == clock.true_ms() - 10_000
 
 
 def test_stale_replicated_clock_is_ignored_after_an_outage(clock: FakeClock, skews: ClockSkews) -> None:
