@@ -6,11 +6,12 @@ All times are compared with the true clock, which the history has and the nodes 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
 from chaos.history.queries import first_deliveries, jobs_with_constant, latest_state
+from chaos.history.slots import SlotUsage
 from node.interface import FINAL_STATES, SkipReason
 
 BOUND_MS = 6_000
@@ -135,8 +136,19 @@ class StartDelayByPhase:
 
 
 def start_delay_is_bounded(history: History) -> Iterator[Violation]:
-    """Check that 99% of the runs released after recovery start within 2 s."""
-    delay = start_delay(history, history.healed_s + RECOVERED_S)
+    """Check that 99% of the runs released after recovery start within 2 s.
+
+    Time during which no matching node has a free slot does not count. The backlog of an outage can fill a small node
+    for longer than the recovery, and has its own limit.
+    """
+    usage, runs = SlotUsage(history), latest_state(history).runs
+    delays = []
+    for run_id, release_s, late_s in _first_starts(history):
+        if release_s >= history.healed_s + RECOVERED_S:
+            run = runs.get(run_id) if late_s > DELAY_P99_MAX_S else None
+            waited_s = 0.0 if run is None else usage.exhausted_s(run_id, run.run_on, release_s, release_s + late_s)
+            delays.append(late_s - waited_s)
+    delay = _distribution(delays)
     if delay.p99_s > DELAY_P99_MAX_S:
         yield Violation(
             "start-delay", f"p99 delay of {delay.count} starts is {delay.p99_s:.3f} s (max {delay.max_s:.3f} s)"
@@ -154,7 +166,11 @@ def start_delay_by_phase(history: History) -> StartDelayByPhase:
 
 def start_delay(history: History, from_s: float = 0.0, until_s: float = float("inf")) -> StartDelay:
     """Return the start delay of the runs released in [`from_s`, `until_s`)."""
-    delays = sorted(late_s for release_s, late_s in start_delays(history) if from_s <= release_s < until_s)
+    return _distribution(late_s for release_s, late_s in start_delays(history) if from_s <= release_s < until_s)
+
+
+def _distribution(delays_s: Iterable[float]) -> StartDelay:
+    delays = sorted(delays_s)
     return StartDelay(
         count=len(delays), p50_s=_quantile(delays, 0.5), p99_s=_quantile(delays, 0.99), max_s=_quantile(delays, 1.0)
     )
@@ -162,13 +178,17 @@ def start_delay(history: History, from_s: float = 0.0, until_s: float = float("i
 
 def start_delays(history: History) -> Iterator[tuple[float, float]]:
     """Yield (release time, start delay) in seconds for each first delivery, excluding the hostile team's."""
+    return ((release_s, late_s) for _, release_s, late_s in _first_starts(history))
+
+
+def _first_starts(history: History) -> Iterator[tuple[str, float, float]]:
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     hostile = set(latest_state(history).hostile_jobs)
     for call in first_deliveries(history):
         claim = claims.get((call.run_id, call.token))
         if claim is not None and call.job_id not in hostile:
             release_s = (claim.release_ms - history.epoch_ms) / 1000
-            yield release_s, (history.wall_ms(call.at_s) - claim.release_ms) / 1000
+            yield call.run_id, release_s, (history.wall_ms(call.at_s) - claim.release_ms) / 1000
 
 
 def _quantile(delays: Sequence[float], fraction: float) -> float:
@@ -194,8 +214,11 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
 def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     """Check that no first delivery happens after the job's `start_deadline_s`, whatever its token.
 
-    If no call was recorded, a first claim that led to a result counts as the delivery.
+    If no call was recorded, a first claim that led to a result counts as the delivery. Periods in which a wrong clock
+    may set the cluster time are exempt, but only after a clock fault: these periods also follow ordinary outages.
     """
+    exempt = untrusted_clock_windows(history)
+    wrong_from_s = min((fault.at_s for fault in history.faults if fault.kind == "clock"), default=float("inf"))
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
     finished = {
         (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Finished) and entry.code == "ok"
@@ -205,7 +228,7 @@ def no_starts_after_deadline(history: History) -> Iterator[Violation]:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
             key = entry.run_id, entry.token
             started_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
-            if started_s is None:
+            if started_s is None or (started_s >= wrong_from_s and _within(started_s, exempt)):
                 continue
             late_s = (history.wall_ms(started_s) - entry.release_ms) / 1000 - deadline_s
             if late_s > CLOCK_SKEW_S:

@@ -367,6 +367,8 @@ class SessionOpened:
     incarnation: int
     capacity: int | None = None
     """Maximum number of claims, including those dispatched ahead of time."""
+    slots: int | None = None
+    """Maximum number of attempts that run at once."""
     token_id: str | None = None
     """The token of a stateless worker, or None for a node that has a replica."""
 

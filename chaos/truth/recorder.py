@@ -225,6 +225,7 @@ def _of_command(
                 node=command.node,
                 incarnation=command.incarnation,
                 capacity=capacity,
+                slots=command.slots,
                 token_id=token_id,
             )
         ]

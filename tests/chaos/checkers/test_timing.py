@@ -162,3 +162,37 @@ def test_start_delay_is_grouped_by_release_time() -> None:
     parts = start_delay_by_phase(history)
     assert (parts.overall.count, parts.in_faults.count, parts.recovered.count) == (5, 2, 1)
     assert parts.recovered.max_s == 0.5
+
+
+def test_late_start_is_exempt_only_if_a_wrong_clock_may_set_the_cluster_time() -> None:
+    opened = [SessionOpened(index=1, at_s=1.0, node=node, incarnation=1) for node in ("n1", "n2", "n3")]
+    wrong = [Fault(at_s=0.5, description="clock n1 -60.0s")]
+    late = started(23.0)
+    for sessions, faults, exempt in ((opened[:2], wrong, True), (opened[:2], [], False), (opened, wrong, False)):
+        history = replace(late, truth=[*sessions, *late.truth], faults=faults)
+        assert (list(no_starts_after_deadline(history)) == []) is exempt, (sessions, faults)
+
+
+@pytest.mark.parametrize(
+    ("others", "freed_s", "run_on", "is_valid"),
+    [
+        pytest.param(6, 73.0, {"zone": "a"}, True, id="the only matching node is full"),
+        pytest.param(5, 73.0, {"zone": "a"}, False, id="it has a free slot"),
+        pytest.param(6, 71.5, {"zone": "a"}, False, id="a slot is freed in time"),
+        pytest.param(6, 73.0, {}, False, id="another node is idle"),
+    ],
+)
+def test_start_delay_excludes_the_wait_for_a_slot(
+    others: int, freed_s: float, run_on: dict[str, str], *, is_valid: bool
+) -> None:
+    """A run is released at 70 s and starts at 74 s on n1, which has 8 slots, two of them reserved."""
+    sessions = [SessionOpened(index=1, at_s=1.0, node=node, incarnation=1, slots=8) for node in ("n1", "n2")]
+    backlog = [claimed(due_s) for due_s in range(10, 10 + others)]
+    history = replace(
+        GOOD,
+        truth=[*sessions, *backlog, claimed(70), replace(finished(10), at_s=freed_s)],
+        calls=[target_call(70, at_s=74.0)],
+        states=[state([run(70, run_on=run_on)])],
+        tags={"n1": {"zone": "a"}, "n2": {"zone": "b"}},
+    )
+    assert (list(start_delay_is_bounded(history)) == []) is is_valid
