@@ -32,6 +32,13 @@ class ArchiveBucket:
         """Return a seekable file that sends one request per read."""
         return cast(BinaryIO, _RangeReader(self._bucket, _key(file), file.size_bytes))
 
+    def lacks(self, file: HistoryFile) -> bool:
+        """Return whether the store responds that it does not have the file. Never raises."""
+        try:
+            return bool(self._bucket.head(_key(file))["size"] != file.size_bytes)
+        except Exception as error:
+            return isinstance(error, FileNotFoundError)
+
     def sizes(self, store: str) -> dict[str, int]:
         """Return the size of each file in a cluster's folder by its `HistoryFile.path`."""
         with _errors():

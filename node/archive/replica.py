@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from node.archive.folder import sequence_of
@@ -44,7 +44,8 @@ class Replica:
         self._failed: dict[str, float] = {}
         self._unverified: list[HistoryFile] = []
         self._scrub_round_s = self._scrub_at_s = self._list_bucket_at_s = 0.0
-        self._missing_in_bucket = 0
+        self._lost_by_bucket: set[str] = set()
+        """Paths of files that should be in S3 but are not, for example after a restore. The members keep those."""
         self.status = ArchiveStatus()
         """As of the last step."""
 
@@ -65,7 +66,12 @@ class Replica:
     async def step(self) -> None:
         """Compare the files with the manifest once. Raise OSError."""
         sequence, files = await read_manifest(self._reader)
-        local = [file for file in files if file.store is None or self._store.bucket is None]
+        await self._check_bucket(sequence, files)
+        local = [
+            file
+            for file in files
+            if file.store is None or self._store.bucket is None or file.path in self._lost_by_bucket
+        ]
         await self._scrub(local)
         sizes = await self._store.inventory()
         paths = await asyncio.to_thread(self._store.folder.sizes)
@@ -73,14 +79,13 @@ class Replica:
         missing = [file for file in local if sizes.get(file.path) != file.size_bytes]
         self._report(files, len(missing))
         await self._fetch(missing)
-        await self._check_bucket(sequence, files)
 
     def _report(self, files: Sequence[HistoryFile], missing: int) -> None:
         self.status = ArchiveStatus(
             files=len(files),
             runs=sum(file.runs for file in files),
             size_bytes=sum(file.size_bytes for file in files),
-            files_missing=missing + self._missing_in_bucket,
+            files_missing=missing,
         )
 
     async def _fetch(self, missing: list[HistoryFile]) -> None:
@@ -108,17 +113,20 @@ class Replica:
             self._scrub_at_s += file.size_bytes / SCRUB_BYTES_PER_S
 
     async def _check_bucket(self, sequence: int, files: Sequence[HistoryFile]) -> None:
-        """On the leader, count the missing objects and delete the obsolete ones in this cluster's folder."""
+        """Find the files that S3 lacks. On the leader, also delete the obsolete ones in this cluster's folder."""
         bucket, status = self._store.bucket, self._log.status
-        if bucket is None or status.role is not Role.LEADER:
-            self._missing_in_bucket = 0
-        elif self._clock.monotonic() >= self._list_bucket_at_s:
-            self._list_bucket_at_s = self._clock.monotonic() + min(LIST_BUCKET_EVERY_S, self._settings.grace_s)
-            sizes: Mapping[str, int] = await asyncio.to_thread(bucket.sizes, status.cluster_id)
-            own = [file for file in files if file.store == status.cluster_id]
-            self._missing_in_bucket = sum(sizes.get(file.path) != file.size_bytes for file in own)
-            if obsolete := self._obsolete(status.cluster_id, sizes, sequence, files):
-                await asyncio.to_thread(bucket.delete, status.cluster_id, obsolete)
+        if bucket is None or self._clock.monotonic() < self._list_bucket_at_s:
+            return
+        self._list_bucket_at_s = self._clock.monotonic() + min(LIST_BUCKET_EVERY_S, self._settings.grace_s)
+        try:
+            present = await self._store.in_bucket(files)
+            self._lost_by_bucket = {file.path for file in files if file.store is not None} - present
+            if status.role is Role.LEADER:
+                paths = await asyncio.to_thread(bucket.sizes, status.cluster_id)
+                if obsolete := self._obsolete(status.cluster_id, paths, sequence, files):
+                    await asyncio.to_thread(bucket.delete, status.cluster_id, obsolete)
+        except (OSError, Unavailable) as error:
+            logger.warning("failed to check the history files in S3: %s", error)
 
     def _obsolete(self, store: str, paths: Iterable[str], sequence: int, files: Sequence[HistoryFile]) -> list[str]:
         """Return the paths that the manifest can never list, once queries in progress have had time to finish."""

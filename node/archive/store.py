@@ -57,9 +57,8 @@ class ArchiveStore:
             yield part
 
     async def fetch(self, files: Iterable[HistoryFile], source: str | None = None) -> None:
-        """Copy the files that this node lacks from the node `source`, or from any node. Raise Unavailable."""
-        wanted = [file for file in files if file.store is None or self.bucket is None]
-        for file in await asyncio.to_thread(lambda: [one for one in wanted if not self._has(one)]):
+        """Copy the files that this node and S3 lack from the node `source`, or from any node. Raise Unavailable."""
+        for file in await asyncio.to_thread(lambda: list(filter(self._must_fetch, files))):
             while (other := self._fetching.get(file.path)) is not None:
                 await asyncio.shield(other)
             done = self._fetching[file.path] = asyncio.get_running_loop().create_future()
@@ -92,11 +91,16 @@ class ArchiveStore:
         except OSError:
             return False
 
+    def _must_fetch(self, file: HistoryFile) -> bool:
+        return not self._has(file) and (file.store is None or self.bucket is None or self.bucket.lacks(file))
+
     def _unavailable(self, file: HistoryFile) -> Unavailable:
         if file.path in self._damaged:
             cause = f"the copy on node {self._node} is corrupt, and has not been replaced from another node"
         elif file.store is None:
             cause = "no reachable node has it"
+        elif self.bucket is not None:
+            cause = "it is missing from S3, and no reachable node has it"
         else:
             cause = "it is in S3, and this node has no --archive-store"
         return Unavailable(f"The history file {file.path} is not available: {cause}. See `horae doctor`.")

@@ -312,3 +312,30 @@ async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.M
     with pytest.raises(OSError, match="archive store"):
         await archive_of(leader).archiver.archive()
     assert leader.run(run_id) is not None
+
+
+@pytest.mark.slow
+async def test_file_that_s3_has_lost_spreads_from_one_member(
+    nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As after a restore on one member, when the original cluster has since merged the files of the backup."""
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+    with s3_server(tmp_path) as endpoint:
+        for node in nodes:
+            store_of(node).bucket = ArchiveBucket(f"s3://{BUCKET}/history", endpoint)
+        nodes[0].log.status_changes["cluster_id"] = "original"
+        [run_id] = await archive_runs(*nodes)
+        [file] = files_of(nodes[0])
+        await archive_runs(*nodes)
+        nodes[0].log.status_changes["cluster_id"] = "restored"
+        saved = (tmp_path / BUCKET / "history/original" / file.path).rename(tmp_path / "saved")
+        replica = archive_of(nodes[2]).replica
+        await replica.step()
+        assert replica.status.files_missing == 1
+
+        store_of(nodes[0]).folder.publish(saved, file)
+        assert (await nodes[1].service.runs.get(run_id))[0].run_id == run_id
+        await replica.step()
+        assert replica.status.files_missing == 0
+        assert [paths_on(node) for node in nodes] == [{file.path}] * 3
