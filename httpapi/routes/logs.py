@@ -11,7 +11,7 @@ from aiohttp import web
 from httpapi.web import parameters, scopes
 from httpapi.web.event_stream import STREAMS
 from httpapi.web.forwarding import FORWARDED_HEADER, PEERS, Peers
-from httpapi.web.log_follower import LogFollower, local_events, log_node_address
+from httpapi.web.log_follower import LogFollower, check_members_responded, local_events, log_node_address
 from httpapi.web.parameters import (
     LastEventId,
 )
@@ -129,8 +129,10 @@ async def _read_longest(
             return 0, result.status != 404, False
         return (result.content_length or 0) + int(result.headers.get(CUT_HEADER, 0)), False, True
 
-    best = max(await asyncio.gather(*map(read, members)), key=rank)
+    results = dict(zip(members, await asyncio.gather(*map(read, members)), strict=True))
+    best = max(results.values(), key=rank)
     if isinstance(best, HoraeError):
+        check_members_responded(results)
         raise best
     return best
 

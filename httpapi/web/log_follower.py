@@ -8,7 +8,7 @@ node is retried until the cluster records the attempt's outcome.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 
 from httpapi.web.forwarding import Peers
 from httpapi.wire.problem import PeerUnreachable
@@ -155,7 +155,7 @@ class LogFollower:
         self, members: Sequence[str], number: int, offset: int, finished: bool
     ) -> AsyncIterator[LogPiece]:
         """Stream a worker's output from each member in turn, continuing where the previous one's copy ends."""
-        errors: list[HoraeError] = []
+        errors: dict[str, HoraeError] = {}
         for member in members:
             if member == self._peers.node:
                 pieces = self._scheduler.logs.follow(self._run_id, attempt=number, offset=offset, local=True)
@@ -166,9 +166,10 @@ class LogFollower:
                     offset = piece.offset + len(piece.data)
                     yield piece
             except (PeerUnreachable, LogStoreUnavailable, NotFound) as error:
-                errors.append(error)
+                errors[member] = error
         if len(errors) == len(members):
-            raise min(errors, key=lambda error: isinstance(error, NotFound))
+            check_members_responded(errors)
+            raise min(errors.values(), key=lambda error: isinstance(error, NotFound))
 
     async def _remote_pieces(self, holder: str, number: int, offset: int, finished: bool) -> AsyncIterator[LogPiece]:
         """Stream from the node that has the log, falling back to the log store once the attempt has finished."""
@@ -202,6 +203,15 @@ class LogFollower:
                     raise (NotFound if event.data.get("status") == 404 else PeerUnreachable)(event.data.get("detail"))
         except ValueError:
             raise PeerUnreachable(f"The log is on node {holder}, which sent an invalid response.") from None
+
+
+def check_members_responded(results: Mapping[str, object]) -> None:
+    """Raise PeerUnreachable, naming every member whose result is one. Call it if no member returned a worker's log."""
+    if silent := [member for member, result in results.items() if isinstance(result, PeerUnreachable)]:
+        raise PeerUnreachable(
+            f"No member that responds has the log. Its worker may have sent it to {' or '.join(silent)}, "
+            "which is down or not responding."
+        )
 
 
 def log_node_address(scheduler: Scheduler, node: str) -> str:
