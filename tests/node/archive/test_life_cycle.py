@@ -108,6 +108,17 @@ async def test_runs_stay_until_a_majority_has_the_file(nodes: Nodes) -> None:
     assert [len(paths_on(node)) for node in nodes] == [1, 1, 0]
 
 
+async def test_five_members_need_three_copies(nodes: Nodes) -> None:
+    nodes += [nodes[0].add_peer(name) for name in ("n4", "n5")]
+    disconnect(*nodes[2:])
+    with pytest.raises(ArchiveError, match="majority"):
+        await archive_runs(*nodes)
+    async with serve(nodes[4]):
+        await archive_of(nodes[0]).archiver.archive()
+    [file] = files_of(nodes[0])
+    assert [node.name for node in nodes if file.path in paths_on(node)] == ["n1", "n2", "n5"]
+
+
 async def test_interrupted_pass_leaves_a_duplicate_that_a_merge_drops(nodes: Nodes) -> None:
     leader = nodes[0]
     run_ids = await finish_runs(leader, 2)
