@@ -228,7 +228,7 @@ class Ticker:
         if self._read_to is not None and (not self._read_all or now_ms < self._next_reread_ms):
             return
         if self._read_to is not None and self._rewind_ms is not None:
-            self._read_to = DueTick(self._rewind_ms - 1, BUCKET_AFTER_ALL, "", 0)
+            self._read_to = DueTick(self._rewind_ms, 0, "", 0)  # before the first tick at that time
         self._rewind_ms = None
         if now_ms < self._next_rescan_ms:
             return

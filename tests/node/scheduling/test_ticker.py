@@ -159,6 +159,14 @@ def test_tick_behind_the_scan_is_found_by_its_event_or_the_next_rescan(state: St
         del state.due["c"]
 
 
+def test_scan_can_be_rewound_to_the_epoch(state: State) -> None:
+    state.add(job_of("d", "@every 1h"), BEGIN_MS + 4000)
+    one = ticker()
+    one.step(BEGIN_MS, state, OWNED)
+    state.add(job_of("c", "@every 1h"), BEGIN_MS + 100)
+    assert items_of(one.step(BEGIN_MS + 200, state, OWNED, [DueAdded(at_ms=0)])) == [("c", BEGIN_MS + 100)]
+
+
 def test_step_reads_no_jobs_that_are_not_due(state: State) -> None:
     for number in range(2000):
         state.add(job_of(f"far{number}", "@every 1h"), BEGIN_MS + 3_600_000)

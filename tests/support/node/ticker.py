@@ -14,6 +14,7 @@ from node.scheduling.ticker import (
 )
 from statemachine.model.records import Calendar, Job
 from statemachine.protocol.commands import Fire, FireRun, FireSkip
+from statemachine.store.keys import due_key
 
 CLUSTER = ClusterSettings()
 BEGIN_MS = 1_796_004_000_000
@@ -56,8 +57,9 @@ class State:
         return self.calendars.get(name)
 
     def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterator[DueTick]:
+        start = b"" if after is None else due_key(*after[:3])
         for tick in sorted(self.due.values()):
-            if tick.due_ms <= until_ms and (after is None or tick[:3] > after[:3]):
+            if tick.due_ms <= until_ms and due_key(*tick[:3]) > start:
                 self.reads += 1
                 yield tick
 
