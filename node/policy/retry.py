@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from statemachine.model.limits import RETRY_AFTER_MAX_S
 from statemachine.model.records import Job
 
-RETRY_AFTER_MAX_S = 3600.0
-"""Upper limit for a target's Retry-After."""
 _EXPONENT_MAX = 64
 
 

@@ -15,7 +15,13 @@ from msgspec.structs import asdict, replace
 from statemachine.access.tokens import find_token, is_worker_token
 from statemachine.cluster.leases import adopt
 from statemachine.cluster.sessions import end_session, latest_incarnation, renewal_error, session_of
-from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, WORKER_INCARNATION_MAX, WORKER_POOLS_MAX, WORKERS_MAX
+from statemachine.model.limits import (
+    RETRY_AFTER_MAX_S,
+    TEAM_WORKER_POOLS_MAX,
+    WORKER_INCARNATION_MAX,
+    WORKER_POOLS_MAX,
+    WORKERS_MAX,
+)
 from statemachine.model.records import DISCONNECTED, Run, Token
 from statemachine.model.shared_limits import within_share
 from statemachine.model.targets import target_types_at
@@ -55,23 +61,34 @@ def worker_request(
         if run is not None and run.node != request.node:
             ctx.count("fenced_writes")
             return c.PlainReply(code="fenced")
-        if run is not None and _holds_too_long(ctx, run, command):
+        if run is not None and _exceeds_job_limits(ctx, run, command):
             return _MALFORMED
     elif not (isinstance(command, c.ExpireSession) and command.node == request.node):
         return _MALFORMED
     return handle(ctx, command)
 
 
-def _holds_too_long(ctx: ApplyContext, run: Run, report: _Report) -> bool:
-    """Return whether a report asks for a longer lease than the job has, which would outlast a revoked token."""
+def _exceeds_job_limits(ctx: ApplyContext, run: Run, report: _Report) -> bool:
+    """Return whether a report asks for a lease or retry delay that the job does not allow.
+
+    A long one would outlast a revoked token, and a retry in the past would jump the queue.
+    """
     if isinstance(report, c.Start) and report.lease is not None:
-        asked_ms, limit = report.lease.length_ms, "lease_s"
+        asked_ms = {"lease": report.lease.length_ms}
     elif isinstance(report, c.Detach):
-        asked_ms, limit = report.left_ms, "timeout_s"
+        asked_ms = {"timeout": report.left_ms, "retry": report.backoff_ms}
+    elif isinstance(report, c.Finish) and report.retry_at_ms is not None:
+        asked_ms = {"retry": report.retry_at_ms - report.now_ms}
     else:
         return False
+    if min(asked_ms.values()) < 0:
+        return True
     job = definition_at(ctx, run.job_id, run.job_version)
-    return job is not None and asked_ms > math.ceil(getattr(job, limit) * 1000)
+    if job is None:
+        return False
+    retry_s = max(job.backoff_max_s * (1 + job.backoff_jitter), RETRY_AFTER_MAX_S)
+    limits_s = {"lease": job.lease_s, "timeout": job.timeout_s, "retry": retry_s}
+    return any(value > math.ceil(limits_s[name] * 1000) for name, value in asked_ms.items())
 
 
 def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:

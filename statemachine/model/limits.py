@@ -142,6 +142,8 @@ NEARLY_TIMED_OUT = 0.9
 """An attempt nearly timed out if it used this fraction of its `timeout_s`."""
 LONG_ATTEMPT_MS = 1000
 """Shorter attempts never count as nearly timed out."""
+RETRY_AFTER_MAX_S = 3600.0
+"""Upper limit for a target's Retry-After."""
 TARGET_POINTS_MAX = 60
 SLOW_FROM, SLOW_UNTIL = 30, 10
 """A target is marked slow when its score reaches SLOW_FROM, and recovers when it falls to SLOW_UNTIL. Reaching

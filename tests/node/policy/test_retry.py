@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.policy.retry import RETRY_AFTER_MAX_S, backoff_s, retry_at_ms
+from node.policy.retry import backoff_s, retry_at_ms
+from statemachine.model.limits import RETRY_AFTER_MAX_S
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 

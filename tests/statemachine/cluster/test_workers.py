@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.cluster import workers as handlers
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, WORKER_INCARNATION_MAX
-from statemachine.model.records import DISCONNECTED, AttemptLease, DigestReport, RunState, Token
+from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, TIME_MS_MAX, WORKER_INCARNATION_MAX
+from statemachine.model.records import DISCONNECTED, AttemptLease, AttemptOutcome, DigestReport, RunState, Token
 from statemachine.model.workers import WorkerSession, WorkerTotals
 from statemachine.protocol import commands as c
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session, put_job
@@ -113,6 +113,26 @@ def test_worker_cannot_hold_a_run_for_longer_than_its_job_allows(cluster: Driver
     start = c.Start(**report, lease=AttemptLease(length_ms=length_ms))
     detach = c.Detach(**report, left_ms=length_ms, heartbeat_ms=length_ms, backoff_ms=0)
     assert [cluster.apply(from_worker("w1", command)).reply.code for command in (start, detach)] == [code, code]
+
+
+@pytest.mark.parametrize("clock_ms", [0, NOW_MS, TIME_MS_MAX])
+@pytest.mark.parametrize("retry_at_ms", [0, NOW_MS - 1, NOW_MS + 3_600_000, NOW_MS + 86_400_000, TIME_MS_MAX])
+def test_worker_cannot_put_a_retry_in_the_past_or_far_ahead(cluster: Driver, clock_ms: int, retry_at_ms: int) -> None:
+    cluster.apply(put_job(version=2, max_retries=1, backoff_max_s=60), run_now("A", "1"))
+    report = replace(finish(RUN), now_ms=clock_ms, outcome=AttemptOutcome.FAILED, retry_at_ms=retry_at_ms)
+    is_allowed = 0 <= retry_at_ms - clock_ms <= 3_600_000
+    assert cluster.apply(from_worker("w1", report)).reply.code == ("ok" if is_allowed else "malformed")
+    with cluster.read_view() as view:
+        timers_ms = [at_ms for at_ms, *_ in view.timers_until(TIME_MS_MAX)]
+    assert timers_ms == ([NOW_MS + retry_at_ms - clock_ms] if is_allowed else [])
+
+
+def test_worker_cannot_delay_the_retry_of_a_detached_attempt(cluster: Driver) -> None:
+    cluster.apply(run_now("A", "1"))
+    report = c.Detach(
+        now_ms=NOW_MS, run_id=RUN, token=1, started_ms=NOW_MS, left_ms=0, heartbeat_ms=0, backoff_ms=TIME_MS_MAX
+    )
+    assert cluster.apply(from_worker("w1", report)).reply.code == "malformed"
 
 
 def test_renewals_of_one_batch_are_independent(cluster: Driver) -> None:
