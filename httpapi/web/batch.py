@@ -80,7 +80,7 @@ def _checked(line: bytearray) -> bytes:
 
 def _check_length(line: bytearray) -> None:
     if len(line) > LINE_BYTES_MAX:
-        raise TooLarge(f"A line is longer than {LINE_BYTES_MAX} bytes.")
+        raise TooLarge(f"A line is longer than {LINE_BYTES_MAX} bytes. It and the following lines were not processed.")
 
 
 async def _next_chunk(request: web.Request, wait_s: float) -> bytes:
@@ -150,12 +150,12 @@ class Batch:
         turn_ends_s = clock() + TURN_S
         try:
             async for line in lines:
-                number += 1
                 is_blank = not line.strip()
-                if number > BATCH_LINES_MAX + (TRAILING_BLANKS_MAX if is_blank else 0):
+                if number >= BATCH_LINES_MAX + (TRAILING_BLANKS_MAX if is_blank else 0):
                     raise TooLarge(
                         f"More than {BATCH_LINES_MAX} lines; send this line and the rest in another request."
                     )
+                number += 1
                 if is_blank:
                     continue
                 if clock() >= turn_ends_s:
@@ -170,7 +170,7 @@ class Batch:
                 self._group.size += len(line)
         except HoraeError as error:
             await self._open_group()
-            self._group.lines[max(number, 1)] = error
+            self._group.lines[number + 1] = error  # the first line that was not processed
         finally:
             self._results.put_nowait(None)
 

@@ -162,7 +162,8 @@ async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.Mo
         yield b" " * 300
 
     results = await send(api, body())
-    assert [result["status"] for result in results][-1] == 413
+    assert results[-1]["status"] == 413
+    assert [result["line"] for result in results] == list(range(1, len(results) + 1))
 
 
 async def test_oversized_content_length_is_rejected_at_once(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
