@@ -81,7 +81,7 @@ class Tokens(BaseService):
     async def revoke(self, token_id: str, *, team: str | None = None) -> None:
         reply = await self._proposer.propose(RevokeToken(now_ms=self._clock.wall_ms(), token_id=token_id, team=team))
         if reply.code == "unknown_token":
-            raise NotFound.of("token", token_id)
+            raise NotFound.of("token with the ID", token_id)
         expect_ok(reply)
 
     async def are_required(self) -> bool:

@@ -81,7 +81,7 @@ def list_tokens(server: str, output: str | None, team: str | None, **paging: Any
 @click.argument("token_id", metavar="TOKEN_ID")
 @server_option
 def revoke(server: str, token_id: str) -> None:
-    """Revoke a token.
+    """Revoke a token by its ID, which `horae token list` shows.
 
     \b
     Example:

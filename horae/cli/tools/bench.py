@@ -68,7 +68,7 @@ def bench(
     if list_only:
         for name, benchmark in benchmarks.items():
             values = " ".join(f"{key}={str(value).lower()}" for key, value in parameters(benchmark).items())
-            click.echo(f"{name:18}{benchmark.description}\n{'':18}{values}")
+            click.echo(f"{name}: {benchmark.description}\n  {values}")
         return
     if save is not None and not save.parent.is_dir():
         raise click.BadParameter(f"the directory {save.parent} does not exist", param_hint="--save")
