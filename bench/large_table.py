@@ -3,27 +3,39 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import cycle
 from pathlib import Path
 
+import msgspec
+
 from bench.burst import Burst
-from bench.harness.api import Api, Json, spread
+from bench.harness.api import Api, spread
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import BATCH_JOBS, BATCHES_AT_ONCE
+from bench.harness.jobs import BATCH_JOBS
 from bench.harness.local_cluster import LocalCluster
+from bench.harness.prefill import prefill
 from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
 from bench.sustained import start_load
+from node.base.clock import Clock
+from node.base.ulid import UlidSource
+from node.interface import JobRequest
+from node.policy.validation import admit
+from statemachine.model.records import Job
 
 BURST_RATIO, RESTART, MEMORY = "burst p99 / empty cluster", "restart (s)", "peak memory of a node (MB)"
 SLOWEST_LIST, REJOIN = "slowest list (ms)", "wiped node rejoins (s)"
+MEMBERS = ("n1", "n2", "n3")
 TEAMS = 100
+PROGRESS_JOBS = 250_000
 DISK_BYTES_PER_JOB = 4_500
 """Disk space that the three nodes need together, with a margin for the snapshot transfer."""
 REJOIN_TIMEOUT_S = 3_600.0
@@ -34,11 +46,11 @@ MEMORY_EVERY_S = 1.0
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LargeTable:
-    """`jobs` yearly cron jobs of 100 teams, created through the API. None of them is due during the benchmark."""
+    """`jobs` yearly cron jobs of 100 teams. None of them is due during the benchmark."""
 
     jobs: int = 10_000_000
     keep: str = ""
-    """A directory in which to keep the cluster. A later run creates only the jobs that are missing."""
+    """A directory in which to keep the cluster. If it exists, its jobs are used."""
     burst_jobs: int = 10_000
     cron: bool = True
     """See `Burst.cron`."""
@@ -61,14 +73,16 @@ class LargeTable:
 
     async def measure(self, env: Environment) -> Round:
         directory = Path.cwd() / self.keep if self.keep else env.directory / "large"
+        if not directory.exists():
+            await asyncio.to_thread(self.fill, directory, env.clock, env.progress)
         # A kept cluster may have been interrupted while a node was rejoining.
         async with env.cluster(str(directory), start_timeout_s=REJOIN_TIMEOUT_S) as (cluster, api):
             peak = _PeakMemory(cluster)
             sampling = asyncio.create_task(peak.run())
             try:
                 await _delete_active_jobs(api)
-                figures = await self._create_jobs(env, api, directory)
-                figures |= await _idle_cpu(cluster, api) | await self._time_lists(env, api)
+                await self._check_count(api, directory)
+                figures = await _idle_cpu(cluster, api) | await self._time_lists(env, api)
                 large = await self._burst().measure_on(env, cluster, api)
                 figures[RESTART] = await _restart(env, cluster, api)
                 figures |= await self._rejoin(env, cluster, api)
@@ -84,31 +98,32 @@ class LargeTable:
     def _burst(self) -> Burst:
         return Burst(jobs=self.burst_jobs, cron=self.cron)
 
-    async def _create_jobs(self, env: Environment, api: Api, directory: Path) -> dict[str, float]:
-        """Create the jobs that are missing. Batches are repeated from before the point of an interruption."""
-        existing = sum(team["jobs"] for team in await api.pages("/v1/teams?limit=500"))
-        if existing >= self.jobs:
-            return {}
-        if (needed := (self.jobs - existing) * DISK_BYTES_PER_JOB) > shutil.disk_usage(directory).free:
+    def fill(self, directory: Path, clock: Clock, progress: Callable[[str], None]) -> None:
+        """Create the data directories of three members in `directory`, which appears only once it is complete."""
+        partial = directory.with_name(f"{directory.name}.partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        partial.mkdir(parents=True)
+        if (needed := self.jobs * DISK_BYTES_PER_JOB) > shutil.disk_usage(partial).free:
             raise BenchFailed(f"{self.jobs:,} jobs need {needed / 1e9:.0f} GB in {directory}; use --set jobs=FEWER")
-        month = (datetime.fromtimestamp(env.clock.wall_ms() / 1000, UTC).month + 5) % 12 + 1
+        prefill([partial / name for name in MEMBERS], self._jobs(clock, progress))
+        partial.rename(directory)
 
-        async def create(first: int) -> None:
-            fields = {"team": _team_of(first), "tz": "UTC", "target": env.receiver.target}
-            numbers = range(first, min(first + BATCH_JOBS, self.jobs))
-            jobs = [{"name": _name(n), "schedule": f"{n % 60} {n // 60 % 24} 1 {month} *", **fields} for n in numbers]
-            async with asyncio.timeout(REJOIN_TIMEOUT_S):
-                while jobs := _to_retry(jobs, await api.batch(jobs)):  # noqa: ASYNC110  (a retry delay)
-                    await asyncio.sleep(1)
-            if numbers.stop % (50 * BATCH_JOBS) == 0:
-                env.progress(f"created {numbers.stop:,} jobs, {rate(numbers.stop):,.0f} per s")
+    def _jobs(self, clock: Clock, progress: Callable[[str], None]) -> Iterator[Job]:
+        """Yield the jobs. The API's validation runs once per schedule: it treats all names, teams and ids alike."""
+        new_id, now_ms = UlidSource(wall_ms=clock.wall_ms, random_bytes=os.urandom), clock.wall_ms()
+        month = (datetime.fromtimestamp(now_ms / 1000, UTC).month + 5) % 12 + 1
+        fields = {"name": "job", "tz": "UTC", "target": {"type": "http", "url": "http://127.0.0.1:8000/callback"}}
+        schedules = (f"{minute} {hour} 1 {month} *" for hour in range(24) for minute in range(60))
+        requests = (msgspec.convert({"schedule": schedule, **fields}, JobRequest) for schedule in schedules)
+        admitted = [admit(request, job_id=new_id(), now_ms=now_ms) for request in requests]
+        for number, job in zip(range(self.jobs), cycle(admitted)):
+            if number % PROGRESS_JOBS == 0:
+                progress(f"created {number:,} jobs")
+            yield msgspec.structs.replace(job, job_id=new_id(), name=_name(number), team=_team_of(number))
 
-        def rate(count: int) -> float:
-            return (count - existing) / (env.clock.monotonic() - started)
-
-        start, started = max(existing // BATCH_JOBS - 10 * BATCHES_AT_ONCE, 0) * BATCH_JOBS, env.clock.monotonic()
-        await spread(range(start, self.jobs, BATCH_JOBS), create, at_once=BATCHES_AT_ONCE)
-        return {"creates per s": rate(self.jobs)}
+    async def _check_count(self, api: Api, directory: Path) -> None:
+        if (count := sum(team["jobs"] for team in await api.pages("/v1/teams?limit=500"))) != self.jobs:
+            raise BenchFailed(f"{directory} has {count:,} jobs instead of {self.jobs:,}; delete it to start again")
 
     async def _time_lists(self, env: Environment, api: Api) -> dict[str, float]:
         """Time first pages, for all teams and for one. Each figure is the slowest request, including the first."""
@@ -178,14 +193,6 @@ def _name(number: int) -> str:
 
 def _team_of(number: int) -> str:
     return f"team-{number // BATCH_JOBS % TEAMS}"
-
-
-def _to_retry(jobs: list[Json], results: list[Json]) -> list[Json]:
-    """Return the jobs that a busy cluster did not create. Status 409 means that an earlier attempt did."""
-    for result in results:
-        if result["status"] not in (201, 409, 429, 503, 504):
-            raise BenchFailed(f"the cluster rejected a job: {result}")
-    return [job for job, result in zip(jobs, results, strict=True) if result["status"] not in (201, 409)]
 
 
 async def _delete_active_jobs(api: Api) -> None:
