@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
 
 from node.base.views import DueTick, TimerDue
 from node.scheduling.ticker import BUCKET_AFTER_ALL
-from statemachine.model.records import BUCKETS, Job, RunState
+from statemachine.model.records import BUCKETS, RunState
 from statemachine.protocol.codec import decode_due
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -63,9 +63,6 @@ class NodeReadView(ReadView):
             window = at_ms - at_ms % window_ms
             counts[window] = counts.get(window, 0) + max(sampled * BUCKETS // SAMPLED_BUCKETS, 1)
         return counts
-
-    def live_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
-        return self.jobs(after_id=after_id, limit=limit)
 
     def owned_buckets(self, node: str) -> Mapping[int, int]:
         return {bucket: owner.epoch for bucket, owner in enumerate(self.buckets()) if owner.node == node}

@@ -137,12 +137,8 @@ class RetentionView(Protocol):
 
     def team(self, team: str) -> Team | None: ...
 
-    def live_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
-        """Return live jobs after `after_id`, ordered by id."""
-        ...
-
-    def deleted_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
-        """Return the last versions of deleted jobs after `after_id`, ordered by id."""
+    def jobs_to_check(self, after_id: str, *, only_deleted: bool) -> Iterator[tuple[str, Job | None]]:
+        """Yield the jobs after `after_id` that have history, in order of id. A job is None if nothing can expire."""
         ...
 
     def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords: ...

@@ -23,9 +23,8 @@ from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import PruneItem, PruneRuns
 
 STEP_COST_MAX = 2_000
-"""Cost limit of one step, in history rows (about 10 ms). Each job costs JOB_COST rows."""
+"""Cost limit of one step, in history rows (about 10 ms). Checking a job costs JOB_COST rows, and skipping one 1."""
 JOB_COST = 20
-JOBS_READ = 50
 SCAN_EVERY_S = 60.0
 """Pause between two complete scans."""
 SLEEP_RATIO = 20
@@ -36,12 +35,12 @@ logger = logging.getLogger(__name__)
 
 
 class RetentionScan:
-    """One pass over all live jobs, then all deleted jobs."""
+    """One pass over the live and deleted jobs that have history."""
 
     def __init__(self, *, keep_days: float, disk_low: bool = False, only_deleted: bool = False) -> None:
         self._disk_low = disk_low
         self._keep_days = keep_days
-        self._scanning_deleted = only_deleted
+        self._only_deleted = only_deleted
         self._after_id = ""
         self.is_finished = False
 
@@ -52,18 +51,21 @@ class RetentionScan:
             return []
         items: list[PruneItem] = []
         capacity, cost = PRUNED_RUNS_MAX, 0
-        while not self.is_finished and capacity > 0 and cost < STEP_COST_MAX:
-            for job in self._next_jobs(view):
+        for job_id, job in view.jobs_to_check(self._after_id, only_deleted=self._only_deleted):
+            if job is None:
+                cost += 1
+            else:
                 found = self._find_expired(view, job, now_ms, capacity)
                 cost += JOB_COST + found.scanned
                 if found.item is not None:
                     items.append(found.item)
                     capacity -= len(found.item.run_ids)
                 if capacity == 0:
-                    break  # The job may have more expired runs, so stay on it.
-                self._after_id = job.job_id
-                if cost >= STEP_COST_MAX:
-                    break
+                    return items  # The job may have more expired runs, so stay on it.
+            self._after_id = job_id
+            if cost >= STEP_COST_MAX:
+                return items
+        self.is_finished = True
         return items
 
     def _find_expired(self, view: RetentionView, job: Job, now_ms: int, capacity: int) -> ExpiredRecords:
@@ -72,13 +74,6 @@ class RetentionScan:
         except Exception as error:
             contain("retention", f"job {job.job_id}", error)
             return ExpiredRecords(None, 0)
-
-    def _next_jobs(self, view: RetentionView) -> Sequence[Job]:
-        read = view.deleted_jobs if self._scanning_deleted else view.live_jobs
-        jobs = read(self._after_id, JOBS_READ)
-        if not jobs:
-            self.is_finished, self._scanning_deleted, self._after_id = self._scanning_deleted, True, ""
-        return jobs
 
     def _rule_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
@@ -127,7 +122,7 @@ class RetentionLoop:
         return not scan.is_finished
 
     async def _purge_deleted(self) -> None:
-        """Free the space of deleted jobs beside the scan, which reaches them only after hours in a large table."""
+        """Free the space of deleted jobs beside the scan, which can take long to reach them."""
         if self._purge is None or self._purge.is_finished:
             self._purge = RetentionScan(keep_days=self._config.runs_keep_days, disk_low=True, only_deleted=True)
         with self._source.view() as view:

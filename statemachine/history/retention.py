@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from heapq import merge
-from itertools import chain, islice
-from operator import attrgetter
+from itertools import chain, groupby, islice
+from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
 from statemachine.model.limits import (
@@ -41,6 +41,7 @@ from statemachine.store.keys import (
     row_key,
     row_prefix,
     row_run_id,
+    unpack_row,
 )
 from statemachine.store.schedule_cursor import last_version, rows_before, tick_row
 from statemachine.store.tables import Tables
@@ -154,16 +155,39 @@ def _newest(transaction: Any, tables: Tables, job_id: str) -> Iterator[str]:
     return merge(rows(True), rows(False), reverse=True)
 
 
-def deleted_jobs(transaction: Any, tables: Tables, after_id: str | None) -> Iterator[Job]:
-    """Yield the last version of each deleted job, in order of id."""
-    cursor = transaction.cursor(db=tables.job_archive)
-    found = cursor.set_range(b"" if after_id is None else after_id.encode() + AFTER_SEPARATOR)
+def jobs_to_check(
+    transaction: Any, tables: Tables, after_id: str, *, only_deleted: bool
+) -> Iterator[tuple[str, Job | None]]:
+    """Yield (id, last version) for the jobs that may have expired records, in order of id.
+
+    Jobs without history are never read. Others that need no check are yielded as None, so the caller can pause.
+    """
+    sources = (tables.job_archive,) if only_deleted else (tables.job_archive, tables.job_backfills, tables.job_runs)
+    rows = merge(*(_jobs_in(transaction, tables, table, after_id) for table in sources))
+    for key, group in groupby(rows, itemgetter(0)):
+        job_id, job = key.decode(), None
+        if any(may_expire for _, may_expire in group):
+            if (value := transaction.get(key, db=tables.jobs)) is None:
+                job = last_version(transaction, tables, job_id)
+            elif not only_deleted:
+                job = decode_job(value)
+        yield job_id, job
+
+
+def _jobs_in(transaction: Any, tables: Tables, table: Any, after_id: str) -> Iterator[tuple[bytes, bool]]:
+    """Yield the id of each job that has rows in the table, and whether they may expire.
+
+    Most jobs have only the row of their last tick. It can expire only after an update or a delete, and then the job
+    is in `job_archive` for as long as the row exists. A restored run's row (version 0) stores no tick.
+    """
+    cursor = transaction.cursor(db=table)
+    found = cursor.set_range(after_id.encode() + AFTER_SEPARATOR)
     while found:
-        job_id = cursor.key().partition(SEPARATOR)[0]
-        job = last_version(transaction, tables, job_id.decode())
-        if job is not None and job.deleted_ms is not None:
-            yield job
-        found = cursor.set_range(job_id + AFTER_SEPARATOR)
+        key, value = cursor.item()
+        job_id, found = key.partition(SEPARATOR)[0], cursor.next()
+        if has_more := cursor.key().startswith(job_id + SEPARATOR):
+            found = cursor.set_range(job_id + AFTER_SEPARATOR)
+        yield job_id, has_more or table is not tables.job_runs or not value or unpack_row(value)[0] == 0
 
 
 # Checks shared by the scan and apply

@@ -14,7 +14,7 @@ from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_outbox
-from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
+from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
 from statemachine.history.rollup import backlog_of, read_stats
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
@@ -559,9 +559,9 @@ class ReadView:
         """Return the number of pending notifications."""
         return read_outbox(self._transaction, self._tables)[1]
 
-    def deleted_jobs(self, after_id: str | None = None, limit: int = 50) -> list[Job]:
-        """Return the last versions of deleted jobs in order of id, starting after `after_id`."""
-        return list(islice(deleted_jobs(self._transaction, self._tables, after_id), limit))
+    def jobs_to_check(self, after_id: str = "", *, only_deleted: bool = False) -> Iterator[tuple[str, Job | None]]:
+        """Yield the jobs after `after_id` that have history, in order of id. A job is None if nothing can expire."""
+        return jobs_to_check(self._transaction, self._tables, after_id, only_deleted=only_deleted)
 
     def find_expired(
         self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX

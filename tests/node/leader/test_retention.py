@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from node.interface import NoopTarget
@@ -12,7 +13,7 @@ from raftlog.base.interface import Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import Job, Team
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import DeleteJob, PruneItem, RenewSession
+from statemachine.protocol.commands import DeleteJob, PauseJob, PruneItem, RenewSession
 from tests.support.node.fixtures import CONFIG, LiveNode
 from tests.support.node.leader import create_dead_runs
 from tests.support.statemachine.driver import put_job
@@ -32,6 +33,7 @@ class FakeView:
 
     live: list[Job]
     deleted: list[Job] = field(default_factory=list)
+    skipped: list[str] = field(default_factory=list)
     runs: dict[str, int] = field(default_factory=dict)
     teams: dict[str, Team] = field(default_factory=dict)
     queries: list[tuple[str, RetentionRule]] = field(default_factory=list)
@@ -43,11 +45,9 @@ class FakeView:
     def team(self, team: str) -> Team | None:
         return self.teams.get(team)
 
-    def live_jobs(self, after_id: str, limit: int) -> list[Job]:
-        return [job for job in self.live if job.job_id > after_id][:limit]
-
-    def deleted_jobs(self, after_id: str, limit: int) -> list[Job]:
-        return [job for job in self.deleted if job.job_id > after_id][:limit]
+    def jobs_to_check(self, after_id: str, *, only_deleted: bool) -> Iterator[tuple[str, Job | None]]:
+        jobs = dict.fromkeys(self.skipped) | {job.job_id: job for job in (*self.live, *self.deleted)}
+        return ((job_id, jobs[job_id]) for job_id in sorted(jobs) if job_id > after_id)
 
     def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords:
         self.queries.append((job.job_id, keep))
@@ -75,7 +75,7 @@ def test_history_of_deleted_jobs_is_not_kept_while_the_disk_is_low() -> None:
 def test_scan_visits_every_live_and_deleted_job_once() -> None:
     view = FakeView([job(f"J{number:03d}") for number in range(130)], deleted=[job("D1"), job("D2")])
     steps_of(RetentionScan(keep_days=90), view)
-    assert [job_id for job_id, _ in view.queries] == [*(f"J{number:03d}" for number in range(130)), "D1", "D2"]
+    assert [job_id for job_id, _ in view.queries] == ["D1", "D2", *(f"J{number:03d}" for number in range(130))]
 
 
 def test_long_history_is_pruned_in_several_commands() -> None:
@@ -88,6 +88,11 @@ def test_step_is_bounded_even_if_nothing_has_expired() -> None:
     view = FakeView([job(f"J{number:03d}") for number in range(130)])
     RetentionScan(keep_days=90).step(view)
     assert len(view.queries) == STEP_COST_MAX // JOB_COST
+
+
+def test_step_is_bounded_even_if_no_job_needs_a_check() -> None:
+    view = FakeView([job("Z")], runs={"Z": 1}, skipped=[f"J{number:04d}" for number in range(STEP_COST_MAX)])
+    assert steps_of(RetentionScan(keep_days=90), view) == [{}, {"Z": 1}]
 
 
 def test_retention_falls_back_from_job_to_team_to_cluster() -> None:
@@ -144,15 +149,17 @@ async def test_deleted_job_loses_its_history_and_then_its_definition(idle: LiveN
 
 async def test_low_disk_frees_deleted_jobs_before_the_scan_reaches_them(idle: LiveNode) -> None:
     loop = loop_of(idle)
-    create_dead_runs(idle, "A")
-    delete_and_wait(idle, "A")
+    create_dead_runs(idle, "Z")
+    delete_and_wait(idle, "Z")
     now_ms = idle.clock.wall_ms()
-    idle.log.apply([encode_command(put_job(f"J{number}", now_ms=now_ms)) for number in range(300)])
+    for job_id in (f"J{number}" for number in range(300)):
+        commands = put_job(job_id, now_ms=now_ms), PauseJob(now_ms=now_ms, job_id=job_id)
+        idle.log.apply(list(map(encode_command, commands)))
     assert await loop.step()
     idle.log.disk_low = True
     assert await loop.step()
     with idle.read_view() as view:
-        assert view.runs_of_job("A").items == []
+        assert view.runs_of_job("Z").items == []
 
 
 async def test_follower_prunes_nothing(idle: LiveNode) -> None:

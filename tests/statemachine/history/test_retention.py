@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine.history import retention
 from statemachine.history.retention import RetentionRule
-from statemachine.model.records import AttemptOutcome
+from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, skipped, tick
@@ -161,8 +162,8 @@ def test_a_deleted_job_expires_after_its_history(owned: Driver) -> None:
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="foo"))
     wait(owned)
     with owned.read_view() as view:
-        assert [job.job_id for job in view.deleted_jobs()] == ["foo"]
-        assert view.deleted_jobs(after_id="foo") == []
+        assert [job_id for job_id, job in view.jobs_to_check(only_deleted=True) if job] == ["foo"]
+        assert not any(job for _, job in view.jobs_to_check("foo", only_deleted=True))
     prune(owned, expired(owned, EVERYTHING, "foo"))
     assert kept(owned, "foo") == []
     item = expired(owned, EVERYTHING, "foo")
@@ -170,10 +171,31 @@ def test_a_deleted_job_expires_after_its_history(owned: Driver) -> None:
     prune(owned, item)
     with owned.read_view() as view:
         assert view.job("foo") is None
-        assert view.deleted_jobs() == []
+        assert not any(job for _, job in view.jobs_to_check(only_deleted=True))
         assert view.job_stats("foo_bar").succeeded == len(DUES)
     assert kept(owned, "foo_bar") == DUES
     assert b"foo" not in owned.table("job_stats")
+
+
+def test_only_jobs_whose_records_can_expire_are_checked(owned: Driver) -> None:
+    for job_id in ("idle", "manual", "backfill", "restored", "updated", "deleted"):
+        owned.put(job_id)
+    create_history(owned, "once", DUES[:1])
+    create_history(owned, "once_more", DUES[:2])
+    owned.put("updated", version=2)
+    run = replace(owned.run(run_id(DUES[0], "once")), state=RunState.DEAD, job_id="restored")
+    owned.apply(
+        c.RunNow(now_ms=NOW_MS, job_id="manual", nonce="x"),
+        c.StartBackfill(now_ms=NOW_MS, backfill_id="b", job_id="backfill", from_ms=0, to_ms=SECOND),
+        c.RestoreRun(now_ms=NOW_MS, run=replace(run, run_id=run_id(DUES[0], "restored")), sequence=0),
+        c.DeleteJob(now_ms=NOW_MS, job_id="deleted"),
+    )
+    with owned.read_view() as view:
+        checked = [(job_id, job is not None) for job_id, job in view.jobs_to_check()]
+        assert [job_id for job_id, _ in view.jobs_to_check("once")] == ["once_more", "restored", "updated"]
+    names = ("backfill", "deleted", "manual", "once", "once_more", "restored", "updated")
+    assert checked == [(job_id, job_id != "once") for job_id in names]
+    assert expired(owned, EVERYTHING, "once") is None
 
 
 def test_a_recently_deleted_job_is_kept(owned: Driver) -> None:
