@@ -83,11 +83,10 @@ class HistoryPages:
     runs: int = 50_000_000
     days: int = 89
     """With today, this fills the default retention of 90 days."""
-    files_per_day: int = 24
 
     @property
     def description(self) -> str:
-        return f"a page of one job's history among {self.runs:,} runs in {self.days * self.files_per_day:,} files"
+        return f"a page of one job's history among {self.runs:,} runs of {self.days} days"
 
     @property
     def targets(self) -> Mapping[str, Target]:
@@ -103,9 +102,8 @@ class HistoryPages:
             env.progress(f"generating {self.runs:,} runs")
             data_dir = cluster.places["n1"].data_dir
             periods_ms = {job_id: PERIODS_S[kind] * 1000 for kind, job_ids in jobs.items() for job_id in job_ids}
-            sizes = {"runs": self.runs, "days": self.days, "files_per_day": self.files_per_day}
             runs, size_bytes = await asyncio.to_thread(
-                generate_archive, data_dir, periods_ms, now_ms=env.clock.wall_ms(), **sizes
+                generate_archive, data_dir, periods_ms, runs=self.runs, days=self.days, now_ms=env.clock.wall_ms()
             )
             cluster.start("n1")
             await cluster.wait_ready("n1")

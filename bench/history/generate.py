@@ -6,6 +6,7 @@ node's own file writer.
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -14,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from node.archive.compaction import FILE_RUNS_MAX
 from node.archive.folder import FOLDER_NAME, ArchiveFolder, sha256_of
 from node.base.ulid import encode_ulid
 from node.history.columns import ended_ms_of, table_of
@@ -32,10 +34,12 @@ SHARES = {MINUTE_MS: 0.3, 60 * MINUTE_MS: 0.4, DAY_MS: 0.3}
 """The share of the runs that come from jobs with each period."""
 FAILURE_RATE = 0.01
 """The share of runs whose first attempt fails."""
+UNMERGED_FILES = 24
+"""The files of the last day. Compaction merges an earlier day into files of at least half of FILE_RUNS_MAX."""
 
 
 def generate_archive(
-    data_dir: Path, periods_ms: Mapping[str, int], *, runs: int, days: int, files_per_day: int, now_ms: int
+    data_dir: Path, periods_ms: Mapping[str, int], *, runs: int, days: int, now_ms: int
 ) -> tuple[int, int]:
     """Add about `runs` runs on the `days` days before today, including those of the existing jobs in `periods_ms`.
 
@@ -49,19 +53,26 @@ def generate_archive(
         for _ in range(round(runs / days * share * period_ms / DAY_MS)):
             # Ids lie on both sides of the existing jobs', which would otherwise be in the last row group of each file.
             jobs[encode_ulid(now_ms + rng.randrange(-100 * DAY_MS, 100 * DAY_MS), rng.getrandbits(80))] = period_ms
-    ticks: list[list[tuple[str, int]]] = [[] for _ in range(files_per_day)]
-    for job_id, period_ms in sorted(jobs.items()):
-        for due_ms in range(rng.randrange(0, min(period_ms, DAY_MS), MINUTE_MS), DAY_MS, period_ms):
-            ticks[due_ms * files_per_day // DAY_MS].append((job_id, due_ms))
+    ticks = [
+        (job_id, due_ms)
+        for job_id, period_ms in sorted(jobs.items())
+        for due_ms in range(rng.randrange(0, min(period_ms, DAY_MS), MINUTE_MS), DAY_MS, period_ms)
+    ]
+    rows = pa.concat_tables(_rows(ticks, rng)).combine_chunks()
     folder, files = ArchiveFolder(data_dir / FOLDER_NAME), list[HistoryFile]()
-    for part in filter(None, ticks):
-        rows = pa.concat_tables(_rows(part, rng))
-        for day in range(today - days, today):
-            idle = [job_id for job_id, period_ms in periods_ms.items() if day % max(period_ms // DAY_MS, 1)]
-            active = rows.filter(pc.invert(pc.is_in(rows["job_id"], pa.array(idle, pa.string()))))
-            files.append(_write(folder, len(files), active, day))
+    for day in range(today - days, today):
+        idle = [job_id for job_id, period_ms in periods_ms.items() if day % max(period_ms // DAY_MS, 1)]
+        active = rows.filter(pc.invert(pc.is_in(rows["job_id"], pa.array(idle, pa.string()))))
+        count = UNMERGED_FILES if day == today - 1 else math.ceil(len(active) / (FILE_RUNS_MAX // 2))
+        for part in _split_by_time(active, count):
+            files.append(_write(folder, len(files), part, day))
     _register(data_dir, files, list(periods_ms), created_ms=(today - days) * DAY_MS)
     return sum(file.runs for file in files), sum(file.size_bytes for file in files)
+
+
+def _split_by_time(rows: pa.Table, count: int) -> Iterator[pa.Table]:
+    numbers = pc.divide(pc.multiply(rows["due_at"].cast(pa.int64()), count), DAY_MS)
+    return filter(len, (rows.filter(pc.equal(numbers, number)) for number in range(count)))
 
 
 def _rows(ticks: list[tuple[str, int]], rng: random.Random) -> Iterator[pa.Table]:
