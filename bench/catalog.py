@@ -10,7 +10,7 @@ from bench.harness.benchmark import Benchmark
 from bench.harness.stats import DELAY_MAX, DELAY_P99
 from bench.harness.targets import at_least, at_most
 from bench.history.benchmarks import HistoryGrowth, HistoryPages
-from bench.large_table import LargeTable
+from bench.large_table.benchmark import LargeTable
 from bench.latency import Latency
 from bench.overload import Overload
 from bench.sustained import Sustained

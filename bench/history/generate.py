@@ -1,7 +1,6 @@
 """Generate an archive in a stopped node's data directory.
 
-The API cannot create months of history in minutes, so this is the one benchmark module that bypasses it. It uses the
-node's own file writer.
+The API cannot create months of history in minutes, so this module bypasses it. It uses the node's own file writer.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import pytest
 
 from bench.burst import Burst
 from bench.harness.receiver import DUPLICATED, MISSING
-from bench.large_table import REJOIN, LargeTable
+from bench.large_table.benchmark import REJOIN, LargeTable
 from bench.results import load_results
 from bench.run import run_benchmark
 from tests.support.programs import program

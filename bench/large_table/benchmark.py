@@ -3,41 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
-from itertools import cycle
 from pathlib import Path
-
-import msgspec
 
 from bench.burst import Burst
 from bench.harness.api import Api, spread
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import BATCH_JOBS
 from bench.harness.local_cluster import LocalCluster
-from bench.harness.prefill import prefill
 from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
+from bench.large_table.generate import generate_cluster, job_name, team_of
 from bench.sustained import start_load
-from node.base.clock import Clock
-from node.base.ulid import UlidSource
-from node.interface import JobRequest
-from node.policy.validation import admit
-from statemachine.model.records import Job
 
 BURST_RATIO, RESTART, MEMORY = "burst p99 / empty cluster", "restart (s)", "peak memory of a node (MB)"
 SLOWEST_LIST, REJOIN = "slowest list (ms)", "wiped node rejoins (s)"
-MEMBERS = ("n1", "n2", "n3")
-TEAMS = 100
-PROGRESS_JOBS = 250_000
-DISK_BYTES_PER_JOB = 4_500
-"""Disk space that the three nodes need together, with a margin for the snapshot transfer."""
 REJOIN_TIMEOUT_S = 3_600.0
 LIST_REPEATS = 5
 IDLE_S = 5
@@ -74,7 +58,7 @@ class LargeTable:
     async def measure(self, env: Environment) -> Round:
         directory = Path.cwd() / self.keep if self.keep else env.directory / "large"
         if not directory.exists():
-            await asyncio.to_thread(self.fill, directory, env.clock, env.progress)
+            await asyncio.to_thread(generate_cluster, directory, self.jobs, env.clock, env.progress)
         # A kept cluster may have been interrupted while a node was rejoining.
         async with env.cluster(str(directory), start_timeout_s=REJOIN_TIMEOUT_S) as (cluster, api):
             peak = _PeakMemory(cluster)
@@ -98,29 +82,6 @@ class LargeTable:
     def _burst(self) -> Burst:
         return Burst(jobs=self.burst_jobs, cron=self.cron)
 
-    def fill(self, directory: Path, clock: Clock, progress: Callable[[str], None]) -> None:
-        """Create the data directories of three members in `directory`, which appears only once it is complete."""
-        partial = directory.with_name(f"{directory.name}.partial")
-        shutil.rmtree(partial, ignore_errors=True)
-        partial.mkdir(parents=True)
-        if (needed := self.jobs * DISK_BYTES_PER_JOB) > shutil.disk_usage(partial).free:
-            raise BenchFailed(f"{self.jobs:,} jobs need {needed / 1e9:.0f} GB in {directory}; use --set jobs=FEWER")
-        prefill([partial / name for name in MEMBERS], self._jobs(clock, progress))
-        partial.rename(directory)
-
-    def _jobs(self, clock: Clock, progress: Callable[[str], None]) -> Iterator[Job]:
-        """Yield the jobs. The API's validation runs once per schedule: it treats all names, teams and ids alike."""
-        new_id, now_ms = UlidSource(wall_ms=clock.wall_ms, random_bytes=os.urandom), clock.wall_ms()
-        month = (datetime.fromtimestamp(now_ms / 1000, UTC).month + 5) % 12 + 1
-        fields = {"name": "job", "tz": "UTC", "target": {"type": "http", "url": "http://127.0.0.1:8000/callback"}}
-        schedules = (f"{minute} {hour} 1 {month} *" for hour in range(24) for minute in range(60))
-        requests = (msgspec.convert({"schedule": schedule, **fields}, JobRequest) for schedule in schedules)
-        admitted = [admit(request, job_id=new_id(), now_ms=now_ms) for request in requests]
-        for number, job in zip(range(self.jobs), cycle(admitted)):
-            if number % PROGRESS_JOBS == 0:
-                progress(f"created {number:,} jobs")
-            yield msgspec.structs.replace(job, job_id=new_id(), name=_name(number), team=_team_of(number))
-
     async def _check_count(self, api: Api, directory: Path) -> None:
         if (count := sum(team["jobs"] for team in await api.pages("/v1/teams?limit=500"))) != self.jobs:
             raise BenchFailed(f"{directory} has {count:,} jobs instead of {self.jobs:,}; delete it to start again")
@@ -130,7 +91,7 @@ class LargeTable:
         figures: dict[str, float] = {}
         for repeat in range(1, LIST_REPEATS + 1):
             number = (self.jobs - 1) * repeat // LIST_REPEATS
-            name = _name(number)
+            name = job_name(number)
             queries = {
                 "list": "limit=50",
                 "sort by name": "sort=name",
@@ -141,7 +102,7 @@ class LargeTable:
                 "search": f"q={name}",
             }
             for label, query in queries.items():
-                for scope in ("", f"&team={_team_of(number)}"):
+                for scope in ("", f"&team={team_of(number)}"):
                     started = env.clock.monotonic()
                     page = await api.call("GET", f"/v1/jobs?{query}{scope}")
                     took_ms = (env.clock.monotonic() - started) * 1000
@@ -185,14 +146,6 @@ class _PeakMemory:
         while True:
             self.mb = max([self.mb, *(self._cluster.memory_bytes(name) / 1e6 for name in self._cluster.running)])
             await asyncio.sleep(MEMORY_EVERY_S)
-
-
-def _name(number: int) -> str:
-    return f"job-{number:08}"
-
-
-def _team_of(number: int) -> str:
-    return f"team-{number // BATCH_JOBS % TEAMS}"
 
 
 async def _delete_active_jobs(api: Api) -> None:
