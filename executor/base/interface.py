@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
@@ -130,6 +131,21 @@ class PreparingExecutor(Executor, Protocol):
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> object:
         """Return a value for `Assignment.prepared`, about the size of the inputs. Does no I/O and never raises."""
+        ...
+
+
+@runtime_checkable
+class DirectExecutor(PreparingExecutor, Protocol):
+    """An executor that can run some prepared attempts without a task, which costs as much as a short call itself."""
+
+    def start(
+        self, assignment: Assignment, output: OutputSink, team: str, on_done: Callable[[Outcome | None], None]
+    ) -> asyncio.Future[None] | None:
+        """Start an attempt, or return None if it needs `run`. The caller limits the number of concurrent attempts.
+
+        Cancelling the future kills the attempt. Its first callback passes the outcome to `on_done`, or None if the
+        attempt was killed.
+        """
         ...
 
 

@@ -27,6 +27,9 @@ NEXT_ADDRESS_AFTER_S = 0.25
 EXPIRE_EVERY_S = 0.25
 """Interval at which idle connections are closed if they are too old to reuse."""
 
+Pool = tuple[str, Endpoint]
+"""A team and a server. Another team's connections may be left broken or authenticated."""
+
 
 class HttpClient:
     """A client with at most `connections_max` connections, provided that the caller sends no more requests at a time.
@@ -39,12 +42,13 @@ class HttpClient:
         self._addresses = AddressCache(resolver or system_resolver)
         self._connections_max = connections_max
         self._tls = {verify: _tls_context(verify) for verify in (True, False)}
-        self._idle: dict[tuple[str, Endpoint], list[Connection]] = {}
-        """Idle connections by team and endpoint, oldest first. Another team's may be left broken or authenticated."""
+        self._idle: dict[Pool, list[Connection]] = {}
+        """Idle connections by pool, oldest first."""
         self._count = 0
         """Connections that are idle, in use or being opened. A probe is not counted."""
         self._keepalive = KeepaliveLimits()
         self._expiry: asyncio.TimerHandle | None = None
+        self._unsent: list[tuple[Connection, bytes, Response, asyncio.Future[None]]] = []
 
     @cached_property
     def loop(self) -> asyncio.AbstractEventLoop:
@@ -56,24 +60,64 @@ class HttpClient:
 
         Without `reuse`, the request gets a connection of its own.
         """
-        loop, key = self.loop, (CURRENT_TEAM.get(), endpoint)
-        connection = self._take_idle(key, loop.time()) if reuse else None
-        if connection is None:
-            connection = await self._open(endpoint)
+        key = CURRENT_TEAM.get(), endpoint
+        connection = (self.take_idle(key) if reuse else None) or await self._open(endpoint)
         try:
-            await connection.send(request, response)
+            await self.send_on(connection, request, response)
         except BaseException as error:
-            self._discard(connection)
-            if isinstance(error, RequestFailed):
-                self._keepalive.forget(key)
+            self.discard(key, connection, error)
             raise
-        if not (reuse and connection.is_open):
+        if reuse:
+            self.release(key, connection)
+        else:
+            self._discard(connection)
+
+    def take_idle(self, key: Pool) -> Connection | None:
+        """Return a pooled connection, if there is one. The caller must `release` or `discard` it."""
+        idle, now_s = self._idle.get(key), self.loop.time()
+        while idle:
+            connection = idle.pop()
+            if not idle:
+                del self._idle[key]
+            if connection.is_open and now_s - connection.idle_since_s < self._keepalive.limit_s(key, now_s):
+                return connection
+            self._discard(connection)
+        return None
+
+    def send_on(self, connection: Connection, request: bytes, response: Response) -> asyncio.Future[None]:
+        """Send a request. The future completes with `response`, or raises RequestFailed."""
+        # The requests of one event loop iteration are written back to back. That is cheaper for both sides, which
+        # otherwise wake each other for every request.
+        if not self._unsent:
+            self.loop.call_soon(self._send_all)
+        done = self.loop.create_future()
+        self._unsent.append((connection, request, response, done))
+        return done
+
+    def _send_all(self) -> None:
+        unsent, self._unsent = self._unsent, []
+        for connection, request, response, done in unsent:
+            try:
+                connection.send(request, response, done)
+            except Exception as error:  # It must fail only this request.
+                if not done.done():
+                    done.set_exception(error)
+
+    def release(self, key: Pool, connection: Connection) -> None:
+        """Return a connection to its pool after a complete response."""
+        if not connection.is_open:
             self._discard(connection)
             return
-        connection.idle_since_s = loop.time()
+        connection.idle_since_s = self.loop.time()
         self._idle.setdefault(key, []).append(connection)
         if self._expiry is None:
-            self._expiry = loop.call_later(EXPIRE_EVERY_S, self._expire)
+            self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire)
+
+    def discard(self, key: Pool, connection: Connection, error: BaseException | None) -> None:
+        """Close a connection whose request has failed with `error` or was cancelled."""
+        self._discard(connection)
+        if isinstance(error, RequestFailed):
+            self._keepalive.forget(key)
 
     async def close(self) -> None:
         """Close the idle connections. The caller cancels running requests first."""
@@ -86,17 +130,6 @@ class HttpClient:
         self._addresses.close()
         await asyncio.sleep(0)  # transports release their sockets in the next iteration
 
-    def _take_idle(self, key: tuple[str, Endpoint], now_s: float) -> Connection | None:
-        idle = self._idle.get(key)
-        while idle:
-            connection = idle.pop()
-            if not idle:
-                del self._idle[key]
-            if connection.is_open and now_s - connection.idle_since_s < self._keepalive.limit_s(key, now_s):
-                return connection
-            self._discard(connection)
-        return None
-
     def _expire(self) -> None:
         loop, now_s = self.loop, self.loop.time()
         for key, idle in list(self._idle.items()):
@@ -107,7 +140,7 @@ class HttpClient:
                 self._discard_oldest(key)
         self._expiry = loop.call_later(EXPIRE_EVERY_S, self._expire) if self._idle else None
 
-    def _discard_oldest(self, key: tuple[str, Endpoint]) -> None:
+    def _discard_oldest(self, key: Pool) -> None:
         self._discard(self._idle[key].pop(0))
         if not self._idle[key]:
             del self._idle[key]

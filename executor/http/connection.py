@@ -11,7 +11,7 @@ from multidict import CIMultiDict
 
 from executor.base.interface import OutputSink
 from executor.base.masking import is_expensive
-from executor.base.pacing import CURRENT_TEAM, PacedStream
+from executor.base.pacing import PacedStream
 
 HEAD_BYTES_MAX = 128 * 1024
 """Size limit for a response's headers plus any 1xx responses: enough for a 102 every 20 s for a day. It also limits
@@ -73,7 +73,6 @@ class Connection(asyncio.Protocol):
     """A connection that carries one request at a time. Anything unexpected closes it, so it is never out of step."""
 
     def __init__(self) -> None:
-        self._loop = asyncio.get_running_loop()
         self.is_open = False
         self.idle_since_s = 0.0
         self._transport: asyncio.Transport
@@ -98,23 +97,15 @@ class Connection(asyncio.Protocol):
         self._early: bytes | None = b""
         """Bytes that arrived before the first request, as from a canned response. None after that request."""
 
-    def send(self, request: bytes, response: Response) -> asyncio.Future[None]:
-        """Send a request. The future completes with `response`, or raises RequestFailed. Close if it is cancelled."""
-        done = self._loop.create_future()
+    def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+        """Send a request. `done` completes with `response`, or raises RequestFailed. Close if it is cancelled."""
+        if done.cancelled():
+            return
         self._response = response
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
         self._framing_bytes = self._body_bytes = 0
         self._unpaced_bytes = 0 if is_expensive(response.output) else UNPACED_BYTES_MAX
-        self._stream.team = CURRENT_TEAM.get()
-        # The requests of one event loop iteration are then written back to back. That is cheaper for both sides, which
-        # otherwise wake each other for every request.
-        self._loop.call_soon(self._write, request, done)
-        return done
-
-    def _write(self, request: bytes, done: asyncio.Future[None]) -> None:
-        if done.cancelled():
-            return
         self._done, early, self._early = done, self._early, None
         if not self.is_open:
             self._on_closed()

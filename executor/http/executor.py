@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cache, partial
-from typing import Any, cast
+from typing import Any
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.text import one_line
-from executor.http.client import HttpClient
-from executor.http.connection import Response
+from executor.http.client import HttpClient, Pool
+from executor.http.connection import Connection, Response
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
@@ -25,6 +25,8 @@ CONNECTIONS_MAX = 512
 """Concurrent HTTP attempts per node, below the usual limit of 1,024 file descriptors. Time spent waiting for a
 connection slot does not count towards an attempt's timeout.
 """
+TIMER_AFTER_S = 0.1
+"""Longest time that a directly started attempt runs before it gets its own timer. Most never need one."""
 
 
 class HttpExecutor:
@@ -36,6 +38,9 @@ class HttpExecutor:
         self._rules = rules or EgressRules(allow_link_local=allow_link_local)
         self._client = HttpClient(self._rules, resolver, CONNECTIONS_MAX)
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._untimed: dict[_Attempt, None] = {}
+        self._timers: dict[_Attempt, asyncio.TimerHandle] = {}
+        self._is_timing_scheduled = False
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
         try:
@@ -49,6 +54,8 @@ class HttpExecutor:
         except (ValueError, KeyError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
         async with self._slots:
+            task = attempt.future = asyncio.current_task(self._client.loop)
+            assert task is not None
             timer = self._start_timeout(assignment.timeout_s, attempt.expire)
             try:
                 await attempt.send(self._client)
@@ -56,7 +63,7 @@ class HttpExecutor:
                     attempt.follow_redirect(self._rules)
                     await attempt.send(self._client)
             except asyncio.CancelledError:
-                if attempt.has_only_expired():
+                if attempt.is_expired and task.uncancel() == 0:  # The caller did not cancel it too.
                     return attempt.timed_out()
                 raise
             except Exception as error:  # An unexpected library error must fail the attempt, not the node.
@@ -64,6 +71,60 @@ class HttpExecutor:
             finally:
                 timer.cancel()
         return attempt.completed()
+
+    def start(
+        self, assignment: Assignment, output: OutputSink, team: str, on_done: Callable[[Outcome | None], None]
+    ) -> asyncio.Future[None] | None:
+        """Start an attempt that needs only one request on a pooled connection (see `DirectExecutor`)."""
+        prepared, client = assignment.prepared, self._client
+        if not isinstance(prepared, PreparedCall) or prepared.follow_redirects:
+            return None
+        if assignment.is_last_attempt or assignment.timeout_s < TIMER_AFTER_S:
+            return None
+        pool = team, prepared.endpoint
+        request = prepared.encode(assignment, assignment.started_ms / 1000, keep_alive=True)
+        if (connection := client.take_idle(pool)) is None:
+            return None
+        attempt = _Attempt(assignment, output, client.loop)
+        done = attempt.future = client.send_on(connection, request, attempt.response)
+        done.add_done_callback(partial(self._on_response, attempt, pool, connection, on_done))
+        self._untimed[attempt] = None
+        if not self._is_timing_scheduled:
+            self._is_timing_scheduled = True
+            client.loop.call_later(TIMER_AFTER_S, self._start_timeouts)
+        return done
+
+    def _start_timeouts(self) -> None:
+        now_s, self._is_timing_scheduled = self._client.loop.time(), False
+        for attempt in self._untimed:
+            self._timers[attempt] = self._start_timeout(attempt.deadline_s - now_s, attempt.expire)
+        self._untimed.clear()
+
+    def _on_response(
+        self,
+        attempt: _Attempt,
+        pool: Pool,
+        connection: Connection,
+        on_done: Callable[[Outcome | None], None],
+        done: asyncio.Future[None],
+    ) -> None:
+        if attempt in self._untimed:
+            del self._untimed[attempt]
+        else:
+            self._timers.pop(attempt).cancel()
+        if done.cancelled():
+            self._client.discard(pool, connection, None)
+            on_done(attempt.timed_out() if attempt.is_expired else None)
+            return
+        try:
+            done.result()
+            outcome = attempt.completed()
+        except Exception as error:
+            self._client.discard(pool, connection, error)
+            outcome = attempt.interrupted(error)
+        else:
+            self._client.release(pool, connection)
+        on_done(outcome)
 
     def _start_timeout(self, timeout_s: float, expire: Callable[[], None]) -> asyncio.TimerHandle:
         """Start an attempt's timer. `asyncio.timeout` would cost a tenth of a short attempt."""
@@ -83,14 +144,14 @@ class _Attempt:
         self._call: HttpCall | None = None
         prepared = assignment.prepared
         self._prepared = prepared if isinstance(prepared, PreparedCall) else self._full_call().prepare()
-        self._ahead_s = assignment.started_ms / 1000 - loop.time()
-        """The wall clock's offset from the event loop's clock."""
-        self._task = cast("asyncio.Task[Outcome]", asyncio.current_task(loop))
-        self._is_expired = False
+        self._started_s = loop.time()
+        self.future: asyncio.Future[Any] | None = None
+        """What `expire` cancels."""
+        self.is_expired = False
         self._redirects = 0
         self._status: int | None = None
         """The status of the last redirect."""
-        self._response: Response
+        self.response = Response(output)
 
     def _full_call(self) -> HttpCall:
         if self._call is None:
@@ -100,26 +161,26 @@ class _Attempt:
     def send(self, client: HttpClient) -> Awaitable[None]:
         prepared, assignment = self._prepared, self._assignment
         skips_body = partial(_is_followed, prepared) if prepared.follow_redirects else None
-        self._response = Response(self._output, skips_body)
+        self.response = Response(self._output, skips_body)
         # The last attempt uses a new connection, because the server may already have closed a pooled one.
         reuse = not assignment.is_last_attempt
-        request = prepared.encode(assignment, client.loop.time() + self._ahead_s, keep_alive=reuse)
-        return client.send(prepared.endpoint, request, self._response, reuse=reuse)
+        unix_s = assignment.started_ms / 1000 + client.loop.time() - self._started_s
+        request = prepared.encode(assignment, unix_s, keep_alive=reuse)
+        return client.send(prepared.endpoint, request, self.response, reuse=reuse)
+
+    @property
+    def deadline_s(self) -> float:
+        return self._started_s + self._assignment.timeout_s
 
     def expire(self) -> None:
-        self._is_expired = True
-        self._task.cancel()
-
-    def has_only_expired(self) -> bool:
-        """Return True if the task was cancelled by `expire` and not also by the caller. Call only once."""
-        return self._is_expired and self._task.uncancel() == 0
+        self.is_expired = self.future is not None and self.future.cancel()
 
     def is_redirected(self) -> bool:
-        return self._prepared.follow_redirects and _is_followed(self._prepared, self._response)
+        return self._prepared.follow_redirects and _is_followed(self._prepared, self.response)
 
     def follow_redirect(self, rules: EgressRules) -> None:
         """Replace the request with the one that the response redirects to. Raises RedirectRejected."""
-        response, self._response = self._response, Response(None)
+        response, self.response = self.response, Response(None)
         self._status = response.status
         self._call = redirected(
             self._full_call(), response.status, response.headers, allow_link_local=rules.allow_link_local
@@ -130,9 +191,9 @@ class _Attempt:
             raise RedirectRejected(f"redirected more than {REDIRECTS_MAX} times")
 
     def completed(self) -> Outcome:
-        status = self._response.status
+        status = self.response.status
         if status not in self._prepared.success:
-            return self._outcome(OutcomeKind.FAILED, describe_status(self._response, lambda: self._full_call().url))
+            return self._outcome(OutcomeKind.FAILED, describe_status(self.response, lambda: self._full_call().url))
         return self._outcome(OutcomeKind.ACCEPTED, None) if self._is_accepted() else _succeeded(status)
 
     def interrupted(self, error: Exception) -> Outcome:
@@ -141,16 +202,16 @@ class _Attempt:
         return self._outcome(OutcomeKind.FAILED, describe_error(error))
 
     def timed_out(self) -> Outcome:
-        part = "the response was not complete" if self._response.status or self._status else "no response"
+        part = "the response was not complete" if self.response.status or self._status else "no response"
         return self._outcome(OutcomeKind.TIMED_OUT, f"{part} within {self._assignment.timeout_s:g} s")
 
     def _is_accepted(self) -> bool:
-        response = self._response
+        response = self.response
         return response.status == ACCEPTED and ACCEPTED in self._prepared.success and is_accepted(response.headers)
 
     def _outcome(self, kind: OutcomeKind, detail: str | None) -> Outcome:
-        status = self._response.status
-        wait_s = retry_after_s(status, self._response.headers)
+        status = self.response.status
+        wait_s = retry_after_s(status, self.response.headers)
         return Outcome(kind=kind, status=status or self._status, detail=detail, retry_after_s=wait_s)
 
 

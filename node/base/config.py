@@ -77,7 +77,7 @@ class ClusterSettings:
     """Time by which runs are created and claimed before they are due. Longer than an election, so none starts late."""
     look_ahead_max_s: float = 60.0
     """Upper limit of the look-ahead, which grows before a large burst."""
-    fires_per_s: int = 5_000
+    fires_per_s: int = 3_000
     """Conservative estimate of the ticks that the cluster can fire per second. Used to size the look-ahead."""
 
     @property

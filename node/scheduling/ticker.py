@@ -47,6 +47,9 @@ SCAN_ROWS_MAX = 4_096
 REREAD_ROWS_PER_MS = 25
 REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
+RESCAN_QUEUED_PER_MS = 2
+RESCAN_DELAY_MAX_MS = 8_000
+"""Queued ticks postpone the periodic rescan, which would mostly read them again. Rejected ticks are not delayed."""
 BYPASS_EVERY_MS = 500
 BYPASS_TEAM_MAX = 256
 """Timers per team that one bypass scan releases ahead of another team's backlog."""
@@ -232,7 +235,8 @@ class Ticker:
         self._rewind_ms = None
         if now_ms < self._next_rescan_ms:
             return
-        self._next_rescan_ms = now_ms + self._rescan_every_ms
+        delay_ms = min(len(self._queue) // RESCAN_QUEUED_PER_MS, RESCAN_DELAY_MAX_MS)
+        self._next_rescan_ms = now_ms + max(self._rescan_every_ms, delay_ms)
         self._read_to = None
         self._pending = _unsettled(self._pending, now_ms)
         self._releasing = _unsettled(self._releasing, now_ms)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Protocol
@@ -30,6 +30,8 @@ TIMEOUT_S_MIN = 0.001
 DEFINITIONS_KEPT_MAX = 50_000
 DEFINITION_BYTES_MAX = 48 * 1024 * 1024
 """Size of all cached definitions: the encoded job, counted twice if the executor has prepared it."""
+PREBUILT_BYTES_MAX = DEFINITION_BYTES_MAX // DEFINITIONS_KEPT_MAX
+"""Size of a definition up to which attempts are built ahead of time. They keep it in memory even if it is evicted."""
 INSTANTS_KEPT_MAX = 1_024
 """Size of the timestamp cache. The runs of a burst share one due time."""
 
@@ -44,6 +46,7 @@ class Definition:
     """False if the target is known to have no secret references."""
     prepared: object = None
     """The executor's work for the job's own args (`PreparingExecutor`). Never contains a team's secret."""
+    size_bytes: int = 0
 
     @property
     def kind(self) -> str:
@@ -63,6 +66,8 @@ class ClaimedAttempt:
     """Credential for asynchronous completion."""
     weight: int = 1
     """The team's weight when the claim became due."""
+    arrived_due: bool = False
+    """True if the claim was not made ahead of time."""
     drift_fraction: float = 0.0
     """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
     key: ClaimKey = field(init=False)
@@ -144,36 +149,47 @@ class AttemptBuilder:
         self._preparing = {kind: one for kind, one in (executors or {}).items() if isinstance(one, PreparingExecutor)}
         self._drift_fraction = drift_fraction
         self._callbacks = callbacks
-        self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
+        self._definitions: OrderedDict[tuple[str, int], Definition] = OrderedDict()
         self._cached_bytes = 0
+        self._prebuilt: dict[str, ClaimedAttempt] = {}
+        self._sample_token: str | None = None
 
     def prefetch(self, view: DefinitionView, claim: RunClaimed) -> None:
-        """Cache the claim's job version, so that `build` is cheap. A version never changes, so this decides nothing."""
-        self._definition(view, claim.job_id, claim.job_version)
+        """Do the work of `build` ahead of time. A claim and its job version never change, so this decides nothing."""
+        attempt = self.build(view, claim)
+        if attempt is None or attempt.args is not attempt.definition.job.args:
+            return
+        if attempt.definition.size_bytes <= PREBUILT_BYTES_MAX and len(self._prebuilt) < DEFINITIONS_KEPT_MAX:
+            self._prebuilt[claim.run_id] = attempt
 
-    def build(
-        self, view: DefinitionView, claim: RunClaimed, weights: dict[str, int] | None = None
-    ) -> ClaimedAttempt | None:
-        """Return the attempt for a claim, or None if its job version is no longer stored.
+    def check_signing_key(self) -> None:
+        """Drop the prefetched attempts if the key of their completion tokens has been replaced."""
+        sample = self._callbacks.completion_token("", 0)
+        if sample != self._sample_token:
+            self._sample_token = sample
+            self._prebuilt.clear()
 
-        `weights` caches the team weights of `view` between calls.
-        """
+    def keep_prefetched(self, is_held: Callable[[ClaimKey], bool]) -> None:
+        """Drop the prefetched attempts whose claims have ended without starting."""
+        self._prebuilt = {run_id: attempt for run_id, attempt in self._prebuilt.items() if is_held(attempt.key)}
+
+    def build(self, view: DefinitionView, claim: RunClaimed) -> ClaimedAttempt | None:
+        """Return the attempt for a claim, or None if its job version is no longer stored."""
+        attempt = self._prebuilt.pop(claim.run_id, None)
+        if attempt is not None and attempt.claim is claim:
+            return attempt
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
         if definition.job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
             claim = msgspec.structs.replace(claim, commit_start=True)
         args = _args_override(view, claim) or definition.job.args
-        weights, name = {} if weights is None else weights, definition.job.team
-        if name not in weights:
-            weights[name] = 1 if (team := view.team(name)) is None else team.weight
         return ClaimedAttempt(
             claim=claim,
             definition=definition,
             args=args,
             api_url=self._callbacks.api_url,
             completion_token=self._completion_token(definition, claim),
-            weight=weights[name],
             drift_fraction=self._drift_fraction,
         )
 
@@ -192,20 +208,19 @@ class AttemptBuilder:
         cached = self._definitions.get((job_id, version))
         if cached is not None:
             self._definitions.move_to_end((job_id, version))
-            return cached[0]
+            return cached
         job = view.job_version(job_id, version)
         if job is None:
             return None
         target = msgspec.to_builtins(job.target)
         needs_secrets, executor = needs_expansion(target), self._preparing.get(target["type"])
         prepared = None if needs_secrets or executor is None else executor.prepare(target, job.args)
-        definition = Definition(job=job, target=target, needs_secrets=needs_secrets, prepared=prepared)
         size = len(encode(job)) * (1 if prepared is None else 2)
-        self._definitions[job_id, version] = definition, size
+        definition = Definition(job=job, target=target, needs_secrets=needs_secrets, prepared=prepared, size_bytes=size)
+        self._definitions[job_id, version] = definition
         self._cached_bytes += size
         while len(self._definitions) > DEFINITIONS_KEPT_MAX or self._cached_bytes > DEFINITION_BYTES_MAX:
-            _, (_, evicted_bytes) = self._definitions.popitem(last=False)
-            self._cached_bytes -= evicted_bytes
+            self._cached_bytes -= self._definitions.popitem(last=False)[1].size_bytes
         return definition
 
 

@@ -1,6 +1,7 @@
 """Run the attempts of due claims on this node and report their outcomes.
 
-Instant attempts (noop) run inline. Every other attempt gets a task and a slot, or waits in the backlog.
+Instant attempts (noop) run inline. Every other attempt gets a slot, or waits in the backlog. It also gets a task,
+unless its executor can start it directly.
 
 An attempt that this node kills is lost, and its run is redelivered. An attempt stopped on request is reported as
 cancelled. An attempt that finished is always reported under its own fencing token,
@@ -13,17 +14,18 @@ started and can be withdrawn like any waiting one.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
-from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Any, Protocol
 
+import msgspec
 from msgspec.structs import replace
 
 from executor import describe_missing
 from executor.base.interface import (
     Assignment,
+    DirectExecutor,
     DurableExecutor,
     Executor,
     InstantExecutor,
@@ -36,6 +38,7 @@ from executor.base.text import one_line
 from node.base.clock import Clock
 from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
+from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.outcomes import INTERNAL_ERROR
 from node.worker.slots import Slots
 from node.worker.target_secrets import SecretMissing, SecretResolver
@@ -73,18 +76,10 @@ class AttemptSink(Protocol):
         """Report the start of an attempt that is still running after `start_report_after_s`."""
         ...
 
-    def open_log(self, attempt: ClaimedAttempt) -> OutputSink:
-        """Open the run log that receives an attempt's output."""
-        ...
-
-    def close_log(self, log: OutputSink) -> int | None:
-        """Close a run log and return the number of bytes kept."""
-        ...
-
     def ended(
-        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log: BufferedLog
     ) -> None:
-        """Report an attempt that finished or was stopped."""
+        """Report an attempt that finished or was stopped, and close its log."""
         ...
 
     def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
@@ -92,14 +87,14 @@ class AttemptSink(Protocol):
         ...
 
 
-@dataclass(slots=True)
-class Running:
+class Running(msgspec.Struct):
     """A running attempt."""
 
     attempt: ClaimedAttempt
-    task: asyncio.Task[Outcome]
+    task: asyncio.Future[Any]
+    """Cancelling it kills the attempt."""
     started_ms: int
-    log: OutputSink
+    log: BufferedLog
     span: AttemptSpan | None
 
 
@@ -115,6 +110,7 @@ class Attempts:
         clock: Clock,
         executors: Mapping[str, Executor],
         sink: AttemptSink,
+        logs: AttemptLogs,
         may_start: Callable[[], bool],
         secrets: SecretResolver,
         missing_grant: Callable[[Job], str | None] = lambda job: None,
@@ -131,7 +127,9 @@ class Attempts:
         self._durable = {
             kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)
         }
+        self._direct = {kind: executor for kind, executor in executors.items() if isinstance(executor, DirectExecutor)}
         self._sink = sink
+        self._logs = logs
         self._may_start = may_start
         self._tracer = tracer
         self._secrets = secrets
@@ -147,7 +145,8 @@ class Attempts:
         self._awaiting_isolation = Backlog(self._slots)
         self._stopping: set[ClaimKey] = set()
         self._killed: dict[ClaimKey, AbandonCause] = {}
-        self._unreported: deque[tuple[float, ClaimKey]] = deque()
+        self._unreported: OrderedDict[ClaimKey, float] = OrderedDict()
+        """The time at which each running attempt must report its start, in that order."""
         self._start_by_ms: int | None = None
         """Earliest start deadline among waiting attempts. Can be too early, because removing an attempt keeps it."""
 
@@ -249,7 +248,7 @@ class Attempts:
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
-        return self._unreported[0][0] if self._unreported else None
+        return next(iter(self._unreported.values()), None)
 
     def remove_waiting(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts that have not started."""
@@ -313,7 +312,8 @@ class Attempts:
 
     def attach(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         """Follow an attempt that an earlier start of this node left. It takes a slot even if none is free."""
-        log, span = self._sink.open_log(attempt), self._start_span(attempt, started_ms)
+        log, span = BufferedLog(self._logs, attempt.claim), self._start_span(attempt, started_ms)
+        log.open()
         outcome = self._durable[attempt.kind].attach(attempt.assignment(started_ms), log)
         previous_team = CURRENT_TEAM.set(attempt.team)  # The new task copies it.
         self._follow(attempt, outcome, log, started_ms, span)
@@ -335,16 +335,24 @@ class Attempts:
         finished_ms = self._clock.wall_ms()
         if span is not None:
             span.end(outcome, finished_ms)
-        self._sink.ended(attempt, outcome, started_ms, finished_ms)
+        self._sink.ended(attempt, outcome, started_ms, finished_ms, BufferedLog(self._logs, attempt.claim))
 
     def _start(self, attempt: ClaimedAttempt) -> None:
         started_ms = self._clock.wall_ms()
         self._sink.started(attempt, started_ms)
         denial = self._denial(attempt)
-        log = self._sink.open_log(attempt)
+        log = BufferedLog(self._logs, attempt.claim)
+        if attempt.claim.commit_start:  # The run is already shown as running.
+            log.open()
         span = self._start_span(attempt, started_ms)
-        traceparent = None if span is None else span.traceparent
-        self._follow(attempt, self._outcome(attempt, denial, started_ms, log, traceparent), log, started_ms, span)
+        assignment = attempt.assignment(started_ms, None if span is None else span.traceparent)
+        if denial is None and assignment.prepared is not None and attempt.kind in self._direct:
+            on_done = partial(self._guarded, self._on_done, attempt)
+            call = self._direct[attempt.kind].start(assignment, log, attempt.team, on_done)
+            if call is not None:
+                self._add_running(Running(attempt, call, started_ms, log, span))
+                return
+        self._follow(attempt, self._outcome(attempt, denial, assignment, log), log, started_ms, span)
 
     def _denial(self, attempt: ClaimedAttempt) -> str | None:
         """Return why this node or the attempt's team may not run its target type, or None."""
@@ -359,35 +367,49 @@ class Attempts:
         self,
         attempt: ClaimedAttempt,
         outcome: Coroutine[Any, Any, Outcome],
-        log: OutputSink,
+        log: BufferedLog,
         started_ms: int,
         span: AttemptSpan | None,
     ) -> None:
         task = self._loop.create_task(outcome)
         # Use a callback, because a task cancelled before its first step never runs its own cleanup.
-        task.add_done_callback(partial(self._guarded, self._on_done, attempt))
-        self._running[attempt.key] = Running(attempt, task, started_ms, log, span)
-        self._slots.count(attempt, 1)
-        self._unreported.append((self._clock.monotonic() + self._start_report_after_s, attempt.key))
+        task.add_done_callback(partial(self._guarded, self._on_task_done, attempt))
+        self._add_running(Running(attempt, task, started_ms, log, span))
+
+    def _add_running(self, running: Running) -> None:
+        key = running.attempt.key
+        self._running[key] = running
+        self._slots.count(running.attempt, 1)
+        self._unreported[key] = self._clock.monotonic() + self._start_report_after_s
 
     def _start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
         return None if self._tracer is None else self._tracer.start_span(attempt, started_ms)
 
-    def _on_done(self, attempt: ClaimedAttempt, task: asyncio.Task[Outcome]) -> None:
-        running = self._running.pop(attempt.key)
-        log, started_ms, span = running.log, running.started_ms, running.span
+    def _on_task_done(self, attempt: ClaimedAttempt, task: asyncio.Task[Outcome]) -> None:
+        if not task.cancelled() and task.exception() is not None:
+            running = self._remove_running(attempt)[0]
+            running.log.close()
+            if running.span is not None:
+                running.span.end(INTERNAL_ERROR, self._clock.wall_ms())
+        self._on_done(attempt, None if task.cancelled() else task.result())  # `_guarded` reports the exception
+
+    def _remove_running(self, attempt: ClaimedAttempt) -> tuple[Running, bool, AbandonCause | None]:
+        """Free an attempt's slot. Also return whether it was stopped, and why it was killed."""
+        key = attempt.key
+        running, was_stopped = self._running.pop(key), key in self._stopping
         self._slots.count(attempt, -1)
-        was_stopped = attempt.key in self._stopping
-        self._stopping.discard(attempt.key)
-        cause = self._killed.pop(attempt.key, None)
-        if task.cancelled() and cause is None and not was_stopped and self.is_durable(attempt):
+        self._unreported.pop(key, None)
+        self._stopping.discard(key)
+        return running, was_stopped, self._killed.pop(key, None)
+
+    def _on_done(self, attempt: ClaimedAttempt, outcome: Outcome | None) -> None:
+        """Report an attempt that has ended. `outcome` is None if it was cancelled."""
+        running, was_stopped, cause = self._remove_running(attempt)
+        log, span, is_durable = running.log, running.span, attempt.kind in self._durable
+        if outcome is None and cause is None and not was_stopped and is_durable:
             return  # The process is exiting. Its next start continues the attempt and its log.
-        log_bytes = self._sink.close_log(log)
         finished_ms = self._clock.wall_ms()
-        if span is not None and not task.cancelled() and task.exception() is not None:
-            span.end(INTERNAL_ERROR, finished_ms)
-        outcome = None if task.cancelled() else task.result()
-        if outcome is not None and self.is_durable(attempt):
+        if outcome is not None and is_durable:
             finished_ms = outcome.finished_ms or finished_ms
             if outcome.kind in (OutcomeKind.LOST, OutcomeKind.CANCELLED):  # An earlier start may have stopped it.
                 cause = "lease_expired" if outcome.kind is OutcomeKind.LOST else "node_shutdown"
@@ -397,17 +419,18 @@ class Attempts:
         if span is not None:
             span.end(outcome, finished_ms)
         if outcome is not None:
-            self._sink.ended(attempt, outcome, started_ms, finished_ms, log_bytes)
-        elif cause is not None:
+            self._sink.ended(attempt, outcome, running.started_ms, finished_ms, log)
+            return
+        log.close()
+        if cause is not None:
             self._sink.lost(attempt.claim, cause)
 
     async def _outcome(
-        self, attempt: ClaimedAttempt, denial: str | None, started_ms: int, output: OutputSink, traceparent: str | None
+        self, attempt: ClaimedAttempt, denial: str | None, assignment: Assignment, output: OutputSink
     ) -> Outcome:
         if denial is not None:
             return Outcome(kind=OutcomeKind.FAILED, detail=denial)
         CURRENT_TEAM.set(attempt.team)
-        assignment = attempt.assignment(started_ms, traceparent)
         if attempt.definition.needs_secrets:
             return await self._run_with_secrets(attempt, assignment, output)
         return await self._executors[attempt.kind].run(assignment, output)
@@ -426,7 +449,7 @@ class Attempts:
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()
-        while self._unreported and self._unreported[0][0] <= now_s:
-            running = self._running.get(self._unreported.popleft()[1])
-            if running is not None:
-                self._sink.still_running(running.attempt, running.started_ms)
+        while (report_s := self.next_report_s()) is not None and report_s <= now_s:
+            running = self._running[self._unreported.popitem(last=False)[0]]
+            running.log.open()
+            self._sink.still_running(running.attempt, running.started_ms)

@@ -6,15 +6,13 @@ fewest slots relative to its weight first; within a team by priority, then by re
 
 from __future__ import annotations
 
-import heapq
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from itertools import count
 
 from node.worker.assignment import ClaimedAttempt
 from node.worker.slots import Slots
-
-Entry = tuple[int, int, str, int, ClaimedAttempt]
+from node.worker.start_queue import Rank, StartQueue, rank_of
 
 
 class Backlog:
@@ -22,7 +20,7 @@ class Backlog:
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
-        self._heaps: dict[str, OrderedDict[str, list[Entry]]] = {}
+        self._queues: dict[str, OrderedDict[str, StartQueue[ClaimedAttempt]]] = {}
         """Waiting attempts by target type, then by team in round-robin order."""
         self._turns: dict[str, int] = {}
         """Sequence number at which each waiting team arrived or was last served."""
@@ -34,38 +32,40 @@ class Backlog:
 
     def __iter__(self) -> Iterator[ClaimedAttempt]:
         """Yield all waiting attempts, in no particular order."""
-        return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
+        return (attempt for teams in self._queues.values() for queue in teams.values() for _, attempt in queue)
 
     def teams_with(self, count: int) -> set[str]:
         """Return the teams with at least `count` waiting attempts of one target type."""
         if self._length < count:
             return set()
-        return {team for teams in self._heaps.values() for team, heap in teams.items() if len(heap) >= count}
+        return {team for teams in self._queues.values() for team, queue in teams.items() if queue.size >= count}
 
     def push(self, attempt: ClaimedAttempt) -> None:
-        claim, team = attempt.claim, attempt.team
-        if attempt.kind not in self._heaps:
-            self._heaps[attempt.kind] = OrderedDict()
-        heap = self._heaps[attempt.kind].setdefault(team, [])
-        heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, attempt))
-        self._turns.setdefault(team, next(self._sequence))
+        team = attempt.team
+        if attempt.kind not in self._queues:
+            self._queues[attempt.kind] = OrderedDict()
+        teams = self._queues[attempt.kind]
+        if team not in teams:
+            teams[team] = StartQueue()
+            self._turns.setdefault(team, next(self._sequence))
+        teams[team].push(rank_of(attempt.claim, attempt.arrived_due), attempt)
         self._length += 1
 
     def pop(self) -> ClaimedAttempt | None:
         """Remove and return the next attempt that the slots admit, or None. The caller occupies the slot."""
         team = next(iter(self._turns)) if len(self._turns) == 1 else min(self._candidates(), default=("",))[-1]
         best = None
-        for teams in self._heaps.values():
-            heap = teams.get(team)
-            if heap and self._slots.admit(heap[0][-1]) and (best is None or heap[0] < best[0]):
-                best = heap
+        for teams in self._queues.values():
+            queue = teams.get(team)
+            if queue and self._slots.admit(queue.first()) and (best is None or _order(queue) < _order(best)):
+                best = queue
         if best is None:
             return None
-        attempt = heapq.heappop(best)[-1]
+        attempt = best.pop()
         self._length -= 1
         self._turns[team] = next(self._sequence)
-        self._heaps[attempt.kind].move_to_end(team)
-        if not best:
+        self._queues[attempt.kind].move_to_end(team)
+        if not best.size:
             self._drop_if_empty(attempt.kind, team)
         return attempt
 
@@ -73,9 +73,11 @@ class Backlog:
         """Remove and return the matching attempts."""
         taken = [attempt for attempt in self if matches(attempt)]
         for kind, team in {(attempt.kind, attempt.team) for attempt in taken}:
-            heap = self._heaps[kind][team]
-            heap[:] = [entry for entry in heap if not matches(entry[-1])]
-            heapq.heapify(heap)
+            kept = StartQueue[ClaimedAttempt]()
+            for rank, attempt in self._queues[kind][team]:
+                if not matches(attempt):
+                    kept.push(rank, attempt)
+            self._queues[kind][team] = kept
             self._drop_if_empty(kind, team)
         self._length -= len(taken)
         return taken
@@ -86,16 +88,20 @@ class Backlog:
         A team that holds no slot has the lowest possible load, so the search of each target type stops there.
         """
         slots = self._slots
-        for kind in filter(slots.has_free, self._heaps):
-            for team, heap in self._heaps[kind].items():
-                if slots.admit(heap[0][-1]):
+        for kind in filter(slots.has_free, self._queues):
+            for team, queue in self._queues[kind].items():
+                if slots.admit(queue.first()):
                     held = slots.held_by(team, kind)
-                    yield held / heap[0][-1].weight, self._turns[team], team
+                    yield held / queue.first().weight, self._turns[team], team
                     if not held:
                         break
 
     def _drop_if_empty(self, kind: str, team: str) -> None:
-        if not self._heaps[kind][team]:
-            del self._heaps[kind][team]
-            if not any(team in teams for teams in self._heaps.values()):
+        if not self._queues[kind][team].size:
+            del self._queues[kind][team]
+            if not any(team in teams for teams in self._queues.values()):
                 del self._turns[team]
+
+
+def _order(queue: StartQueue[ClaimedAttempt]) -> tuple[Rank, str]:
+    return queue.first_rank, queue.first().claim.run_id

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import msgspec
+
 from executor.base.interface import Outcome, OutcomeKind
+from node.base.isolation import contain
 from node.policy.retry import backoff_s, retry_at_ms
 from node.worker.assignment import ClaimedAttempt
+from node.worker.buffered_log import BufferedLog
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.commands import Detach, Finish
@@ -20,6 +24,33 @@ _OUTCOMES = {
     OutcomeKind.TIMED_OUT: AttemptOutcome.TIMED_OUT,
     OutcomeKind.CANCELLED: AttemptOutcome.CANCELLED,
 }
+
+
+class Success(msgspec.Struct, gc=False):
+    """A held result (see `Reporter.hold`). Building its report also stores its log, if that is still buffered."""
+
+    claim: RunClaimed
+    status: int | None
+    started_ms: int
+    finished_ms: int
+    log: BufferedLog
+
+    def build(self) -> Finish:
+        try:
+            log_bytes = self.log.close()
+        except Exception as error:
+            contain("attempt", f"run {self.claim.run_id}", error)
+            log_bytes = None
+        return Finish(
+            now_ms=self.finished_ms,
+            run_id=self.claim.run_id,
+            token=self.claim.token,
+            outcome=AttemptOutcome.SUCCEEDED,
+            status=self.status,
+            started_ms=self.started_ms,
+            finished_ms=max(self.finished_ms, self.started_ms),
+            log_bytes=log_bytes,
+        )
 
 
 def finish_of(

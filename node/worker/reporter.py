@@ -13,6 +13,9 @@ import contextlib
 import logging
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Sequence
+from typing import Protocol
+
+import msgspec
 
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
@@ -30,7 +33,7 @@ URGENT_STARTS_MAX = 64
 RELEASE_EVERY_S = 0.05
 """Minimum time between two releases of held results, unless RELEASE_AT_COUNT of them wait."""
 RELEASE_AT_COUNT = 128
-BURST_HOLD_S = 5.0
+BURST_HOLD_S = 8.0
 """Longest time that a result is held during a burst. Attempts with a held result run again if this node dies."""
 
 logger = logging.getLogger(__name__)
@@ -40,6 +43,24 @@ OnResponse = Callable[[Report, AnyReply], None]
 _Item = tuple[Report, bytes, OnResponse]
 
 
+class HeldResult(Protocol):
+    """A result whose report is built only when it is proposed."""
+
+    def build(self) -> Report:
+        """Return the report. Must not raise, and must not contain text from a target, which could fail to encode."""
+        ...
+
+
+class _Held(msgspec.Struct, gc=False):
+    since_s: float
+    result: HeldResult
+    on_response: OnResponse
+
+    def item(self) -> _Item:
+        report = self.result.build()
+        return report, encode_command(report), self.on_response
+
+
 class Reporter:
     """Queue of reports. Bounded by the node's claims, because each claim has one report in flight at a time."""
 
@@ -47,11 +68,10 @@ class Reporter:
         self._log = log
         self._timeout_s = timeout_s
         self._length = 0
-        self._held: dict[str, deque[tuple[float, _Item]]] = {}
-        """Held results by team, each with the time at which it was held."""
+        self._held: dict[str, deque[_Held]] = {}
         self._released_s = float("-inf")
-        self._waiting: OrderedDict[str, deque[_Item]] = OrderedDict()
-        """Reports by team, in order of turn."""
+        self._waiting: OrderedDict[tuple[str, bool], deque[_Item | _Held]] = OrderedDict()
+        """Reports by team and by whether they were held, in order of turn. Others need not wait behind a burst's."""
         self._in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
@@ -69,7 +89,7 @@ class Reporter:
     def report(self, report: Report, on_response: OnResponse, team: str = "") -> None:
         """Queue a report. The callback is called with the response."""
         item = self._new_item(report, on_response)
-        self._queue_of(team).append(item)
+        self._queue_of(team, was_held=False).append(item)
 
     def request_start(self, intent: Start, team: str, on_response: OnResponse) -> None:
         """Propose a Start ahead of queued reports, or queue it if the team has used its share of the urgent lane."""
@@ -81,12 +101,12 @@ class Reporter:
         teams.append(team)
         task.add_done_callback(lambda _: teams.remove(team))
 
-    def hold(self, report: Report, on_response: OnResponse, team: str, now_s: float) -> None:
-        """Like `report`, but keep the report until `release` or `wait_idle` queues it."""
-        item = self._new_item(report, on_response)
+    def hold(self, result: HeldResult, on_response: OnResponse, team: str, now_s: float) -> None:
+        """Like `report`, but keep the result until `release` or `wait_idle` queues it."""
         if team not in self._held:
             self._held[team] = deque()
-        self._held[team].append((now_s, item))
+        self._held[team].append(_Held(now_s, result, on_response))
+        self._length += 1
 
     def _new_item(self, report: Report, on_response: OnResponse) -> _Item:
         item = report, encode_command(report), on_response  # Encode now, so that an error fails only this attempt.
@@ -110,30 +130,29 @@ class Reporter:
 
     def _release(self, team: str, until_s: float) -> None:
         held = self._held[team]
-        if held[0][0] <= until_s:
-            queue = self._queue_of(team)
-            while held and held[0][0] <= until_s:
-                queue.append(held.popleft()[1])
+        if held[0].since_s <= until_s:
+            queue = self._queue_of(team, was_held=True)
+            while held and held[0].since_s <= until_s:
+                queue.append(held.popleft())
         if not held:
             del self._held[team]
 
-    def _queue_of(self, team: str) -> deque[_Item]:
+    def _queue_of(self, team: str, *, was_held: bool) -> deque[_Item | _Held]:
         """Return the team's queue, which the caller must add to. It is proposed in the next event loop iteration."""
         if not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._propose_waiting)
-        if team not in self._waiting:
-            self._waiting[team] = deque()
-        return self._waiting[team]
+        return self._waiting.setdefault((team, was_held), deque())
 
     def _propose_waiting(self) -> None:
         self._is_scheduled = False
         while self._waiting and self._in_flight < REPORTS_IN_FLIGHT_MAX:
-            team, queue = self._waiting.popitem(last=False)
+            (team, was_held), queue = self._waiting.popitem(last=False)
             count = min(len(queue), TURN_REPORTS_MAX, REPORTS_IN_FLIGHT_MAX - self._in_flight)
-            self._propose([queue.popleft() for _ in range(count)], Lane.WORK, team)
+            taken = [queue.popleft() for _ in range(count)]
+            self._propose([one.item() if isinstance(one, _Held) else one for one in taken], Lane.WORK, team)
             if queue:
-                self._waiting[team] = queue
+                self._waiting[team, was_held] = queue
 
     def _propose(self, items: Sequence[_Item], lane: Lane, team: str) -> asyncio.Task[None]:
         def on_done(task: asyncio.Task[None]) -> None:

@@ -24,15 +24,15 @@ class Slots:
                 self._limits[kind] = limit
         self.used_by_kind: dict[str, int] = {}
         self._used = 0
-        self._held: dict[tuple[str, str | None], int] = {}
-        """Occupied slots by (team, target type with a limit). The key (team, None) holds the team's total."""
+        self._held: dict[str | tuple[str, str], int] = {}
+        """Occupied slots by team, and by (team, target type with a limit)."""
 
     def count(self, attempt: ClaimedAttempt, change: int) -> None:
         """Occupy (+1) or release (-1) a slot."""
         team, kind, held = attempt.team, attempt.kind, self._held
         self._used += change
         self.used_by_kind[kind] = self.used_by_kind.get(kind, 0) + change
-        for key in ((team, None), (team, kind)) if kind in self._limits else ((team, None),):
+        for key in (team, (team, kind)) if kind in self._limits else (team,):
             if count := held.get(key, 0) + change:
                 held[key] = count
             else:
@@ -45,11 +45,11 @@ class Slots:
     def admit(self, attempt: ClaimedAttempt) -> bool:
         """Return whether the attempt's team may take another slot for its target type."""
         team, kind = attempt.team, attempt.kind
-        if not admits(self._total, self._used, self._held.get((team, None), 0), attempt.weight):
+        if not admits(self._total, self._used, self._held.get(team, 0), attempt.weight):
             return False
         limit = self._limits.get(kind)
         return limit is None or admits(limit, self.used_by_kind.get(kind, 0), self.held_by(team, kind), attempt.weight)
 
     def held_by(self, team: str, kind: str) -> int:
         """Count the team's slots; only those of this kind if the kind has its own limit."""
-        return self._held.get((team, kind if kind in self._limits else None), 0)
+        return self._held.get((team, kind) if kind in self._limits else team, 0)

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from node.worker.start_queue import Rank, StartQueue, rank_of
 from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
@@ -113,10 +114,7 @@ class _Held(msgspec.Struct, gc=False):
     index: int
     claim: RunClaimed
     started: bool = False
-
-
-_Entry = tuple[int, int, ClaimKey]
-"""A queued claim, in order of start: (-priority, release_ms, key)."""
+    """True once `step` has returned the claim, or if it must never do so."""
 
 
 class ReleaseTimers:
@@ -125,15 +123,18 @@ class ReleaseTimers:
     def __init__(self) -> None:
         self.session: int | None = None
         self._held: dict[ClaimKey, _Held] = {}
-        self._future: dict[int, dict[str, list[_Entry]]] = {}
-        """Heaps by release time and team. They are sorted before they are due."""
+        self._future: dict[int, dict[str, StartQueue[_Held]]] = {}
+        """Queues by release time and team."""
         self._release_times: list[int] = []
         """A heap of the keys of `_future`."""
-        self._due: OrderedDict[str, list[_Entry]] = OrderedDict()
-        """Heaps by team, in order of turn."""
+        self._due: OrderedDict[str, StartQueue[_Held]] = OrderedDict()
+        """Queues by team, in order of turn."""
         self._due_ms = 0
         """The latest release time in `_due`."""
         self._done: dict[ClaimKey, int] = {}
+        self.arrived_due: set[ClaimKey] = set()
+        """Claims that were not made ahead of time. Each uses a slot of the session until its result is committed."""
+        self._now_ms = 0
         self._adopted: list[RunClaimed] = []
         self._shutting_down = False
         self._reconciled_index = 0
@@ -158,10 +159,11 @@ class ReleaseTimers:
 
     def teams_due(self, count: int) -> set[str]:
         """Return the teams with at least `count` due claims that `step` has not returned yet."""
-        return {team for team, heap in self._due.items() if len(heap) >= count}
+        return {team for team, queue in self._due.items() if queue.size >= count}
 
     def step(self, now_ms: int, events: Sequence[TimerEvent] = ()) -> Due:
         """Process `events` and return up to DUE_MAX due claims. Each claim is returned only once."""
+        self._now_ms = now_ms
         versions: dict[str, int] = {}
         stopped: list[RunClaimed] = []
         for event in events:
@@ -183,9 +185,8 @@ class ReleaseTimers:
                 if event.index > self._reconciled_index:
                     self._hold(event.index, event.claim)
             case Finished():
-                held = self._held.pop(event.key, None)
-                if held is not None:
-                    self._done[event.key] = held.index
+                if event.key in self._held:
+                    self._done[event.key] = self._drop(event.key).index
             case SessionLost() if event.incarnation == self.session:
                 self._clear()
                 self.session = None
@@ -200,18 +201,29 @@ class ReleaseTimers:
         key = ClaimKey(claim.run_id, claim.token)
         if claim.session != self.session or key in self._held or key in self._done:
             return
-        self._held[key] = _Held(index, claim, started=claim.attempt_lease is not None)
-        if claim.attempt_lease is None:
-            self._schedule(claim.team, (-claim.priority, claim.release_ms, key))
-        else:
+        held = self._held[key] = _Held(index, claim, started=claim.attempt_lease is not None)
+        if held.started:
             self._adopted.append(claim)
+            return
+        if arrived_due := claim.release_ms <= self._now_ms:
+            self.arrived_due.add(key)
+        self._schedule(rank_of(claim, arrived_due), held)
 
-    def _schedule(self, team: str, entry: _Entry) -> None:
-        release_ms = entry[1]
+    def _drop(self, key: ClaimKey) -> _Held:
+        held = self._held.pop(key)
+        held.started = True
+        self.arrived_due.discard(key)
+        return held
+
+    def _schedule(self, rank: Rank, held: _Held) -> None:
+        release_ms, team = held.claim.release_ms, held.claim.team
         if release_ms not in self._future:
             self._future[release_ms] = {}
             heapq.heappush(self._release_times, release_ms)
-        heapq.heappush(self._future[release_ms].setdefault(team, []), entry)
+        teams = self._future[release_ms]
+        if team not in teams:
+            teams[team] = StartQueue()
+        teams[team].push(rank, held)
 
     def _withhold(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
         """Mark the matching unstarted claims so that they never start, and return them for withdrawal."""
@@ -237,7 +249,7 @@ class ReleaseTimers:
         for key in [
             key for key, held in self._held.items() if not held.started and self._is_gone(key, held.index, event)
         ]:
-            del self._held[key]
+            self._drop(key)
         for key in [key for key, index in self._done.items() if self._is_gone(key, index, event)]:
             del self._done[key]
         for claim in event.unknown:
@@ -255,30 +267,29 @@ class ReleaseTimers:
         self._sort_due(now_ms)
         due: list[RunClaimed] = []
         while self._due and len(due) < DUE_MAX:
-            team, heap = self._due.popitem(last=False)
-            held = self._held.get(heapq.heappop(heap)[2])
-            if heap:
-                self._due[team] = heap
-            if held is not None and not held.started:
+            team, queue = self._due.popitem(last=False)
+            held = queue.pop()
+            if queue.size:
+                self._due[team] = queue
+            if not held.started:
                 held.started = True
                 due.append(held.claim)
         return due
 
     def _sort_due(self, now_ms: int) -> None:
         if now_ms < self._due_ms:  # The clock went back: nothing may start early.
-            for team, heap in self._due.items():
-                for entry in heap:
-                    self._schedule(team, entry)
+            for queue in self._due.values():
+                for rank, held in queue:
+                    self._schedule(rank, held)
             self._due.clear()
             self._due_ms = 0
         while self._release_times and self._release_times[0] <= now_ms:
             release_ms = heapq.heappop(self._release_times)
             self._due_ms = max(self._due_ms, release_ms)
-            for team, heap in self._future.pop(release_ms).items():
-                smaller, larger = sorted((heap, self._due.get(team, [])), key=len)
-                for entry in smaller:
-                    heapq.heappush(larger, entry)
-                self._due[team] = larger
+            for team, queue in self._future.pop(release_ms).items():
+                if self._due.setdefault(team, queue) is not queue:
+                    for rank, held in queue:
+                        self._due[team].push(rank, held)
 
     def _clear(self) -> None:
         self._held.clear()
@@ -286,3 +297,4 @@ class ReleaseTimers:
         self._release_times.clear()
         self._due.clear()
         self._done.clear()
+        self.arrived_due.clear()

@@ -12,9 +12,9 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import TypeVar
 
-from executor.base.interface import Executor, Outcome, OutcomeKind, OutputSink
+from executor.base.interface import Executor, Outcome, OutcomeKind
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
@@ -36,8 +36,9 @@ from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
 from node.worker.assignment import DEFINITIONS_KEPT_MAX, AttemptBuilder, Callbacks, ClaimedAttempt
 from node.worker.attempts import Attempts
+from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.leases import AttemptLeases
-from node.worker.outcomes import internal_error_report, report_of
+from node.worker.outcomes import Success, internal_error_report, report_of
 from node.worker.reconciliation import Reconciliation
 from node.worker.reporter import BURST_HOLD_S, Report, Reporter
 from node.worker.target_secrets import SecretResolver
@@ -88,16 +89,6 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class AttemptLogs(Protocol):
-    """The destination of attempts' output: a member's RunLogs, or the link of a stateless worker."""
-
-    def open(self, run_id: str, attempt: int, team: str) -> OutputSink: ...
-
-    def close(self, log: Any, /) -> int | None:
-        """Finish a log that `open` returned. Return its retained size in bytes, or None if it is empty."""
-        ...
-
-
 class Worker:
     """The execution side of a node. `run` continues until cancelled; call `drain` first for a graceful shutdown."""
 
@@ -119,7 +110,6 @@ class Worker:
     ) -> None:
         self._config = config
         self._source = source
-        self._logs = logs
         self._clock = clock
         self._random = random
         self._metrics = metrics
@@ -129,6 +119,8 @@ class Worker:
         self._builder = AttemptBuilder(callbacks, executors=executors, drift_fraction=config.cluster.drift_fraction)
         self._to_prefetch: deque[RunClaimed] = deque()
         self._in_burst: set[str] = set()
+        self._on_held_response = self._on_response
+        """Bound once, so that held results add no objects for the garbage collector to traverse."""
         self.leases = AttemptLeases(config, executors)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
@@ -138,6 +130,7 @@ class Worker:
             clock=clock,
             executors=executors,
             sink=self,
+            logs=logs,
             may_start=self._may_start_and_report,
             secrets=secrets,
             missing_grant=self._missing_grant,
@@ -217,6 +210,7 @@ class Worker:
     def _on_reconciled(self, event: Reconciled) -> None:
         with self._source.view() as view:
             self.leases.drop_unclaimed(view)
+        self._builder.keep_prefetched(self._timers.contains)
         self._timer_events.append(event)
         self._timer_events.extend(Stopped(key=key) for key in event.stopped)
         self._wakeup.wake()
@@ -263,6 +257,7 @@ class Worker:
         if not self._to_prefetch or self._in_burst:
             return
         now_ms = self._clock.wall_ms()
+        self._builder.check_signing_key()
         with self._source.view() as view:
             for _ in range(min(len(self._to_prefetch), PREFETCH_SLICE_MAX)):
                 claim = self._to_prefetch.popleft()
@@ -360,20 +355,24 @@ class Worker:
         attempts: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
         weights: dict[str, int] = {}
+        self._builder.check_signing_key()
         with self._source.view() as view:
             if view.scheduling().pause is not None:  # the event is only a hint
                 self._withdraw(claims, None)
                 return
             for claim in claims:
                 try:
-                    attempt = self._builder.build(view, claim, weights)
+                    attempt = self._builder.build(view, claim)
+                    if claim.team not in weights:
+                        weights[claim.team] = 1 if (team := view.team(claim.team)) is None else team.weight
                 except Exception as error:
                     self.crashed(claim, error)
                     continue
                 if attempt is None:
                     lost.append(claim)
-                else:
-                    attempts.append(attempt)
+                    continue
+                attempt.weight, attempt.arrived_due = weights[claim.team], attempt.key in self._timers.arrived_due
+                attempts.append(attempt)
         self._withdraw(lost, SkipReason.SUPERSEDED)
         self.attempts.take(attempts)
 
@@ -453,31 +452,30 @@ class Worker:
         self._reporter.report(report, self._on_response, claim.team)
         self._wakeup.wake()
 
-    def open_log(self, attempt: ClaimedAttempt) -> OutputSink:
-        return self._logs.open(attempt.claim.run_id, attempt.claim.attempt, attempt.team)
-
-    def close_log(self, log: OutputSink) -> int | None:
-        return self._logs.close(log)
-
     def ended(
-        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log: BufferedLog
     ) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             fields = attempt.log_fields | {"outcome": outcome.kind.value, "duration_ms": finished_ms - started_ms}
             message = "attempt %d of run %s finished: %s"
             logger.debug(message, attempt.claim.attempt, attempt.claim.run_id, outcome.kind.value, extra=fields)
-        report = report_of(
-            attempt,
-            outcome,
-            started_ms=started_ms,
-            finished_ms=finished_ms,
-            log_bytes=log_bytes,
-            random=self._random,
-        )
-        if outcome.kind is OutcomeKind.SUCCEEDED and self._may_hold_result(attempt, started_ms, finished_ms):
-            self._reporter.hold(report, self._on_response, attempt.claim.team, self._clock.monotonic())
+        claim = attempt.claim
+        is_plain_success = outcome.kind is OutcomeKind.SUCCEEDED and outcome.detail is None
+        if is_plain_success and self._may_hold_result(attempt, started_ms, finished_ms):
+            if log.is_open:
+                log.close()  # It may be large.
+            success = Success(claim, outcome.status, started_ms, finished_ms, log)
+            self._reporter.hold(success, self._on_held_response, claim.team, self._clock.monotonic())
         else:
-            self._reporter.report(report, self._on_response, attempt.claim.team)
+            report = report_of(
+                attempt,
+                outcome,
+                started_ms=started_ms,
+                finished_ms=finished_ms,
+                log_bytes=log.close(),
+                random=self._random,
+            )
+            self._reporter.report(report, self._on_response, claim.team)
         self._wakeup.wake()
 
     def _may_hold_result(self, attempt: ClaimedAttempt, started_ms: int, finished_ms: int) -> bool:
@@ -487,9 +485,12 @@ class Worker:
             return False
         if attempt.blocks_tick_by(finished_ms + round(2 * BURST_HOLD_S * 1000)):  # twice, to allow for the commit
             return False
+        if finished_ms - started_ms > PROMPT_MS:
+            return False
+        if claim.team in self._in_burst:
+            return not attempt.arrived_due  # The rest of the burst may be waiting for its session slot.
         # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
-        is_prompt = started_ms - claim.release_ms <= PROMPT_MS
-        return finished_ms - started_ms <= PROMPT_MS and (is_prompt or claim.team in self._in_burst)
+        return started_ms - claim.release_ms <= PROMPT_MS
 
     def _on_response(self, report: Report, reply: AnyReply) -> None:
         if reply.code != "ok":

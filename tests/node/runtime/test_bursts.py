@@ -14,6 +14,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.clock import rfc3339
 from node.interface import HttpTarget, JobRequest, RunState
 from node.worker import slots, worker
+from node.worker.assignment import MemberCallbacks
 from node.worker.reporter import BURST_HOLD_S
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster, Target
 
@@ -71,13 +72,13 @@ def run_until(cluster: MemoryCluster, at_s: float) -> None:
 
 
 def test_results_are_held_for_a_limited_time(cluster: MemoryCluster) -> None:
-    create(cluster, 105)  # 7 s of calls for each node
+    create(cluster, 150)  # 10 s of calls for each node
     run_until(cluster, DUE_S + BURST_HOLD_S)
     assert len(cluster.attempts) > 60 and succeeded(cluster) == 0
     cluster.run(0.5)
     assert 0 < succeeded(cluster) < 10
     cluster.run(3)
-    assert succeeded(cluster) == len(cluster.attempts) == 105
+    assert succeeded(cluster) == len(cluster.attempts) == 150
 
 
 @pytest.mark.parametrize("fields", [{"delivery": "at_most_once"}, {"start_deadline_s": 60}, {"run_timeout_s": 3600}])
@@ -95,6 +96,27 @@ def test_a_burst_does_not_make_a_frequent_job_overlap_itself(cluster: MemoryClus
     run_until(cluster, DUE_S + 7)
     due = [attempt.run_id for attempt in cluster.attempts if attempt.run_id.endswith(job_id)]
     assert len(due) == 7
+
+
+def test_runs_that_were_not_claimed_ahead_do_not_wait_for_the_burst(cluster: MemoryCluster) -> None:
+    create(cluster, 30)
+    request = JobRequest(name="late", run_at=RUN_AT, target=HttpTarget(url="http://target/200"))
+    run_until(cluster, DUE_S + 0.1)
+    job_id = cluster.call(lambda service: service.jobs.create(request)).job_id
+    cluster.run(0.8)
+    [run] = cluster.read(lambda view: view.runs_of_job(job_id).items)
+    assert (run.state, succeeded(cluster)) == (RunState.SUCCEEDED, 1)
+
+
+def test_a_completion_token_is_signed_with_the_key_at_the_start(
+    cluster: MemoryCluster, assignments: list[Assignment], prepared_s: list[float], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create(cluster, 1)
+    run_until(cluster, DUE_S - 1)
+    assert prepared_s
+    monkeypatch.setattr(MemberCallbacks, "completion_token", lambda *_: "rotated")
+    cluster.run(2)
+    assert [one.completion_token for one in assignments] == ["rotated"]
 
 
 def test_a_graceful_stop_during_a_burst_repeats_no_call(cluster: MemoryCluster) -> None:

@@ -281,7 +281,7 @@ def test_releases_in_flight_are_bounded() -> None:
 
 
 @pytest.mark.parametrize(
-    ("burst", "expected_s"), [(10, 5.0), (1000, 5.5), (10_000, 8.5), (100_000, 35.5), (1_000_000, 60.0)]
+    ("burst", "expected_s"), [(10, 5.0), (1000, 5.5), (10_000, 10.5), (100_000, 55.5), (1_000_000, 60.0)]
 )
 def test_look_ahead_grows_with_the_upcoming_burst(burst: int, expected_s: float) -> None:
 
@@ -298,7 +298,7 @@ def test_look_ahead_keeps_covering_a_burst_that_looks_fired() -> None:
     look_ahead.reach_ms(BEGIN_MS, view)
     counts.clear()
     assert look_ahead.reach_ms(BEGIN_MS + 10_000, view) >= 20_000
-    assert look_ahead.reach_ms(BEGIN_MS + 40_000, view) == AHEAD_MS
+    assert look_ahead.reach_ms(BEGIN_MS + 60_000, view) == AHEAD_MS
 
 
 class Outages(RuleBasedStateMachine):

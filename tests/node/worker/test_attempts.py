@@ -40,6 +40,7 @@ def harness() -> Harness:
         clock=clock,
         executors={"http": gate, "container": gate, "noop": NoopExecutor()},
         sink=sink,
+        logs=sink,
         may_start=lambda: holds[0],
         secrets=NO_SECRETS,
     )
@@ -120,6 +121,7 @@ async def test_lease_is_rechecked_during_a_burst() -> None:
         clock=Clock(),
         executors={"noop": NoopExecutor()},
         sink=sink,
+        logs=sink,
         may_start=lambda: next(responses),
         secrets=NO_SECRETS,
     )
@@ -187,6 +189,7 @@ async def test_unsupported_target_type_fails_the_attempt() -> None:
         clock=Clock(),
         executors={},
         sink=sink,
+        logs=sink,
         may_start=lambda: True,
         secrets=NO_SECRETS,
     )
@@ -246,6 +249,7 @@ async def test_attempt_that_finishes_while_stopping_reports_its_own_outcome(harn
         clock=Clock(),
         executors={"http": stubborn},
         sink=sink,
+        logs=sink,
         may_start=lambda: True,
         secrets=NO_SECRETS,
     )

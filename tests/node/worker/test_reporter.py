@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -109,7 +110,7 @@ async def test_stop_abandons_outstanding_reports() -> None:
 
 def hold(reporter: Reporter, team: str, now_s: float, count: int = 1) -> None:
     for _ in range(count):
-        reporter.hold(report(team), lambda *_: None, team, now_s)
+        reporter.hold(SimpleNamespace(build=lambda: report(team)), lambda *_: None, team, now_s)
 
 
 async def test_held_results_are_released_at_intervals_or_when_many_wait() -> None:
@@ -135,6 +136,17 @@ async def test_a_burst_holds_only_its_own_teams_results_and_not_for_long() -> No
         assert (log.proposed[0], len(log.proposed)) == ("other", proposed)
     assert await reporter.wait_idle(5.0)
     assert len(log.proposed) == 202
+
+
+async def test_a_report_does_not_wait_behind_released_results(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 1)
+    log = Log()
+    reporter = reporter_of(log)
+    hold(reporter, "a", 10.0, 5)
+    reporter.release(10.0)
+    reporter.report(report("failure"), lambda *_: None, "a")
+    assert await reporter.wait_idle(5.0)
+    assert log.proposed.index("failure") == 1
 
 
 async def test_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:

@@ -252,6 +252,7 @@ async def test_span_ends_for_every_kind_of_outcome() -> None:
         clock=clock,
         executors={"http": gate, "noop": NoopExecutor()},
         sink=RecordingSink(),
+        logs=RecordingSink(),
         may_start=lambda: True,
         secrets=NO_SECRETS,
         tracer=notes,

@@ -12,6 +12,7 @@ from node.base.keyring import KeyStore
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import LiveLog
 from node.worker.assignment import ClaimedAttempt, Definition
+from node.worker.buffered_log import BufferedLog
 from node.worker.target_secrets import TargetSecrets
 from statemachine.model.records import Job
 from statemachine.model.targets import HttpTarget, Target
@@ -51,7 +52,7 @@ def claim(
 
 @dataclass
 class RecordingSink:
-    """An AttemptSink that records its calls."""
+    """An AttemptSink and AttemptLogs that records its calls."""
 
     intents: list[str] = field(default_factory=list)
     began: list[str] = field(default_factory=list)
@@ -76,19 +77,19 @@ class RecordingSink:
     def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
         self.losses.append((claim.run_id, cause))
 
-    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
-        return LiveLog(attempt.claim.run_id, attempt.claim.attempt, LiveFiles(Path("/nowhere"), "x"))
+    def open(self, run_id: str, attempt: int, team: str) -> LiveLog:
+        return LiveLog(run_id, attempt, LiveFiles(Path("/nowhere"), "x"))
 
-    def close_log(self, log: LiveLog) -> int | None:
+    def close(self, log: LiveLog) -> int | None:
         log.end()
         self.outputs.append((log.run_id, log.contents_in_memory().text()))
         return log.total_bytes or None
 
     def ended(
-        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log: BufferedLog
     ) -> None:
         self.finished.append((attempt.claim.run_id, outcome.kind))
-        self.log_bytes.append(log_bytes)
+        self.log_bytes.append(log.close())
 
 
 @dataclass
