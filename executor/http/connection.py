@@ -203,12 +203,11 @@ class Connection(asyncio.Protocol):
             self._write_body()
         if self._is_complete or self._body_bytes > RESPONSE_BYTES_MAX:
             self._finish()
-        elif response.status and (not is_valid or self._framing_bytes > HEAD_BYTES_MAX):
-            raise RequestFailed("the response ended before it was complete")
         elif not is_valid:
             raise RequestFailed("the response is not valid HTTP")
         elif self._framing_bytes > HEAD_BYTES_MAX:
-            raise RequestFailed(f"the response headers and 1xx responses exceed {HEAD_BYTES_MAX // 1024} KiB")
+            parts = "trailers or chunk extensions" if response.status else "headers and 1xx responses"
+            raise RequestFailed(f"the response {parts} exceed {HEAD_BYTES_MAX // 1024} KiB")
 
     def _write_body(self) -> None:
         body = b"".join(self._chunks)

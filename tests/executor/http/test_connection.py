@@ -30,6 +30,7 @@ FORGED = b"HTTP/1.1 500 Forged\r\nContent-Length: 6\r\n\r\nforged"
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 INCOMPLETE = Outcome(kind=OutcomeKind.FAILED, status=200, detail="the response ended before it was complete")
 INVALID = Outcome(kind=OutcomeKind.FAILED, detail="the response is not valid HTTP")
+INVALID_BODY = Outcome(kind=OutcomeKind.FAILED, status=200, detail=INVALID.detail)
 NO_RESPONSE = Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed without a response")
 
 
@@ -64,7 +65,7 @@ async def responding(*responses: bytes) -> AsyncIterator[tuple[str, list[asyncio
         (b"HTTP/1.1 102 Processing\r\n\r\n", NO_RESPONSE, b""),
         (CHUNKED + b"1;a=b\r\no\r\n1 \r\nk\r\n0\r\nDigest: x\r\n\r\n", SUCCEEDED, b"ok"),
         (CHUNKED + b"2\r\nok\r\n", INCOMPLETE, b"ok"),
-        (CHUNKED + b"2\r\nok\r\nzz\r\n", INCOMPLETE, b"ok"),
+        (CHUNKED + b"2\r\nok\r\nzz\r\n", INVALID_BODY, b"ok"),
         (b"HTTP/1.0 200 OK\r\n\r\nuntil the end", SUCCEEDED, b"until the end"),
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\nraw", SUCCEEDED, b"raw"),
         (b"HTTP/1.1 200\nX-Empty:\nX-Latin: \xe9\nContent-Length: 2\n\nok", SUCCEEDED, b"ok"),

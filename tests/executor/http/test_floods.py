@@ -37,6 +37,7 @@ async def test_a_flooding_target_is_disconnected(http: HttpExecutor, parsed: lis
     async with serving_raw(flood(name)) as url:
         outcome = await run(http, assignment(url))
     assert outcome.kind == (OutcomeKind.SUCCEEDED if name == "responses" else OutcomeKind.FAILED)
+    assert "ended before" not in (outcome.detail or ""), "that would point at the network"
     assert sum(parsed) <= 2 * HEAD_BYTES_MAX
 
 
