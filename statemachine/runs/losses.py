@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.access.tokens import is_worker_token
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Run, RunState
 from statemachine.model.transitions import Transition
@@ -97,7 +98,14 @@ def _lost_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> Attempt:
         attempt=run.attempt,
         node=run.node,
         outcome=AttemptOutcome.LOST,
-        detail=f"{cause}: node {run.node} {_EXPLANATIONS[cause]}",
+        detail=f"{cause}: node {run.node} {_explanation(ctx, run.node, cause)}",
         started_ms=run.started_ms if is_started else None,
         finished_ms=ctx.now_ms,
     )
+
+
+def _explanation(ctx: ApplyContext, node: str, cause: LossCause) -> str:
+    worker = ctx.workers.get(node)
+    if worker is not None and not is_worker_token(ctx, worker.session.token_id):
+        return "was disconnected because its token was revoked or has expired"
+    return _EXPLANATIONS[cause]

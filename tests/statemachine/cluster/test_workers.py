@@ -154,6 +154,13 @@ def test_revoked_token_gets_no_claim_and_cannot_renew_or_report(cluster: Driver)
     assert cluster.apply(from_worker("w1", finish(RUN))).reply.code == "unknown_token"
 
 
+@pytest.mark.parametrize(("revoked", "detail"), [("W", "its token was revoked"), ("X", "stopped renewing")])
+def test_lost_attempt_names_a_revoked_token(cluster: Driver, revoked: str, detail: str) -> None:
+    cluster.apply(run_now("A", "1"))
+    cluster.apply(c.RevokeToken(now_ms=NOW_MS, token_id=revoked), expire("w1", renewal=0))
+    assert detail in cluster.run(RUN).attempts[0].detail
+
+
 def test_expired_token_gets_no_claim(cluster: Driver) -> None:
     cluster.apply(expire("w1"), worker_token("Y", expires_ms=NOW_MS + 1), open_worker("w2", token_id="Y"))
     assert claims(cluster.apply(run_now("A", "1", NOW_MS + 1))) == []
