@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -78,7 +78,20 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
         raise CommandFailed(f"Cannot write {file}: {error.strerror or error}") from None
     size = file.stat().st_size
     summary = {"file": str(file), "bytes": size, "applied_index": header.applied_index}
-    show(summary, output, lambda _: f"{file}: {size} bytes, applied index {header.applied_index}")
+    text = f"{file}: {size} bytes, applied index {header.applied_index}"
+    if history := _history_summary(header, no_history):
+        folder = file.with_name(history["history_folder"])
+        text += f"\n{folder}: {plural(len(header.history), 'history file')}. Keep this folder next to the backup."
+    show(summary | history, output, lambda _: text)
+
+
+def _history_summary(header: BackupHeader, no_history: bool) -> dict[str, Any]:
+    """Return the output fields about the history files that were copied or checked, if any."""
+    from node.service.backup import history_folder_of
+
+    if no_history or not header.history:
+        return {}
+    return {"history_folder": history_folder_of(header.cluster_id), "history_files": len(header.history)}
 
 
 def _check_replaceable(file: Path) -> None:
@@ -170,6 +183,7 @@ def verify_backup(
     if cluster_secret_file is not None:
         _check_keys(cluster_secret_file, keys)
     summary = {"cluster_id": header.cluster_id, "created_at": header.created_at, "applied_index": header.applied_index}
+    summary |= _history_summary(header, no_history)
     text = fields([*summary.items(), ("jobs", jobs), ("encryption_keys", ", ".join(keys) or "none needed")])
     show(summary | {"jobs": jobs, "encryption_keys": keys}, output, lambda _: f"{text}\n\nThe backup is valid.")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
 from pathlib import Path
 
@@ -54,9 +55,11 @@ async def test_manual_backup_is_verified_and_restored_with_its_history(
     ):
         result = await run_cli(*arguments)
         assert result.exit_code == 0, result.output
+        assert arguments[0] == "restore" or json.loads(result.output)["history_files"] == 1
     assert ArchiveFolder(tmp_path / "data" / "history").is_intact(file)
 
     [copy] = await asyncio.to_thread(lambda: list(tmp_path.glob("horae-*-history/*")))
+    assert str(copy.parent) in (await run_cli("backup", backup, "--server", api.make_url("/"), "-o", "table")).output
     copy.write_bytes(bytes(file.size_bytes))
     assert "is corrupt" in (await run_cli("verify-backup", backup)).output
     shutil.rmtree(copy.parent)
