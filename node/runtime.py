@@ -248,7 +248,9 @@ class Runtime:
         if status.waiting_reason:
             return status.waiting_reason + _connection_errors(status)
         if self.probe.stale_s > QUORUM_LOST_S:
-            return "this node cannot reach a majority of the cluster" + _connection_errors(status)
+            return (self.probe.refusal or "this node cannot reach a majority of the cluster") + _connection_errors(
+                status
+            )
         if not self.worker.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:

@@ -10,13 +10,14 @@ import asyncio
 import logging
 
 from node.base.clock import Clock
-from raftlog.base.errors import LogClosed, LogError
+from raftlog.base.errors import LogClosed, LogError, LogOverloaded
 from raftlog.base.interface import Log
 
 PROBE_TIMEOUT_S = 2.0
 """Longer than an election, so that an election is not reported as a loss of quorum."""
 QUORUM_LOST_S = 4.0
 """Time without a successful quorum probe after which the node is considered to have lost quorum."""
+WARN_EVERY_S = 10.0
 
 logger = logging.getLogger(__name__)
 
@@ -28,7 +29,9 @@ class QuorumProbe:
         self._log = log
         self._clock = clock
         self._every_s = every_s
-        self._requested_s = float("-inf")
+        self._requested_s = self._warned_s = float("-inf")
+        self.refusal: str | None = None
+        """Why this node did not even send the last probe, for example because it is catching up."""
 
     @property
     def stale_s(self) -> float:
@@ -52,8 +55,12 @@ class QuorumProbe:
             requested_s = self._clock.monotonic()
             try:
                 await self.barrier(timeout_s=max(self._every_s, PROBE_TIMEOUT_S))
+                self.refusal = None
             except LogClosed:
                 return
             except LogError as error:
-                logger.warning("cannot reach a majority of the cluster: %s", error)
+                self.refusal = str(error) if isinstance(error, LogOverloaded) else None
+                if requested_s >= self._warned_s + WARN_EVERY_S:
+                    self._warned_s = requested_s
+                    logger.warning("%s", self.refusal or f"cannot reach a majority of the cluster: {error}")
             await asyncio.sleep(max(requested_s + self._every_s - self._clock.monotonic(), 0.0))

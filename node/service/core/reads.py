@@ -31,7 +31,7 @@ from node.interface import (
 from node.service.core.cursors import decode_cursor, encode_cursor
 from node.service.core.scans import take_page
 from node.session.quorum_probe import QuorumProbe
-from raftlog.base.errors import LogError
+from raftlog.base.errors import LogError, LogOverloaded
 from statemachine.model.records import (
     Job,
 )
@@ -65,6 +65,8 @@ class Reads:
             return 0
         try:
             return await self._probe.barrier(BARRIER_TIMEOUT_S)
+        except LogOverloaded as error:
+            raise Unavailable(f"Cannot read now: {error}. Retry, or use another node.") from error
         except LogError as error:
             raise Unavailable from error
 

@@ -70,6 +70,19 @@ async def test_node_is_not_ready_without_a_quorum_and_session(idle: LiveNode) ->
     assert "session" in (idle.service.cluster.ready() or "")
 
 
+async def test_node_that_is_catching_up_says_so(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = [log_errors.LogClosed(), *[log_errors.LogOverloaded("catching up")] * 2]
+
+    async def read_index(*, timeout_s: float) -> int:
+        raise errors.pop()
+
+    monkeypatch.setattr(idle.log, "read_index", read_index)
+    with pytest.raises(Unavailable, match="catching up"):
+        await idle.service.jobs.list()
+    await idle.node.runtime.probe.run()
+    assert idle.service.cluster.ready() == "catching up"
+
+
 async def test_leadership_transfer_reports_each_failure(idle: LiveNode) -> None:
     assert await idle.service.cluster.transfer_leadership(to="n1") == "n1"
     assert idle.log.transfers == [], "naming the leader changes nothing"

@@ -8,7 +8,7 @@ import pytest
 
 from node.base.config import NodeConfig
 from node.session.quorum_probe import QuorumProbe
-from raftlog.base.errors import LogClosed, LogError, NoQuorum
+from raftlog.base.errors import LogClosed, LogError, LogOverloaded, NoQuorum
 from raftlog.ipc.service import CLIENT_SILENCE_S
 from tests.support.node.worker import Clock
 
@@ -55,6 +55,13 @@ async def test_probe_continues_without_quorum_and_stops_when_the_log_closes(capl
     assert log.errors == []
     assert probe.stale_s == 2.0
     assert "no majority here" in caplog.text
+
+
+async def test_catching_up_is_not_logged_as_a_lost_quorum_nor_for_every_probe(caplog: pytest.LogCaptureFixture) -> None:
+    clock = Clock()
+    log = Log(clock, *[LogOverloaded("catching up")] * 11, LogClosed())
+    await QuorumProbe(log, clock, every_s=0.0).run()  # type: ignore[arg-type]
+    assert caplog.messages == ["catching up"] * 2
 
 
 async def test_probe_without_quorum_is_frequent_enough_not_to_look_hung(
