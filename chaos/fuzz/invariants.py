@@ -13,7 +13,6 @@ from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
     decode_backfill,
     decode_job,
-    decode_rollup_entry,
     decode_run,
     decode_stats,
     decode_timer,
@@ -33,6 +32,7 @@ from statemachine.store.keys import (
     split_waiting_key,
     waiting_key,
 )
+from statemachine.store.rollup_queue import entries_in
 from statemachine.store.workers import free_keys
 
 
@@ -233,8 +233,7 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
 def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that each job's statistics, plus pending rollup entries, match a recount of its runs."""
     stats = {key.decode(): decode_stats(value) for key, value in driver.table("job_stats").items()}
-    for value in driver.table("ended").values():
-        ending = decode_rollup_entry(value)
+    for ending in (entry for row in driver.table("ended").items() for entry in entries_in(*row)):
         key = parse_run_id(ending.run_id)
         assert key is not None
         stats[key.job_id] = with_rollup_entry(stats.get(key.job_id, JobStats()), ending)

@@ -47,7 +47,7 @@ class PrunedRecords:
 
     def events(self, index: int, at_s: float, applied: Applied) -> Sequence[Truth]:
         """Return a Pruned event for each run that an entry deleted."""
-        events = [decode_event(body) for _, body in applied.events]
+        events = [decode_event(event.body) for event in applied.events]
         pruned = {run_id: None for event in events if isinstance(event, ev.RunsPruned) for run_id, _ in event.runs}
         return [Pruned(index=index, at_s=at_s, run_id=one, job_id=self._runs[one].job_id) for one in pruned]
 

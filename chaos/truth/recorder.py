@@ -172,8 +172,8 @@ def _digest(proposal: Proposal | None, applied: Applied) -> bytes:
         digest.update(command)
     for reply in applied.replies:
         digest.update(reply)
-    for topic, body in applied.events:
-        digest.update(topic.encode() + body)
+    for event in applied.events:
+        digest.update(event.topic.encode() + event.body)
     return digest.digest()
 
 

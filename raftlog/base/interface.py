@@ -61,7 +61,10 @@ class Proposal:
 
 
 class Event(NamedTuple):
-    """A best-effort notification for node processes. `topic` is EVERY_NODE or a node ID; `body` is opaque."""
+    """A best-effort notification for node processes. `topic` is EVERY_NODE or a node ID; `body` is opaque.
+
+    `body` is read only if the topic has a subscriber, so an applier may return an object that computes it on demand.
+    """
 
     topic: str
     body: bytes

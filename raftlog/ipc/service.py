@@ -84,9 +84,9 @@ class LogService:
         """Send a committed tick's events, results, read states and status to the client."""
         if self._writer is None or not self._greeted:
             return
-        for applied_index, topic, bodies in ready.events:
+        for applied_index, topic, events in ready.events:
             if topic in self._topics:
-                self._send(protocol.EVENTS, applied_index, topic, list(bodies))
+                self._send(protocol.EVENTS, applied_index, topic, [event.body for event in events])
         for incarnation, seq, replies in ready.results:
             if incarnation == self._node.incarnation:
                 self._send(protocol.REPLY, seq, list(replies))

@@ -20,10 +20,11 @@ from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
 from statemachine.model.notification_rules import events_of, with_notified
 from statemachine.model.records import Job, JobStats, Notification, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
-from statemachine.protocol.codec import decode_rollup_entry, decode_stats, encode
+from statemachine.protocol.codec import decode_stats, encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.keys import job_id_of
+from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import Tables
 
@@ -31,7 +32,7 @@ from statemachine.store.tables import Tables
 def roll_up(ctx: ApplyContext, limit: int) -> None:
     """Process the oldest entries of `ended`, at most `limit`."""
     entries: defaultdict[str, list[RollupEntry]] = defaultdict(list)
-    for entry in map(decode_rollup_entry, ctx.transaction.pop_first(limit, db=ctx.tables.ended)):
+    for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
     for job_id in ctx.each(sorted(entries)):
         if ctx.is_quarantined(job_id):
@@ -45,11 +46,6 @@ def roll_up_excess(ctx: ApplyContext) -> None:
     excess = backlog_of(ctx.transaction, ctx.tables) - ROLLUP_BACKLOG_MAX
     if excess > 0 and ctx.version >= 2 and ctx.now_ms != NO_TIME:
         roll_up(ctx, min(excess, ROLLUP_MAX))
-
-
-def backlog_of(transaction: Any, tables: Tables) -> int:
-    """Count the entries of `ended`."""
-    return int(transaction.stat(tables.ended)["entries"])
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:

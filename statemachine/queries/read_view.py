@@ -15,7 +15,7 @@ from statemachine.cluster.digests import own_report
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
-from statemachine.history.rollup import backlog_of, read_stats
+from statemachine.history.rollup import read_stats
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
@@ -106,6 +106,7 @@ from statemachine.store.keys import (
 )
 from statemachine.store.manifest import history_files, read_history_status
 from statemachine.store.ready_queue import read_depth
+from statemachine.store.rollup_queue import backlog_of
 from statemachine.store.schedule_cursor import (
     first_unrecorded,
     last_version,

@@ -7,7 +7,7 @@ apply, so an aborted transaction leaves no state in memory.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -38,10 +38,11 @@ from statemachine.protocol.codec import (
     encode_event,
 )
 from statemachine.protocol.commands import AnyEvent
-from statemachine.protocol.events import RunsChanged, change_of
+from statemachine.protocol.events import runs_changed
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
 from statemachine.store.node_state import NodeState
 from statemachine.store.ready_queue import WaitingQueue
+from statemachine.store.rollup_queue import push_entries
 from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
@@ -61,11 +62,17 @@ T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
 
 
-class Event(NamedTuple):
-    """An encoded event and its topic."""
+class Event(msgspec.Struct, frozen=True):
+    """An event and its topic. It is built and encoded on demand, because most replicas do not subscribe to it."""
 
     topic: str
-    body: bytes
+    source: Any
+    build: Callable[[Any], AnyEvent] | None = None
+    """Makes the event from `source`, which must not change. None if `source` is the event."""
+
+    @property
+    def body(self) -> bytes:
+        return encode_event(self.source if self.build is None else self.build(self.source))
 
 
 class ApplyContext:
@@ -207,8 +214,7 @@ class ApplyContext:
     def job(self, job_id: str) -> Job | None:
         """Return a job, or None if it is unknown or deleted."""
         if job_id not in self._jobs:
-            value = self.transaction.get(job_id.encode(), db=self.tables.jobs)
-            self._jobs[job_id] = None if value is None else decode_job(value)
+            self._jobs[job_id] = self.transaction.load(job_id.encode(), self.tables.jobs, decode_job)
         return self._jobs[job_id]
 
     def put_job(self, job: Job) -> None:
@@ -254,8 +260,8 @@ class ApplyContext:
     def bucket(self, bucket: int) -> BucketOwner:
         owner = self._buckets.get(bucket)
         if owner is None:
-            value = self.transaction.get(U16.pack(bucket), db=self.tables.buckets)
-            owner = self._buckets[bucket] = NO_OWNER if value is None else decode_bucket(value)
+            stored = self.transaction.load(U16.pack(bucket), self.tables.buckets, decode_bucket)
+            owner = self._buckets[bucket] = stored or NO_OWNER
         return owner
 
     def put_bucket(self, bucket: int, owner: BucketOwner) -> None:
@@ -378,7 +384,11 @@ class ApplyContext:
         self._changed_runs[run.run_id] = None
 
     def emit(self, topic: str, event: AnyEvent) -> None:
-        self.events.append(Event(topic, encode_event(event)))
+        self.events.append(Event(topic, event))
+
+    def emit_lazily(self, topic: str, build: Callable[[T], AnyEvent], source: T) -> None:
+        """Emit `build(source)`, which is called after the apply, and only if the topic has a subscriber."""
+        self.events.append(Event(topic, source, build))
 
     # Flushing
 
@@ -392,7 +402,8 @@ class ApplyContext:
                 put(node.encode(), encode(session), db=tables.sessions)
         self.workers.flush()
         self.waiting.flush()
-        self._flush_rollup_entries()
+        if self._rollup_entries:
+            push_entries(self.transaction, tables, self._rollup_entries, self.version)
         self.usage.flush()
         self.targets.flush()
         self._flush_counters()
@@ -402,16 +413,8 @@ class ApplyContext:
         runs = self._runs
         rows = [(run_id.encode(), encode(runs[run_id])) for run_id in self.each(sorted(runs))]
         self.transaction.put_all(rows, db=self.tables.runs)
-        if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
-            self.emit(WATCHERS, RunsChanged(changes=tuple([change_of(runs[run_id]) for run_id in self.each(changed)])))
-
-    def _flush_rollup_entries(self) -> None:
-        if not self._rollup_entries:
-            return
-        cursor = self.transaction.cursor(db=self.tables.ended)
-        number = U64.unpack(cursor.key())[0] + 1 if cursor.last() else 0
-        rows = [(U64.pack(sequence), encode(entry)) for sequence, entry in enumerate(self._rollup_entries, number)]
-        self.transaction.put_all(rows, db=self.tables.ended)
+        if changed := [runs[run_id] for run_id in self._changed_runs if run_id in runs]:
+            self.emit_lazily(WATCHERS, runs_changed, changed)
 
     def _flush_clock(self) -> None:
         clock_ms = self.clock_ms

@@ -12,10 +12,9 @@ lookup that finds no exact match verifies both neighbours.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from hashlib import blake2b
-from itertools import islice
 from struct import Struct
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -28,6 +27,8 @@ CHECKSUM_BYTES = 4
 SUM_MODULUS = 2**64
 KEY_SHOWN_BYTES_MAX = 64
 LEDGER_KEY = b"ledger"
+CACHED_BYTES_MAX = 2 * 1024 * 1024
+"""The stored size of the rows of one table whose records are cached: about 10,000 jobs, which take 15 MB decoded."""
 
 _pack = Struct("<I").pack
 _unpack_from = Struct("<I").unpack_from
@@ -36,6 +37,7 @@ _VALID = 0x2144DF1C
 paths repeat `Table.verify` inline, because the call costs as much as the checksum.
 """
 _NO_ROW = (b"", b"")
+_NOT_CACHED = (None, None)
 
 
 class Rows(NamedTuple):
@@ -49,13 +51,22 @@ class Rows(NamedTuple):
 class Table:
     """A named LMDB database with checksummed rows. `damage` collects the errors of all tables of one state."""
 
-    __slots__ = ("damage", "handle", "name", "seed")
+    __slots__ = ("_cached_bytes", "cached", "damage", "handle", "name", "seed")
 
     def __init__(self, name: str, handle: Any, damage: list[CorruptState]) -> None:
         self.name = name
         self.handle = handle
         self.seed = crc32(name.encode())
         self.damage = damage
+        self.cached: dict[bytes, tuple[bytes, Any]] = {}
+        """The stored value and decoded record of recently loaded rows, by key (see `Transaction.load`)."""
+        self._cached_bytes = 0
+
+    def cache(self, key: bytes, stored: bytes, record: Any) -> None:
+        if self._cached_bytes >= CACHED_BYTES_MAX:
+            self.cached, self._cached_bytes = {}, 0
+        self.cached[key] = stored, record
+        self._cached_bytes += len(stored)
 
     def checksum(self, key: bytes, value: bytes) -> int:
         return crc32(value, crc32(key, self.seed ^ len(key)))
@@ -148,6 +159,24 @@ class Transaction:
             raise db.corrupt("wrong checksum", key)
         return stored[:-CHECKSUM_BYTES]
 
+    def load(self, key: bytes, db: Table, decode: Callable[[bytes], Any]) -> Any:
+        """Return the decoded record of a row, or None. Use one `decode` per table, and never modify the record.
+
+        The row is always read, and a cached record is used only if the bytes are the same. So the cache needs no
+        invalidation after a write, a rollback or a snapshot, and cannot make replicas differ.
+        """
+        stored = self.raw.get(key, None, db.handle)
+        if stored is None:
+            self._verify_absent(db, key)
+            return None
+        known, record = db.cached.get(key, _NOT_CACHED)
+        if stored != known:
+            if crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID:
+                raise db.corrupt("wrong checksum", key)
+            record = decode(stored[:-CHECKSUM_BYTES])
+            db.cache(key, stored, record)
+        return record
+
     def put(self, key: bytes, value: bytes, *, db: Table, overwrite: bool = True, append: bool = False) -> bool:
         """Write a row. Return False if it exists and not `overwrite`, or if `append` and it would not be the last."""
         if not overwrite and self.get(key, db=db) is not None:
@@ -191,16 +220,6 @@ class Transaction:
         self._changes[db.name] += sum(int.from_bytes(stored[-CHECKSUM_BYTES:], "little") for stored in values)
         _, added = self.raw.cursor(db.handle).putmulti(rows, overwrite=False, append=True)
         return bool(added == len(rows))
-
-    def pop_first(self, count: int, *, db: Table) -> list[bytes]:
-        """Delete the first `count` rows, or all if there are fewer, and return their values."""
-        cursor = self.raw.cursor(db.handle)
-        rows = list(islice(cursor, count))
-        cursor.first()
-        for key, stored in rows:
-            self._record(db, key, -db.verify(key, stored))
-            cursor.delete()
-        return [stored[:-CHECKSUM_BYTES] for _, stored in rows]
 
     def delete(self, key: bytes, *, db: Table) -> bool:
         """Delete a row. Return whether it existed."""

@@ -77,7 +77,7 @@ class Tables:
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # like claims: the claims that must be stopped
     run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
-    ended: Any  # sequence number → RollupEntry
+    ended: Any  # sequence number → RollupEntry, or a list of them (rollup_queue.py)
     history_files: Any  # day, sequence number → HistoryFile: the manifest of the archive
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing

@@ -9,7 +9,7 @@ from statemachine.history import rollup
 from statemachine.model.records import AttemptOutcome, JobStats, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import decode_rollup_entry
+from statemachine.store.rollup_queue import entries_in
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 
 DUE_MS = NOW_MS + 1000
@@ -27,7 +27,7 @@ def finish(run_id: str = RUN_ID, *, started_ms: int = DUE_MS, **fields: AttemptO
 
 
 def queued_entries(driver: Driver) -> list[RollupEntry]:
-    return [decode_rollup_entry(value) for value in driver.table("ended").values()]
+    return [entry for row in driver.table("ended").items() for entry in entries_in(*row)]
 
 
 def stats(driver: Driver, job_id: str = "A") -> JobStats:

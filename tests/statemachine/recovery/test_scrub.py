@@ -69,7 +69,8 @@ def test_writes_rollbacks_and_restarts_during_a_scrub_cause_no_alarm(state: Scru
                 for key in (b"%03d" % rng.randrange(120), position):
                     child.put(key, rng.randbytes(3), db=table)
                 child.put_all([(b"%03d" % rng.randrange(120), b"new"), (position, rng.randbytes(3))], db=table)
-                child.pop_first(number % 2, db=table)
+                if number % 2 and (cursor := child.cursor(db=table)).first():
+                    cursor.delete()
                 child.delete(rng.choice((b"%03d" % rng.randrange(120), position)), db=table)
             with pytest.raises(KeyError), transaction.nested(driver.environment) as child:
                 child.put(b"0", b"rolled back", db=table)

@@ -85,7 +85,7 @@ def test_lmdb_rejects_a_table_without_the_checksum_layer(driver: Driver) -> None
         lambda transaction, table: transaction.delete(b"key-3", db=table),
         lambda transaction, table: transaction.put(b"key-3", b"", overwrite=False, db=table),
         lambda transaction, table: transaction.cursor(db=table).set_range(b"key-3"),
-        lambda transaction, table: transaction.pop_first(3, db=table),
+        lambda transaction, table: transaction.load(b"key-3", table, bytes),
         lambda transaction, table: list(transaction.cursor(db=table)),
         lambda transaction, table: transaction.scan(table, b"", 1000),
         moves("first", "next"),

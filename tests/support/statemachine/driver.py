@@ -86,7 +86,7 @@ def set_version(machine: Machine, version: int = VERSION_MAX) -> None:
 
 def decode(applied: Applied) -> Outcome:
     replies = [decode_reply(reply) for reply in applied.replies]
-    events = [(topic, decode_event(body)) for topic, body in applied.events]
+    events = [(event.topic, decode_event(event.body)) for event in applied.events]
     changed = [event for topic, event in events if topic == WATCHERS]
     assert all(isinstance(event, RunsChanged) for event in changed)
     changes = [change for event in changed for change in event.changes]
