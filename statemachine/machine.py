@@ -44,7 +44,7 @@ from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFa
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.async_completion import complete, detach, heartbeat
-from statemachine.runs.attempts import abandon, finish, start, withdraw
+from statemachine.runs.attempts import OK, abandon, finish, start, withdraw
 from statemachine.runs.cancel import cancel_run
 from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
@@ -67,6 +67,7 @@ from statemachine.store.version_history import last_unsupported_index, read_hist
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
 _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"]))
+_OK = encode_reply(OK)
 _UPGRADE_REQUIRED = encode_reply(c.PlainReply(code="upgrade_required"))
 _REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
@@ -335,7 +336,7 @@ def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
     reply = _handle(ctx, command)
     promote_freed(ctx)
     ctx.subject = None
-    return encode_reply(reply)
+    return _OK if reply is OK else encode_reply(reply)
 
 
 def _maintain(ctx: ApplyContext, step: Step) -> None:

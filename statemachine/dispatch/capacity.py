@@ -79,16 +79,22 @@ class Capacity:
             node_state = self._nodes[owner]
             if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(node_state, team, ahead):
                 return node_state
-        ranked = sorted(
-            [(node == last, -self._spare(node_state, ahead), node) for node, node_state in self._nodes.items()]
-        )
-        for _, _, node in ranked:
+        for _, _, node in self._ranked(last, ahead):
             if self._admits(self._nodes[node], team, ahead):
                 return self._nodes[node]
         return None
 
     def note_claim(self, team: Claimant, node_state: NodeState) -> None:
         """Note that the session that `choose` returned got the claim."""
+
+    def _ranked(self, last: str | None, ahead: bool) -> list[tuple[bool, float, str]]:
+        """Return the sort keys of the sessions, least busy first and the node `last` at the end."""
+        ranked = []
+        for node, node_state in self._nodes.items():
+            spare = spare_fraction(node_state, self._kind) if self._code else self._free(node_state, ahead)
+            ranked.append((node == last, -spare, node))
+        ranked.sort()
+        return ranked
 
     def _admits(self, node_state: NodeState, team: Claimant, ahead: bool) -> bool:
         session = node_state.session
@@ -178,12 +184,9 @@ def spare_fraction(node_state: NodeState, kind: str) -> float:
 
     A negative result means that claims may have to queue on the node. Due claims and claims ahead of time both count.
     """
-    spare = _unreserved(node_state.session.slots, node_state.held_due + node_state.held_ahead)
-    limit = node_state.session.kind_slots.get(kind)
+    slots, limit = node_state.session.slots, node_state.session.kind_slots.get(kind)
+    spare = (slots - headroom(slots) - node_state.held_due - node_state.held_ahead) / (slots or 1)
     if limit is None:
         return spare
-    return min(spare, _unreserved(limit, node_state.kinds_due.get(kind, 0) + node_state.kinds_ahead.get(kind, 0)))
-
-
-def _unreserved(capacity: int, used: int) -> float:
-    return (capacity - headroom(capacity) - used) / (capacity or 1)
+    used = node_state.kinds_due.get(kind, 0) + node_state.kinds_ahead.get(kind, 0)
+    return min(spare, (limit - headroom(limit) - used) / (limit or 1))

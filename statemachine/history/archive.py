@@ -34,6 +34,8 @@ from statemachine.store.manifest import file_key, read_history_status
 from statemachine.store.schedule_cursor import last_version, rows_before
 from statemachine.store.tables import HISTORY_KEY, Tables
 
+_TICK, _SKIPPED, _DEAD = RunKind.SCHEDULED, RunState.SKIPPED, RunState.DEAD  # see runs/lifecycle.py
+
 
 class StoredRun(NamedTuple):
     """A run, and the CRC-32 and size of its stored bytes. ArchiveRuns compares the CRC-32."""
@@ -60,11 +62,11 @@ def is_archivable(transaction: Any, tables: Tables, job: Job, run: Run, ended_be
     if job.quarantine is not None or run.state not in FINAL_STATES or ended_ms(run) >= ended_before_ms:
         return False
     # A skipped tick may be re-armed with its fencing token, and a skipped range must not be counted twice.
-    return run.state is not RunState.SKIPPED or not _is_needed(run, needed_from_ms(transaction, tables, job))
+    return run.state is not _SKIPPED or not _is_needed(run, needed_from_ms(transaction, tables, job))
 
 
 def _is_needed(run: Run, needed_ms: int | None) -> bool:
-    return run.kind is RunKind.SCHEDULED and needed_ms is not None and run.due_ms >= needed_ms
+    return run.kind is _TICK and needed_ms is not None and run.due_ms >= needed_ms
 
 
 # Applying
@@ -95,7 +97,7 @@ def archive_runs(ctx: ApplyContext, command: ArchiveRuns) -> PlainReply:
         return PlainReply(code="version_conflict")
     deleted = 0
     for job_id, items in ctx.each(groupby(command.runs, lambda item: job_id_of(item[0])), lambda group: group[0]):
-        if runs := list(_unchanged(ctx, items)):
+        if runs := _unchanged(ctx, items):
             deleted += _delete_runs(ctx, job_id, runs)
     status = read_history_status(ctx.transaction, ctx.tables)
     status = replace(status, runs_archived=status.runs_archived + deleted)
@@ -103,11 +105,13 @@ def archive_runs(ctx: ApplyContext, command: ArchiveRuns) -> PlainReply:
     return PlainReply()
 
 
-def _unchanged(ctx: ApplyContext, items: Iterable[tuple[str, int]]) -> Iterator[Run]:
+def _unchanged(ctx: ApplyContext, items: Iterable[tuple[str, int]]) -> list[Run]:
+    runs, get, table = [], ctx.transaction.get, ctx.tables.runs
     for run_id, checksum in dict(items).items():
-        value = ctx.transaction.get(run_id.encode(), db=ctx.tables.runs)
+        value = get(run_id.encode(), db=table)
         if value is not None and crc32(value) == checksum and not ctx.has_written_run(run_id):
-            yield decode_run(value)
+            runs.append(decode_run(value))
+    return runs
 
 
 def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
@@ -122,12 +126,9 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
     first_tick_ms = next((run.due_ms for run in runs if run.kind is RunKind.SCHEDULED), None)
     if first_tick_ms is not None:
         _delete_stubs(ctx, job_id, first_tick_ms if needed_ms is None else min(first_tick_ms, needed_ms))
-    for run in runs:
-        ctx.drop_run(run.run_id)
-        if run.state is RunState.DEAD:
-            transaction.delete(dead_key(run.team, run.run_id), db=tables.dead_runs)
-        if not _is_needed(run, needed_ms):
-            transaction.delete(_row_key(run), db=tables.job_runs)
+    transaction.delete_all([run.run_id.encode() for run in runs], db=tables.runs)
+    transaction.delete_all([_row_key(run) for run in runs if not _is_needed(run, needed_ms)], db=tables.job_runs)
+    transaction.delete_all([dead_key(run.team, run.run_id) for run in runs if run.state is _DEAD], db=tables.dead_runs)
     return len(runs)
 
 
@@ -144,7 +145,7 @@ def _delete_stubs(ctx: ApplyContext, job_id: str, before_ms: int) -> None:
 
 
 def _row_key(run: Run) -> bytes:
-    if run.kind is RunKind.SCHEDULED:
+    if run.kind is _TICK:
         return tick_row_key(run.job_id, run.due_ms)
     key = parse_run_id(run.run_id)
     assert key is not None

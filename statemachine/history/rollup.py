@@ -34,11 +34,13 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
     entries: defaultdict[str, list[RollupEntry]] = defaultdict(list)
     for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
+    rows = []
     for job_id in ctx.each(sorted(entries)):
         if ctx.is_quarantined(job_id):
             _update_stats_only(ctx, job_id, entries[job_id])
-        else:
-            _roll_up_job(ctx, job_id, entries[job_id])
+        elif (stats := _roll_up_job(ctx, job_id, entries[job_id])) is not None:
+            rows.append((job_id.encode(), encode(stats)))
+    ctx.transaction.put_all(rows, db=ctx.tables.job_stats)
 
 
 def roll_up_excess(ctx: ApplyContext) -> None:
@@ -54,20 +56,19 @@ def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
     return JobStats() if value is None else decode_stats(value)
 
 
-def _roll_up_job(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> None:
+def _roll_up_job(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> JobStats | None:
+    """Act on the job's entries and return its new statistics, or None if retention has already removed the job."""
     live_job = ctx.job(job_id)
     job = live_job or last_version(ctx.transaction, ctx.tables, job_id)
     if job is None:
-        return  # retention has already removed the job
+        return None
     stats = read_stats(ctx.transaction, ctx.tables, job_id)
     notify = notify_of(ctx, job)
     for entry in entries:
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
             stats = _notify(ctx, job, notify, stats, entry)
-    if live_job is not None:
-        stats = run_post_run_actions(ctx, live_job, stats)
-    ctx.transaction.put(job_id.encode(), encode(stats), db=ctx.tables.job_stats)
+    return stats if live_job is None else run_post_run_actions(ctx, live_job, stats)
 
 
 def _update_stats_only(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> None:

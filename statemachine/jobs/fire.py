@@ -7,7 +7,7 @@ changes nothing, so every tick is recorded exactly once.
 from __future__ import annotations
 
 from functools import partial
-from itertools import islice, pairwise
+from itertools import islice
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -151,30 +151,28 @@ def _is_wellformed(item: FireItem) -> bool:
     """Return whether the item is within the limits, starts at `expected_ms` and moves the schedule forward."""
     if not 1 <= len(item.job_id) <= JOB_ID_LENGTH_MAX or not 0 <= item.expected_ms <= TIME_MS_MAX:
         return False
-    if len(item.runs) == 1 and not item.skips:  # nearly every item
-        return item.runs[0].due_ms == item.expected_ms and _is_run(item.runs[0]) and _ends_after(item, item.expected_ms)
     if len(item.runs) > FIRE_RUNS_MAX or len(item.skips) > FIRE_SKIPS_MAX:
         return False
-    if not all(_is_run(run) for run in item.runs) or not all(is_valid_skip(ticks) for ticks in item.skips):
-        return False
-    return _is_in_order(item)
+    spans = []
+    for run in item.runs:
+        if not run.due_ms <= run.release_ms <= TIME_MS_MAX:
+            return False
+        spans.append((run.due_ms, run.due_ms))
+    for ticks in item.skips:
+        if not is_valid_skip(ticks):
+            return False
+        spans.append((ticks.from_ms, ticks.until_ms))
+    return _is_in_order(item, spans)
 
 
-def _is_run(run: FireRun) -> bool:
-    return run.due_ms <= run.release_ms <= TIME_MS_MAX
-
-
-def _is_in_order(item: FireItem) -> bool:
-    """Return whether the runs and skips start at `expected_ms`, do not overlap and end before `next_ms`."""
-    spans = [(run.due_ms, run.due_ms) for run in item.runs]
-    spans += [(ticks.from_ms, ticks.until_ms) for ticks in item.skips]
+def _is_in_order(item: FireItem, spans: list[tuple[int, int]]) -> bool:
+    """Return whether the (first, last) ticks start at `expected_ms`, do not overlap and end before `next_ms`."""
     spans.sort()
     if not spans or spans[0][0] != item.expected_ms:
         return False
-    contiguous = all(until < start for (_, until), (start, _) in pairwise(spans))
-    return contiguous and _ends_after(item, spans[-1][1])
-
-
-def _ends_after(item: FireItem, last_ms: int) -> bool:
-    """Return whether the next tick, if any, is after `last_ms`."""
+    last_ms = -1
+    for from_ms, until_ms in spans:
+        if from_ms <= last_ms:
+            return False
+        last_ms = until_ms
     return last_ms <= TIME_MS_MAX if item.next_ms is None else last_ms < item.next_ms <= TIME_MS_MAX

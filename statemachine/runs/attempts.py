@@ -34,6 +34,7 @@ from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
 OK = PlainReply()
+_LOST, _TIMED_OUT, _SUCCEED = AttemptOutcome.LOST, AttemptOutcome.TIMED_OUT, Transition.SUCCEED  # see lifecycle.py
 _IN_PROGRESS = frozenset({RunState.CLAIMED, RunState.RUNNING})
 
 
@@ -66,9 +67,9 @@ def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
 
 def finish(ctx: ApplyContext, command: Finish) -> Reply:
     """Record an attempt's result, then end the run or schedule a retry."""
-    if command.outcome is AttemptOutcome.LOST:
+    if command.outcome is _LOST:
         return PlainReply(code="malformed", detail="a node cannot report the outcome lost")
-    run = held_run(ctx, command, Transition.SUCCEED)
+    run = held_run(ctx, command, _SUCCEED)
     if isinstance(run, Reply):
         return run
     started_ms = clamp_time(ctx, run, command.started_ms)
@@ -99,7 +100,7 @@ def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
 
 def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms: int) -> None:
     """Update the target's slowness score from the attempt's duration."""
-    has_timed_out = outcome is AttemptOutcome.TIMED_OUT
+    has_timed_out = outcome is _TIMED_OUT
     if not (has_timed_out or took_ms >= LONG_ATTEMPT_MS or ctx.targets.has_any()):
         return
     job = ctx.job(run.job_id)
@@ -118,7 +119,7 @@ def end_attempt(ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: i
     if run.stop is not None:
         end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
-        change(ctx, run, Transition.SUCCEED, **fields)
+        change(ctx, run, _SUCCEED, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
         change(ctx, run, Transition.CANCEL, reason=attempt.outcome.value, **fields)
     elif run.attempt < run.attempts_max and is_past_run_timeout(run, retry_at_ms):

@@ -15,8 +15,7 @@ WAITING = "waiting"
 
 def record_creation(ctx: ApplyContext, run: Run) -> None:
     """Queue an entry for a run that is created as skipped."""
-    if run.state in FINAL_STATES:
-        _record(ctx, run, "ended")
+    _record(ctx, run, "ended")
 
 
 def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:

@@ -65,9 +65,9 @@ def create(ctx: ApplyContext, run: Run) -> Run:
     _enter(ctx, run)
     if run.start_by_ms is not None:  # only a claim sets `end_by_ms`
         _set_deadline(ctx, run, None, deadline_ms(run))
-    record_creation(ctx, run)
-    ctx.put_run(run)
-    ctx.mark_changed(run)
+    if run.state is _SKIPPED:
+        record_creation(ctx, run)
+    ctx.put_changed_run(run)
     return run
 
 
@@ -100,8 +100,7 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
     if state is not _CLAIMED:
         record_change(ctx, run, new)
-    ctx.put_run(new)
-    ctx.mark_changed(new)
+    ctx.put_changed_run(new)
     return new
 
 

@@ -249,6 +249,11 @@ class ApplyContext:
             self._stopping.pop(run.run_id, None)
         self._runs[run.run_id] = run
 
+    def put_changed_run(self, run: Run) -> None:
+        """Store a run that is new or has made a transition, and include it in this apply's RunsChanged event."""
+        self.put_run(run)
+        self._changed_runs[run.run_id] = None
+
     def has_written_run(self, run_id: str) -> bool:
         """Return whether this apply has a change to the run that is not stored yet."""
         return run_id in self._runs
@@ -378,10 +383,6 @@ class ApplyContext:
     def add_rollup_entry(self, entry: RollupEntry) -> None:
         """Queue an entry for a later rollup."""
         self._rollup_entries.append(entry)
-
-    def mark_changed(self, run: Run) -> None:
-        """Include a created or changed run in this apply's RunsChanged event."""
-        self._changed_runs[run.run_id] = None
 
     def emit(self, topic: str, event: AnyEvent) -> None:
         self.events.append(Event(topic, event))

@@ -232,6 +232,15 @@ class Transaction:
         self._record(db, key, -_unpack_from(old, -CHECKSUM_BYTES)[0])
         return True
 
+    def delete_all(self, keys: Iterable[bytes], *, db: Table) -> None:
+        """Delete rows like `delete`. For keys in order this is faster, because the cursor stays on its page."""
+        pop = self.raw.cursor(db.handle).pop
+        for key in keys:
+            if (old := pop(key)) is None:
+                self._verify_absent(db, key)
+            else:
+                self._record(db, key, -db.verify(key, old))
+
     def cursor(self, *, db: Table) -> Cursor:
         return Cursor(self, db)
 
@@ -292,16 +301,21 @@ class Transaction:
         _verify_neighbours(db, cursor := self.raw.cursor(db.handle), key, cursor.set_range(key))
 
 
-def _verify_neighbours(db: Table, cursor: Any, key: bytes, found: bool) -> None:
-    """Verify the rows around a missing key, given an LMDB cursor that has just sought it. This moves the cursor."""
+def _verify_neighbours(db: Table, cursor: Any, key: bytes, found: bool) -> tuple[bytes, bytes]:
+    """Verify the rows around a missing key, given an LMDB cursor that has just sought it.
+
+    Move the cursor to the row before the key and return that row, or _NO_ROW.
+    """
     if found:
         after, stored = cursor.item()
         if crc32(stored, crc32(after, db.seed ^ len(after))) != _VALID or after <= key:
             raise db.corrupt("wrong checksum or key order", after)
-    if cursor.prev() if found else cursor.last():
-        before, stored = cursor.item()
-        if crc32(stored, crc32(before, db.seed ^ len(before))) != _VALID or before >= key:
-            raise db.corrupt("wrong checksum or key order", before)
+    if not (cursor.prev() if found else cursor.last()):
+        return _NO_ROW
+    before, stored = cursor.item()
+    if crc32(stored, crc32(before, db.seed ^ len(before))) != _VALID or before >= key:
+        raise db.corrupt("wrong checksum or key order", before)
+    return before, stored
 
 
 class Cursor:
@@ -354,6 +368,15 @@ class Cursor:
         self._row = raw.item() if found else _NO_ROW
         _verify_neighbours(self._db, raw, key, found)
         return bool(raw.set_range(key))
+
+    def set_before(self, key: bytes) -> bool:
+        """Move to the last row before `key`. Return whether there is one."""
+        raw = self._raw
+        found = raw.set_range(key)
+        if found and raw.key() == key:
+            return self._load(True) and self.prev()
+        self._row = _verify_neighbours(self._db, raw, key, found)
+        return self._row is not _NO_ROW
 
     def delete(self) -> bool:
         """Delete the current row and move to the next. Return False if the cursor is not on a row."""

@@ -15,6 +15,7 @@ from statemachine.model.targets import TARGET_TYPES
 
 NONCE_PATTERN = rf"[0-9A-Za-z_-]{{1,{NONCE_LENGTH_MAX}}}"
 _RUN_ID = re.compile(rf"([0-9a-f]{{12}})-({JOB_ID_PATTERN})(?:-([mb])({NONCE_PATTERN}))?", re.ASCII)
+_SCHEDULED = RunKind.SCHEDULED
 _KIND_OF_LETTER = {"m": RunKind.MANUAL, "b": RunKind.BACKFILL}
 
 U64 = Struct(">Q")
@@ -46,6 +47,7 @@ class RunKey(NamedTuple):
     nonce: str
 
 
+@lru_cache(maxsize=4096)  # Firing and dispatching a run ask several times.
 def bucket_of(job_id: str) -> int:
     """Return the job's bucket, whose owner fires its ticks."""
     return crc32(job_id.encode()) % BUCKETS
@@ -54,9 +56,13 @@ def bucket_of(job_id: str) -> int:
 def run_id_of(job_id: str, due_ms: int, kind: RunKind = RunKind.SCHEDULED, nonce: str = "") -> str:
     """Return a run id, which is also the run's key. Ids sort by due time, and a tick always gets the same id."""
     assert 0 <= due_ms <= TIME_MS_MAX
-    if kind is RunKind.SCHEDULED:
-        return f"{due_ms:012x}-{job_id}"
-    return f"{due_ms:012x}-{job_id}-{kind.value[0]}{nonce}"
+    run_id = _id_prefix(due_ms) + job_id
+    return run_id if kind is _SCHEDULED else f"{run_id}-{kind.value[0]}{nonce}"
+
+
+@lru_cache(maxsize=64)  # The ticks of a batch have few distinct times.
+def _id_prefix(due_ms: int) -> str:
+    return f"{due_ms:012x}-"
 
 
 def parse_run_id(text: str) -> RunKey | None:

@@ -7,6 +7,7 @@ has one row per job, at that tick.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from itertools import takewhile
 from typing import Any, NamedTuple
 
@@ -68,7 +69,7 @@ def rows_before(transaction: Any, tables: Tables, prefix: bytes, before: bytes |
     """Yield the `job_runs` rows under a prefix, newest first, below the key `before`."""
     cursor = transaction.cursor(db=tables.job_runs)
     end = prefix + b"\xff" if before is None else before
-    found = cursor.prev() if cursor.set_range(end) else cursor.last()
+    found = cursor.set_before(end)
     while found and cursor.key().startswith(prefix):
         yield cursor.item()
         found = cursor.prev()
@@ -120,14 +121,19 @@ def last_version(transaction: Any, tables: Tables, job_id: str) -> Job | None:
     """Return the newest archived version: the last one of a deleted job, or the previous one of a live job."""
     prefix = job_id.encode() + SEPARATOR
     cursor = transaction.cursor(db=tables.job_archive)
-    found = cursor.prev() if cursor.set_range(prefix + b"\xff") else cursor.last()
+    found = cursor.set_before(prefix + b"\xff")
     return decode_job(cursor.value()) if found and cursor.key().startswith(prefix) else None
 
 
 def set_next_due(ctx: ApplyContext, job: Job, due_ms: int) -> None:
     """Add the job's next tick to the `due` index."""
     key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
-    ctx.transaction.put(key, encode(DueEntry(version=job.version, team=job.team)), db=ctx.tables.due)
+    ctx.transaction.put(key, _due_value(job.version, job.team, ctx.version), db=ctx.tables.due)
+
+
+@lru_cache(maxsize=1024)
+def _due_value(job_version: int, team: str, _cluster_version: int) -> bytes:
+    return encode(DueEntry(version=job_version, team=team))
 
 
 def clear_next_due(ctx: ApplyContext, job: Job) -> None:

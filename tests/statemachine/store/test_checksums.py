@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from struct import Struct
 from typing import Any
+from unittest.mock import Mock
 
 import lmdb
 import msgspec
@@ -85,6 +86,9 @@ def test_lmdb_rejects_a_table_without_the_checksum_layer(driver: Driver) -> None
         lambda transaction, table: transaction.delete(b"key-3", db=table),
         lambda transaction, table: transaction.put(b"key-3", b"", overwrite=False, db=table),
         lambda transaction, table: transaction.cursor(db=table).set_range(b"key-3"),
+        lambda transaction, table: transaction.delete_all([b"key-3"], db=table),
+        lambda transaction, table: transaction.cursor(db=table).set_before(b"key-3"),
+        lambda transaction, table: transaction.cursor(db=table).set_before(b"key-4"),
         lambda transaction, table: transaction.load(b"key-3", table, bytes),
         lambda transaction, table: list(transaction.cursor(db=table)),
         lambda transaction, table: transaction.scan(table, b"", 1000),
@@ -128,6 +132,36 @@ def test_intact_rows_in_the_wrong_order_are_detected(filled: Driver, tmp_path: P
     edit_file(tmp_path, rows[2], rows[0])
     with pytest.raises(CorruptState, match="order"), filled.machine.begin() as transaction:
         read(transaction, transaction.tables.rotation)
+
+
+def test_set_before_finds_the_previous_row(filled: Driver) -> None:
+    with filled.machine.begin() as transaction:
+        cursor = transaction.cursor(db=transaction.tables.rotation)
+        found = [cursor.set_before(b"key-%d" % number) and cursor.key()[-1:] for number in range(7)]
+    assert found == [False, False, b"1", b"1", b"3", b"3", b"5"]
+
+
+def test_a_cached_record_follows_writes_and_rollbacks(filled: Driver) -> None:
+    decode = Mock(wraps=bytes.upper)
+    with filled.machine.begin(write=True) as transaction:
+        table = transaction.tables.rotation
+        assert [transaction.load(b"key-1", table, decode) for _ in range(2)] == [b"VALUE OF 1"] * 2
+        assert decode.call_count == 1
+        with pytest.raises(KeyError), transaction.nested(filled.environment) as child:
+            child.put(b"key-1", b"new", db=table)
+            assert child.load(b"key-1", table, decode) == b"NEW"
+            raise KeyError
+        assert transaction.load(b"key-1", table, decode) == b"VALUE OF 1"
+        transaction.delete_all([b"key-1", b"key-2"], db=table)
+        assert transaction.load(b"key-1", table, decode) is None
+
+
+def test_the_record_cache_is_bounded(filled: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.store.checksums.CACHED_BYTES_MAX", 20)
+    with filled.machine.begin() as transaction:
+        for key in KEYS:
+            transaction.load(key, transaction.tables.rotation, bytes)
+        assert list(transaction.tables.rotation.cached) == [b"key-5"]
 
 
 def test_writes_under_an_open_cursor_are_not_damage(filled: Driver) -> None:

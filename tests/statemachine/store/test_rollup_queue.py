@@ -1,0 +1,28 @@
+"""The rollup queue keeps its order and its count, however its entries are packed into rows."""
+
+from __future__ import annotations
+
+import pytest
+
+from statemachine.model.records import RollupEntry, RunState
+from statemachine.store.rollup_queue import ROW_ENTRIES_MAX, backlog_of, pop_entries, push_entries
+from tests.support.statemachine.driver import Driver
+
+ENTRIES = [
+    RollupEntry(run_id=str(number), kind="ended", state=RunState.SUCCEEDED, at_ms=number)
+    for number in range(2 * ROW_ENTRIES_MAX + 5)
+]
+
+
+@pytest.mark.parametrize("limit", [1, 7, ROW_ENTRIES_MAX, 1000])
+def test_entries_of_both_versions_come_out_in_order(driver: Driver, limit: int) -> None:
+    with driver.machine.begin(write=True) as transaction:
+        tables = transaction.tables
+        push_entries(transaction, tables, ENTRIES[:3], version=1)
+        push_entries(transaction, tables, ENTRIES[3:-1], version=2)
+        assert transaction.stat(tables.ended)["entries"] == 3 + 3
+        push_entries(transaction, tables, ENTRIES[-1:], version=2)
+        for start in range(0, len(ENTRIES), limit):
+            assert backlog_of(transaction, tables) == len(ENTRIES) - start
+            assert pop_entries(transaction, tables, limit) == ENTRIES[start : start + limit]
+        assert (backlog_of(transaction, tables), pop_entries(transaction, tables, limit)) == (0, [])
