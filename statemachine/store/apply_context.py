@@ -7,6 +7,7 @@ apply, so an aborted transaction leaves no state in memory.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 import msgspec
@@ -62,7 +63,8 @@ T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
 
 
-class Event(msgspec.Struct, frozen=True):
+@dataclass(slots=True)
+class Event:
     """An event and its topic. It is built and encoded on demand, because most replicas do not subscribe to it."""
 
     topic: str

@@ -147,6 +147,7 @@ def test_a_cached_record_follows_writes_and_rollbacks(filled: Driver) -> None:
         table = transaction.tables.rotation
         assert [transaction.load(b"key-1", table, decode) for _ in range(2)] == [b"VALUE OF 1"] * 2
         assert decode.call_count == 1
+        transaction.save()
         with pytest.raises(KeyError), transaction.nested(filled.environment) as child:
             child.put(b"key-1", b"new", db=table)
             assert child.load(b"key-1", table, decode) == b"NEW"
