@@ -151,6 +151,9 @@ MUTANTS: dict[str, Mutant] = {
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
+    "busy-job-released-early": Mutant(
+        "statemachine.runs.early_release:may_release_early", "active.key().startswith(prefix)", "False"
+    ),
     "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_start", "not blockers.active", "True"),
     "pause-on-failure-ignored": Mutant(
         "statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"
@@ -164,6 +167,8 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.dispatcher:_Team.is_full", "held >= self.quota or", "held > self.quota or"
     ),
     "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._capacity_for", "len(need) > 1", "False"),
+    "capacity-exceeded": Mutant("statemachine.model.headroom:admits", "free > reserved or", "free >= 0 or"),
+    "slots-left-idle": Mutant("statemachine.model.headroom:admits", "capacity - used,", "capacity // 3 - used,"),
     "no-headroom": Mutant("statemachine.model.headroom:admits", "headroom(capacity)", "0", HOSTILE),
     # The history archive
     "archived-before-replication": Mutant(
