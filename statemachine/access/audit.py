@@ -6,6 +6,7 @@ The log is bounded by age and size. Each new entry removes at most AUDIT_PRUNE_M
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 from statemachine.access.grants import requires_tokens
@@ -50,13 +51,8 @@ class _Subject(NamedTuple):
     version: int | None = None
 
 
-class _Action(NamedTuple):
-    """One action to record. `subject` is as it was before the action."""
-
-    verb: str
-    subject: _Subject
-    version_after: int | None
-    reply: c.Reply
+_Action = tuple[str, _Subject, int | None, c.Reply]
+"""One action to record: its verb, its subject as it was before, the subject's version afterwards, and the reply."""
 
 
 def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
@@ -80,18 +76,19 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
         _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX * len(reply.replies))
     else:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
-        _append(ctx, command, [_Action(verb, before, _subject(ctx, inner).version, reply)])
+        _append(ctx, command, [(verb, before, _subject(ctx, inner).version, reply)])
         _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX)
     return reply
 
 
 def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
     job = create.job
-    return _Action("put_job", _Subject(job.job_id, job.name, job.team), 1 if reply.code == "ok" else None, reply)
+    return "put_job", _Subject(job.job_id, job.name, job.team), 1 if reply.code == "ok" else None, reply
 
 
 def _append(ctx: ApplyContext, command: c.Audited, actions: Sequence[_Action]) -> None:
-    put, tables, now_ms, team = ctx.transaction.put, ctx.tables, ctx.now_ms, team_prefix(command.caller_team or "")
+    tables, now_ms, team = ctx.tables, ctx.now_ms, team_prefix(command.caller_team or "")
+    keys, entries = [], []
     for number, (verb, subject, version_after, reply) in enumerate(actions, _next_number(ctx)):
         entry = AuditEntry(
             number=number,
@@ -100,17 +97,19 @@ def _append(ctx: ApplyContext, command: c.Audited, actions: Sequence[_Action]) -
             caller=command.caller,
             address=command.address,
             verb=verb,
-            about=_created_id(reply) or _truncate(subject.about),
-            name=subject.name and _truncate(subject.name),
-            team=subject.team and _truncate(subject.team),
+            # Rejected commands are logged too, and their names can be of any length.
+            about=_created_id(reply) or subject.about[:NAME_LENGTH_MAX],
+            name=subject.name and subject.name[:NAME_LENGTH_MAX],
+            team=subject.team and subject.team[:NAME_LENGTH_MAX],
             version_before=subject.version,
             version_after=version_after,
             code=reply.code,
             caller_team=command.caller_team,
         )
-        key = U64.pack(number)
-        put(key, encode(entry), db=tables.audit, append=True)
-        put(team + key, b"", db=tables.audit_by_team)
+        keys.append(U64.pack(number))
+        entries.append(encode(entry))
+    ctx.transaction.insert_all(keys, entries, db=tables.audit)
+    ctx.transaction.insert_all([team + key for key in keys], [b""] * len(keys), db=tables.audit_by_team)
     add_to_count(ctx, tables.audit_counts, command.caller_team, len(actions))
 
 
@@ -202,11 +201,6 @@ def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
     return _Subject(name, team=team, version=None if secret is None else secret.version)
 
 
-def _truncate(text: str) -> str:
-    """Truncate a name for the audit log. Rejected commands are logged too, and their names can be of any length."""
-    return text[:NAME_LENGTH_MAX]
-
-
 def _next_number(ctx: ApplyContext) -> int:
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     return int(U64.unpack(cursor.key())[0]) + 1 if cursor.last() else 1
@@ -219,7 +213,11 @@ def _team_key(entry: AuditEntry) -> bytes:
 def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
     """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
     held, used = count_of(ctx, ctx.tables.audit_counts, team), ctx.transaction.stat(ctx.tables.audit)["entries"]
-    excess = sum(not _is_within_share(team, held - removed, used - removed) for removed in range(limit))
+    excess = len(
+        list(takewhile(lambda removed: not _is_within_share(team, held - removed, used - removed), range(limit)))
+    )
+    if not excess:
+        return
     own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
     own.set_range(team_prefix(team or ""))
     for _ in range(excess):

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 import msgspec
 
 from statemachine.access.grants import missing_grant
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
-from statemachine.jobs.indexes import index_job, job_id_by_name, unindex_job
+from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
+from statemachine.jobs.new_jobs import NewJobs
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import Job
@@ -26,7 +27,6 @@ from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
-    last_version,
     notify_bucket_owner,
     set_next_due,
 )
@@ -34,34 +34,9 @@ from statemachine.store.schedule_cursor import (
 
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     """Create or replace a job."""
-    reply = _put(ctx, command, set())
     if not command.expected_version:
-        _notify_owners(ctx, [reply])
-    return reply
-
-
-def _put(ctx: ApplyContext, command: PutJob, granted: set[tuple[str, type]]) -> JobReply:
-    """Create or replace a job. `granted` caches the target types that teams may use, within one command."""
-    job = command.job
-    error = job_error(job)
-    if error is None and job.version != command.expected_version + 1:
-        error = "job.version must be expected_version + 1"
-    if error is not None:
-        return JobReply(code="malformed", detail=error)
-    reply = replay_idempotent(ctx, job.team, command)
-    if reply is not None:
-        return reply
-    if (grant := (job.team, type(job.target))) not in granted:
-        if denial := missing_grant(ctx.transaction, ctx.tables, job):
-            return JobReply(code="target_not_granted", detail=denial)
-        granted.add(grant)
-    unknown = unknown_calendar(ctx, job)
-    if unknown is not None:
-        return JobReply(code="unknown_calendar", detail=unknown)
-    if ctx.is_clock_skewed(command.now_ms):
-        # The proposer's skewed clock computed the first tick, so earlier ticks could be lost.
-        return JobReply(code="clock_off")
-    return _create(ctx, command) if command.expected_version == 0 else _replace(ctx, command)
+        return _create_all(ctx, (command,))[0]
+    return _malformed(command) or _early_reply(ctx, command, set()) or _replace(ctx, command)
 
 
 def create_jobs(ctx: ApplyContext, command: CreateJobs) -> CreateJobsReply:
@@ -69,18 +44,42 @@ def create_jobs(ctx: ApplyContext, command: CreateJobs) -> CreateJobsReply:
     if any(create.expected_version for create in command.creates):
         return CreateJobsReply(code="malformed", detail="expected_version must be 0", replies=())
     ctx.items += len(command.creates)
+    return CreateJobsReply(replies=tuple(_create_all(ctx, command.creates)))
+
+
+def _create_all(ctx: ApplyContext, creates: Sequence[PutJob]) -> list[JobReply]:
+    checked = [(create, _malformed(create)) for create in creates]
+    new_jobs = NewJobs(ctx, [create.job for create, error in checked if error is None])
     granted: set[tuple[str, type]] = set()
-    replies = [_put(ctx, create, granted) for create in command.creates]
-    _notify_owners(ctx, replies)
-    return CreateJobsReply(replies=tuple(replies))
+    replies = [
+        error or _early_reply(ctx, create, granted) or _create(ctx, create, new_jobs) for create, error in checked
+    ]
+    new_jobs.finish()
+    return replies
 
 
-def _notify_owners(ctx: ApplyContext, replies: Iterable[JobReply]) -> None:
-    """Tell each bucket owner the earliest first tick of its new jobs. It scans for the others from there."""
-    ticks = [(reply.next_ms, reply.job_id) for reply in replies if reply.code == "ok" and reply.next_ms is not None]
-    earliest = {ctx.owner_of(str(job_id)): (str(job_id), due_ms) for due_ms, job_id in sorted(ticks, reverse=True)}
-    for job_id, due_ms in earliest.values():
-        notify_bucket_owner(ctx, job_id, due_ms)
+def _malformed(command: PutJob) -> JobReply | None:
+    error = job_error(command.job)
+    if error is None and command.job.version != command.expected_version + 1:
+        error = "job.version must be expected_version + 1"
+    return None if error is None else JobReply(code="malformed", detail=error)
+
+
+def _early_reply(ctx: ApplyContext, command: PutJob, granted: set[tuple[str, type]]) -> JobReply | None:
+    """Return the reply to a repeated or rejected command, or None. `granted` caches the teams' allowed target types."""
+    job = command.job
+    if command.idempotency_key is not None and (reply := replay_idempotent(ctx, job.team, command)):
+        return reply
+    if (grant := (job.team, type(job.target))) not in granted:
+        if denial := missing_grant(ctx.transaction, ctx.tables, job):
+            return JobReply(code="target_not_granted", detail=denial)
+        granted.add(grant)
+    if job.exclude_calendars and (unknown := unknown_calendar(ctx, job)):
+        return JobReply(code="unknown_calendar", detail=unknown)
+    if ctx.is_clock_skewed(command.now_ms):
+        # The proposer's skewed clock computed the first tick, so earlier ticks could be lost.
+        return JobReply(code="clock_off")
+    return None
 
 
 def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
@@ -109,20 +108,19 @@ def remove_job(ctx: ApplyContext, job: Job) -> None:
     ctx.emit(EVERY_NODE, JobDeleted(job_id=job.job_id))
 
 
-def _create(ctx: ApplyContext, command: PutJob) -> JobReply:
+def _create(ctx: ApplyContext, command: PutJob, new_jobs: NewJobs) -> JobReply:
     job = command.job
-    taken = ctx.job(job.job_id)
-    if taken is not None or last_version(ctx.transaction, ctx.tables, job.job_id) is not None:
+    if new_jobs.is_id_taken(job.job_id):
+        taken = ctx.job(job.job_id)
         return JobReply(code="version_conflict", job_id=job.job_id, version=None if taken is None else taken.version)
-    if _is_name_taken(ctx, job):
+    if new_jobs.is_name_taken(job):
         return JobReply(code="name_taken")
     use, team = ctx.usage[job.team], ctx.team_record(job.team)
     if team is not None and team.max_jobs is not None and use.jobs >= team.max_jobs:
         return JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {team.max_jobs} jobs")
     use.jobs += 1
-    ctx.count("jobs")
-    _store(ctx, job)
-    ctx.freed.discard(job.job_id)  # A new job has no parked runs to look for.
+    new_jobs.add(job)
+    add_calendar_refs(ctx, job)
     store_idempotency_key(ctx, job, command)
     return JobReply(job_id=job.job_id, version=job.version, next_ms=job.first_due_ms)
 
@@ -135,7 +133,7 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         return JobReply(code="version_conflict", job_id=job.job_id, version=before.version)
     if before.team != job.team:
         return JobReply(code="malformed", detail="the team of a job cannot be changed")
-    if before.name != job.name and _is_name_taken(ctx, job):
+    if before.name != job.name and job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None:
         return JobReply(code="name_taken")
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
@@ -147,9 +145,12 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         delete_budget(ctx, before)
     _unindex(ctx, before)
     archive(ctx, before)
-    _store(ctx, job)
+    ctx.put_job(job)
+    index_jobs(ctx, [job])
+    add_calendar_refs(ctx, job)
     next_ms = job.first_due_ms if job.paused_ms is None else None
     if next_ms is not None:
+        set_next_due(ctx, job, next_ms)
         notify_bucket_owner(ctx, job.job_id, next_ms)
     if job.max_runs is not None:
         supersede_reserved(ctx, job)
@@ -176,19 +177,6 @@ def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:
     return command.job.first_due_ms is not None and command.job.first_due_ms <= tick_ms
 
 
-def _store(ctx: ApplyContext, job: Job) -> None:
-    """Store and index the job, and schedule its first tick."""
-    ctx.put_job(job)
-    index_job(ctx, job)
-    add_calendar_refs(ctx, job)
-    if job.first_due_ms is not None and job.paused_ms is None:
-        set_next_due(ctx, job, job.first_due_ms)
-
-
 def _unindex(ctx: ApplyContext, job: Job) -> None:
     remove_calendar_refs(ctx, job)
     unindex_job(ctx, job)
-
-
-def _is_name_taken(ctx: ApplyContext, job: Job) -> bool:
-    return job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None

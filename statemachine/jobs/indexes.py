@@ -6,6 +6,7 @@ has a row there is not in the newer indexes yet, so that table is also the to-do
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import islice
 from typing import Any
 
@@ -16,7 +17,7 @@ from statemachine.model.limits import MIGRATED_JOBS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import name_key, pair_key, team_prefix
+from statemachine.store.keys import SEPARATOR, name_key, pair_key, team_prefix
 from statemachine.store.tables import Tables
 
 
@@ -33,9 +34,14 @@ class IndexedFields(msgspec.Struct, frozen=True, kw_only=True):
 decode_indexed_fields = decoder_of(IndexedFields)
 
 
+def team_name_key(team: str, name: str) -> bytes:
+    """Return a key of `team_names`."""
+    return team_prefix(team) + name_key(name)
+
+
 def job_id_by_name(transaction: Any, tables: Tables, team: str, name: str) -> bytes | None:
     """Return the id of the team's live job with this name."""
-    job_id: bytes | None = transaction.get(team_prefix(team) + name_key(name), db=tables.team_names)
+    job_id: bytes | None = transaction.get(team_name_key(team, name), db=tables.team_names)
     if job_id is None and has_unmigrated_jobs(transaction, tables):
         job_id = transaction.get(pair_key(name, team), db=tables.job_names)
     return job_id
@@ -46,13 +52,14 @@ def has_unmigrated_jobs(transaction: Any, tables: Tables) -> bool:
     return bool(transaction.stat(tables.job_names)["entries"])
 
 
-def index_job(ctx: ApplyContext, job: Job) -> None:
-    job_id = job.job_id.encode()
-    ctx.transaction.put(team_prefix(job.team) + job_id, b"", db=ctx.tables.team_jobs)
+def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
+    """Index jobs that are in no index yet."""
+    insert_all, tables, ids = ctx.transaction.insert_all, ctx.tables, [job.job_id.encode() for job in jobs]
+    insert_all([team_prefix(job.team) + job.job_id.encode() for job in jobs], [b""] * len(jobs), db=tables.team_jobs)
     if ctx.version >= 2:
-        _add_ordered(ctx, job)
+        _add_ordered(ctx, jobs)
     else:
-        ctx.transaction.put(pair_key(job.name, job.team), job_id, db=ctx.tables.job_names)
+        insert_all([pair_key(job.name, job.team) for job in jobs], ids, db=tables.job_names)
 
 
 def unindex_job(ctx: ApplyContext, job: Job) -> None:
@@ -80,15 +87,17 @@ def migrate_job_indexes(ctx: ApplyContext) -> None:
     if ctx.version < 2:
         return
     transaction, tables = ctx.transaction, ctx.tables
-    for key, job_id in list(islice(transaction.cursor(db=tables.job_names), MIGRATED_JOBS_MAX)):
+    rows = list(islice(transaction.cursor(db=tables.job_names), MIGRATED_JOBS_MAX))
+    for key, _ in rows:
         transaction.delete(key, db=tables.job_names)
-        _add_ordered(ctx, decode_indexed_fields(transaction.get(job_id, db=tables.jobs)))
+    _add_ordered(ctx, [decode_indexed_fields(transaction.get(job_id, db=tables.jobs)) for _, job_id in rows])
 
 
-def _add_ordered(ctx: ApplyContext, job: Job | IndexedFields) -> None:
-    put, tables = ctx.transaction.put, ctx.tables
-    name, job_id = name_key(job.name), job.job_id.encode()
-    put(team_prefix(job.team) + name, job_id, db=tables.team_names)
-    put(name + job.team.encode(), job_id, db=tables.names)
-    if job.paused_ms is not None:
-        put(job_id, b"", db=tables.paused_jobs)
+def _add_ordered(ctx: ApplyContext, jobs: Sequence[Job | IndexedFields]) -> None:
+    insert_all, tables, ids = ctx.transaction.insert_all, ctx.tables, [job.job_id.encode() for job in jobs]
+    names = [(name_key(job.name), job.team.encode()) for job in jobs]
+    insert_all([team + SEPARATOR + name for name, team in names], ids, db=tables.team_names)
+    insert_all([name + team for name, team in names], ids, db=tables.names)
+    ctx.transaction.put_all(
+        [(job.job_id.encode(), b"") for job in jobs if job.paused_ms is not None], db=tables.paused_jobs
+    )

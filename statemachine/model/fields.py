@@ -5,17 +5,19 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from functools import cache
-from itertools import compress, count
-from operator import is_not
+from operator import itemgetter
 from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
+from msgspec import NODEFAULT
 
 ErrorAt = tuple[str, str]
 """A field path such as `target.url`, and an error message."""
 
 _Check = Callable[[str, Any, list[ErrorAt]], None]
 """A function that appends the errors in the value at a path."""
+_Field = tuple[int, str, Any, _Check]
+"""The position, name, default and check of a field."""
 
 _SCHEMA_KEYWORDS = {
     "ge": "minimum",
@@ -54,29 +56,35 @@ def limit_errors(struct: msgspec.Struct, prefix: str = "") -> list[ErrorAt]:
     """Return an error for each value outside its declared limits, including values in nested structs."""
     errors: list[ErrorAt] = []
     values = msgspec.structs.astuple(struct)
-    defaults, checks = _checks(type(struct))
+    checks, required, optional_values, defaults = _checks(type(struct))
     # Most fields have their default. Skipping them in C matters, because every replica checks every new job.
-    for position in compress(count(), map(is_not, values, defaults)):
-        if position in checks and values[position] is not None:
-            name, check = checks[position]
-            check(prefix + name, values[position], errors)
+    for position, name, default, check in required if optional_values(values) == defaults else checks:
+        if (value := values[position]) is not None and value != default:
+            check(prefix + name, value, errors)
     return errors
 
 
 @cache
-def _checks(kind: type[msgspec.Struct]) -> tuple[list[Any], dict[int, tuple[str, _Check]]]:
-    """Return the defaults, and by position the name and check of each field that has limits or holds a struct."""
-    checks, fields = {}, msgspec.structs.fields(kind)
-    for position, field in enumerate(fields):
+def _checks(kind: type[msgspec.Struct]) -> tuple[list[_Field], list[_Field], Callable[[Any], Any], Any]:
+    """Return the fields that have limits or hold a struct, and those of them without a default.
+
+    Also return a function that selects the others from all values, and its result if they have their defaults.
+    """
+    checks, defaults = [], []
+    for position, field in enumerate(msgspec.structs.fields(kind)):
+        defaults.append(field.default if field.default_factory is NODEFAULT else field.default_factory())
         if get_origin(field.type) is Annotated:
             inner, *annotations = get_args(field.type)
             meta = next((item for item in annotations if isinstance(item, msgspec.Meta)), msgspec.Meta())
             if meta.extra:
                 check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra)
-                checks[position] = field.name, check
+                checks.append((position, field.name, defaults[-1], check))
             elif any(hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)):
-                checks[position] = field.name, _check_struct
-    return [field.default for field in fields], checks
+                checks.append((position, field.name, defaults[-1], _check_struct))
+    required = [field for field in checks if defaults[field[0]] is NODEFAULT]
+    optional = [field[0] for field in checks if field not in required]
+    select: Callable[[Any], Any] = itemgetter(*optional) if optional else len
+    return checks, required, select, select(tuple(defaults))
 
 
 def _check_struct(path: str, value: msgspec.Struct, errors: list[ErrorAt]) -> None:

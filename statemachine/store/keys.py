@@ -206,11 +206,10 @@ def folded_name(name: str) -> bytes:
     return name.encode().lower()[:NAME_SORTED_BYTES_MAX]
 
 
-@lru_cache(maxsize=1)  # A name is looked up and then stored.
 def name_key(name: str) -> bytes:
     """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
     folded = folded_name(name)
-    return folded + b"\0\0" if folded == name.encode() and b"\0" not in folded else folded + b"\0\1" + pair_prefix(name)
+    return folded + b"\0\0" if folded == name.encode() and 0 not in folded else folded + b"\0\1" + pair_prefix(name)
 
 
 def dead_key(team: str, run_id: str) -> bytes:

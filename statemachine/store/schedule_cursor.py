@@ -6,7 +6,7 @@ has one row per job, at that tick.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from itertools import takewhile
 from typing import Any, NamedTuple
@@ -134,6 +134,13 @@ def set_next_due(ctx: ApplyContext, job: Job, due_ms: int) -> None:
 @lru_cache(maxsize=1024)
 def _due_value(job_version: int, team: str, _cluster_version: int) -> bytes:
     return encode(DueEntry(version=job_version, team=team))
+
+
+def set_first_ticks(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
+    """Add the first tick of each new job to the `due` index."""
+    ticks = [(job.first_due_ms, job.job_id, job.team) for job in jobs if job.first_due_ms is not None]
+    keys = [due_key(due_ms, bucket_of(job_id), job_id) for due_ms, job_id, _ in ticks]
+    ctx.transaction.insert_all(keys, [_due_value(1, team, ctx.version) for _, _, team in ticks], db=ctx.tables.due)
 
 
 def clear_next_due(ctx: ApplyContext, job: Job) -> None:

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from statemachine.access import audit
+from statemachine.jobs.new_jobs import SCANNED_AHEAD_MAX_MS
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
 from statemachine.model.records import Team
 from statemachine.model.targets import HttpTarget
@@ -75,6 +76,31 @@ def test_the_owner_is_told_the_earliest_first_tick(owned: Driver) -> None:
     ticks = {"A": 3000, "B": 4000, "C": 2000, "D": 2000}
     outcome = owned.apply(create_jobs(*(put_job(name, first_due_ms=NOW_MS + ms) for name, ms in ticks.items())))
     assert [event.at_ms - NOW_MS for _, event in outcome.sent(DueChanged)] == [2000]
+
+
+def test_a_tick_that_no_scan_has_reached_needs_no_event(owned: Driver) -> None:
+    last_ms = NOW_MS + SCANNED_AHEAD_MAX_MS
+    assert not owned.apply(put_job("A", first_due_ms=last_ms + 1)).sent(DueChanged)
+    assert owned.apply(put_job("B", first_due_ms=last_ms)).sent(DueChanged)
+
+
+def test_ids_and_names_in_use_are_found_among_free_ones(driver: Driver) -> None:
+    driver.apply(create_jobs(*map(put_job, ("BB", "D", "F"))), c.DeleteJob(now_ms=NOW_MS, job_id="D"))
+    creates = [*map(put_job, ("G", "F", "D", "B", "A", "A")), put_job("C", name="job BB"), put_job("E", name="job D")]
+    codes = "ok version_conflict version_conflict ok ok version_conflict name_taken ok"
+    assert [reply.code for reply in driver.apply(create_jobs(*creates)).reply.replies] == codes.split()
+
+
+def test_rows_on_both_sides_of_the_scrub_position_keep_its_sum(driver: Driver) -> None:
+    with driver.machine.begin(write=True) as transaction:
+        table, ledger = transaction.tables.names, transaction.ledger
+        ledger.scrub_table, ledger.scrub_key, ledger.scrub_sum = "names", b"b", 0
+        transaction.insert_all([b"c", b"a", b"b"], [b"3", b"1", b"2"], db=table)
+        transaction.save()
+        assert ledger.scrub_sum == table.checksum(b"a", b"1") + table.checksum(b"b", b"2")
+        ledger.check(table, transaction.scan(table, b"", 100).total)
+        for key in (b"a", b"b", b"c"):
+            transaction.delete(key, db=table)
 
 
 def test_a_batch_key_of_version_1_is_recognized_after_the_upgrade(tmp_path: Path) -> None:

@@ -416,7 +416,8 @@ class Model:
         if before is not None:
             job = replace(job, paused_ms=before.paused_ms, pause_reason=before.pause_reason)
         self.set_job(job)
-        if job.paused_ms is None:
+        is_distant = before is None and (job.first_due_ms or 0) > self.now_ms + 105_000
+        if job.paused_ms is None and not is_distant:
             self.notify_bucket_owner(job.job_id, job.first_due_ms)
         if command.idempotency_key is not None:
             self.keys[job.team, command.idempotency_key] = (command.body_digest, job.job_id)
