@@ -50,7 +50,7 @@ class Creates:
 
     async def _create_singly(self, api: Api, job_names: Sequence[str], **fields: Any) -> list[str]:
         async def create(name: str) -> str:
-            status, body = await api.once("POST", "/v1/jobs", json={"name": name, "tz": "UTC", **fields})
+            status, body = await api.post_lean("/v1/jobs", {"name": name, "tz": "UTC", **fields})
             if status != 201:
                 raise BenchFailed(f"a create was rejected with status {status}: {body}")
             return str(body["job_id"])

@@ -9,8 +9,10 @@ import asyncio
 import io
 import itertools
 import math
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
+from urllib.parse import urlsplit
 
 import aiohttp
 import msgspec
@@ -24,6 +26,7 @@ RETRY_EVERY_S = 0.2
 CONNECTIONS_MAX = 128
 """Concurrent requests. The cluster commits concurrent writes together, so 32 would halve the job creation rate."""
 _RETRYABLE = frozenset({429, 502, 503, 504})
+_RESPONSE_HEAD = re.compile(rb"HTTP/1.1 (?P<status>\d+) .*?\r\nContent-Length: (?P<length>\d+)", re.DOTALL)
 
 Json = dict[str, Any]
 Item = TypeVar("Item")
@@ -47,6 +50,7 @@ class Api:
     ) -> None:
         self._urls = dict(urls)
         self._turn = itertools.cycle(self._urls)
+        self._idle: dict[str, list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = {node: [] for node in urls}
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=connections),
             headers={} if token is None else {"Authorization": f"Bearer {token}"},
@@ -57,6 +61,8 @@ class Api:
         return self
 
     async def __aexit__(self, *error: object) -> None:
+        for _, writer in itertools.chain(*self._idle.values()):
+            writer.close()
         await self._session.close()
 
     async def once(self, method: str, path: str, *, node: str | None = None, json: Any = None) -> tuple[int, Json]:
@@ -77,6 +83,27 @@ class Api:
             if response.status != 200:
                 raise Refused(response.status, await response.text())
             return msgspec.json.Decoder(Json).decode_lines(await response.read())
+
+    async def post_lean(self, path: str, json: Any) -> tuple[int, Json]:
+        """Like `once` for a POST, at a fraction of aiohttp's CPU time, which the nodes on this machine would lack.
+
+        It uses plain HTTP without a token, and needs a response with a Content-Length. Raises OSError or EOFError.
+        """
+        url = urlsplit(self._urls[node := next(self._turn)])
+        idle, body = self._idle[node], msgspec.json.encode(json)
+        head = f"POST {path} HTTP/1.1\r\nHost: {url.netloc}\r\nContent-Type: application/json\r\n"
+        async with asyncio.timeout(REQUEST_TIMEOUT_S):
+            reader, writer = idle.pop() if idle else await asyncio.open_connection(url.hostname, url.port)
+            try:
+                writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
+                response = _RESPONSE_HEAD.match(await reader.readuntil(b"\r\n\r\n"))
+                assert response is not None, "the response must have a Content-Length"
+                content = await reader.readexactly(int(response["length"]))
+            except BaseException:
+                writer.close()
+                raise
+        idle.append((reader, writer))
+        return int(response["status"]), msgspec.json.decode(content)
 
     async def text(self, path: str, *, node: str) -> tuple[int, str]:
         """Send one GET request and return its status and text body."""
