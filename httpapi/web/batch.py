@@ -34,7 +34,7 @@ GROUP_BYTES_MAX = 48 * 1024
 """Size of its lines at which a group is full, like at CREATED_JOBS_MAX lines."""
 GROUPS_IN_FLIGHT_MAX = 4
 TURN_S = SLICE_S * 0.6
-"""Time spent on validation before yielding to the event loop, which also sends the current group."""
+"""Time spent on validation before yielding to the event loop."""
 BATCH_WAIT_S = 120.0
 """Total time to wait for the body, so that a slow client cannot hold a write slot indefinitely."""
 OVERLOADED_WAIT_S = 0.2
@@ -104,6 +104,8 @@ class _Group:
     lines: dict[int, NewJob | HoraeError] = field(default_factory=dict)
     size: int = 0
     is_open: bool = True
+    is_due: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when it is complete, or when no earlier group is being written. Until then it grows, to save log entries."""
 
 
 class Batch:
@@ -115,6 +117,7 @@ class Batch:
         self._key = key
         self._capacity = asyncio.Semaphore(GROUPS_IN_FLIGHT_MAX)
         self._group = _Group(is_open=False)
+        self._writing = 0
         self._results: asyncio.Queue[Awaitable[list[Json]] | None] = asyncio.Queue()
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -172,6 +175,7 @@ class Batch:
             await self._open_group()
             self._group.lines[number + 1] = error  # the first line that was not processed
         finally:
+            self._group.is_due.set()
             self._results.put_nowait(None)
 
     def _has_capacity_for(self, line: bytes) -> bool:
@@ -179,9 +183,12 @@ class Batch:
         return group.is_open and len(group.lines) < CREATED_JOBS_MAX and group.size + len(line) <= GROUP_BYTES_MAX
 
     async def _open_group(self) -> None:
-        """Start a group. Its task closes and writes it as soon as reading yields to the event loop."""
+        """Start a group. Its task closes and writes it once it is due and reading yields to the event loop."""
+        self._group.is_due.set()
         await self._capacity.acquire()
         self._group = _Group()
+        if not self._writing:
+            self._group.is_due.set()
         self._results.put_nowait(self._start(self._write(self._group)))
 
     def _prepare(self, number: int, line: bytes) -> NewJob | HoraeError:
@@ -197,11 +204,16 @@ class Batch:
             return _unexpected(number, error)
 
     async def _write(self, group: _Group) -> list[Json]:
+        await group.is_due.wait()
         group.is_open = False
+        self._writing += 1
         try:
             return await self._slices.run(self._create(group.lines))
         finally:
+            self._writing -= 1
             self._capacity.release()
+            if not self._writing:
+                self._group.is_due.set()
 
     async def _create(self, lines: dict[int, NewJob | HoraeError]) -> list[Json]:
         waiting = {number: line for number, line in lines.items() if isinstance(line, NewJob)}
