@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+import msgspec
+
 from node.interface.errors import Invalid
 from node.interface.paging import Page
 from statemachine.model.records import Job, JobStats, Run
@@ -87,8 +89,7 @@ class Upcoming:
         return self.at_ms, self.job_id if self.run is None else self.run.run_id
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class NewJob:
+class NewJob(msgspec.Struct, frozen=True, kw_only=True):
     """A validated request to create a job."""
 
     team: str
@@ -98,8 +99,7 @@ class NewJob:
     digest: bytes
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class JobCreated:
+class JobCreated(msgspec.Struct, frozen=True, kw_only=True):
     """The result of creating a job. `created` is False if the same idempotency key and body created it earlier."""
 
     job_id: str

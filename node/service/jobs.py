@@ -49,6 +49,7 @@ from node.policy.plans import excluded_days_of
 from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
 from node.service.core.base import BaseService, Dependencies
+from node.service.core.create_groups import CreateGroups
 from node.service.core.cursors import encode_cursor
 from node.service.core.history import RunHistory
 from node.service.core.idempotency import request_digest
@@ -106,6 +107,7 @@ class Jobs(BaseService):
     def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
         super().__init__(deps)
         self._history = history
+        self._create_groups = CreateGroups(self._propose_together)
 
     # --- Reads
 
@@ -165,7 +167,9 @@ class Jobs(BaseService):
     # --- New jobs and manual runs
 
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        return await self._create(self.prepare(request, idempotency_key=idempotency_key))
+        new = self.prepare(request, idempotency_key=idempotency_key)
+        reply = await self._create_groups.add(_command(new, new.job)) if isinstance(new.job, Job) else None
+        return await self._create(new, reply)
 
     def prepare(self, request: JobRequest, *, idempotency_key: str | None = None) -> NewJob:
         key, job_id, now_ms = idempotency_key or request.idempotency_key, self._deps.new_id(), self._clock.wall_ms()
@@ -178,7 +182,7 @@ class Jobs(BaseService):
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         creates = {number: _command(new, new.job) for number, new in enumerate(jobs) if isinstance(new.job, Job)}
-        replies: dict[int, JobReply | HoraeError]
+        replies: dict[int, AnyReply | HoraeError]
         try:
             replies = dict(zip(creates, await self._propose_together(tuple(creates.values())), strict=False))
         except HoraeError as error:
@@ -188,10 +192,12 @@ class Jobs(BaseService):
             return [await outcome for outcome in outcomes]  # None of them waits, so tasks would only cost time.
         return await asyncio.gather(*outcomes)
 
-    async def _propose_together(self, creates: tuple[PutJob, ...]) -> Sequence[JobReply]:
+    async def _propose_together(self, creates: tuple[PutJob, ...]) -> Sequence[AnyReply]:
         """Return a reply for each create, or none if they were not applied and have to be proposed one by one."""
+        if len(creates) < 2:
+            return [await self._proposer.propose(create) for create in creates]
         with self._reads.open_at(0) as (view, _):
-            if len(creates) < 2 or view.cluster_version() < version_of(CreateJobs):
+            if view.cluster_version() < version_of(CreateJobs):
                 return ()
         try:
             reply = await self._proposer.propose(CreateJobs(now_ms=creates[-1].now_ms, creates=creates))
@@ -203,7 +209,7 @@ class Jobs(BaseService):
         assert isinstance(reply, CreateJobsReply)
         return reply.replies
 
-    async def _outcome(self, new: NewJob, reply: JobReply | HoraeError | None) -> JobCreated | HoraeError:
+    async def _outcome(self, new: NewJob, reply: AnyReply | HoraeError | None) -> JobCreated | HoraeError:
         try:
             return reply if isinstance(reply, HoraeError) else await self._create(new, reply)
         except HoraeError as error:
@@ -223,7 +229,7 @@ class Jobs(BaseService):
             return created
         # The tick in the reply may fall on an excluded day.
         view = await read_after_commit("The job was created", self._read_back(created.job_id))
-        return replace(created, next_run_ms=view.next_run_ms)
+        return msgspec.structs.replace(created, next_run_ms=view.next_run_ms)
 
     async def _created_earlier(self, team: str, key: str, digest: bytes) -> JobCreated | None:
         with await self._reads.open() as (view, _):

@@ -1,0 +1,99 @@
+"""Group commit for concurrent requests that each create one job.
+
+A command costs every node many times as much as one more job in it, so a caller's concurrent creates share one. A
+caller that sends one request at a time never waits, and no caller waits for another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from node.interface import CALLER, CREATED_JOBS_MAX, Caller
+from statemachine.protocol.commands import AnyReply, PutJob
+
+LINGER_S = 0.25
+"""Longest wait of a create for the result of the caller's previous group."""
+GATHER_S = 0.008
+"""Further wait after that result for a caller's concurrent requests to return. If the write took longer, the wait grows
+to match it, because a loaded cluster needs larger groups.
+"""
+GATHER_MAX_S = 0.05
+BUSY_CREATES = 3
+"""Concurrent creates from which it pays to wait for more."""
+
+Write = Callable[[tuple[PutJob, ...]], Awaitable[Sequence[AnyReply]]]
+"""A function that proposes creates for the current caller, and returns either one reply each or none at all."""
+_Creates = dict[asyncio.Future[AnyReply | None], PutJob]
+
+
+@dataclass(slots=True)
+class _Queue:
+    """The waiting creates of one caller. `is_full` is set once there are `expected` of them."""
+
+    creates: _Creates = field(default_factory=dict)
+    expected: int = 0
+    is_full: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class CreateGroups:
+    """Queues of creates that are passed to `write` in groups."""
+
+    def __init__(self, write: Write) -> None:
+        self._write = write
+        self._queues: dict[Caller | None, _Queue] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def add(self, create: PutJob) -> AnyReply | None:
+        """Return the reply to a create, or None if `write` returned none. Raise what `write` raises."""
+        caller = CALLER.get()
+        if (queue := self._queues.get(caller)) is None:
+            queue = self._queues[caller] = _Queue()
+            self._start(self._drain(caller, queue))
+        reply: asyncio.Future[AnyReply | None] = asyncio.get_running_loop().create_future()
+        queue.creates[reply] = create
+        if len(queue.creates) >= queue.expected:
+            queue.is_full.set()
+        return await reply
+
+    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _drain(self, caller: Caller | None, queue: _Queue) -> None:
+        clock = asyncio.get_running_loop().time
+        try:
+            while queue.creates:
+                group = {reply: queue.creates.pop(reply) for reply in list(queue.creates)[:CREATED_JOBS_MAX]}
+                sent_s = clock()
+                await asyncio.wait([self._start(self._write_group(group))], timeout=LINGER_S)
+                await _gather(queue, len(group), min(max(clock() - sent_s, GATHER_S), GATHER_MAX_S))
+        finally:
+            del self._queues[caller]
+
+    async def _write_group(self, group: _Creates) -> None:
+        group = {reply: create for reply, create in group.items() if not reply.cancelled()}
+        try:
+            results = dict(zip(group, await self._write(tuple(group.values())), strict=False))
+        except Exception as error:
+            for reply in group:
+                if not reply.cancelled():
+                    reply.set_exception(error)
+        else:
+            for reply in group:
+                if not reply.cancelled():
+                    reply.set_result(results.get(reply))
+
+
+async def _gather(queue: _Queue, answered: int, timeout_s: float) -> None:
+    """Wait until the clients that were just answered have sent their next creates, if there are enough clients."""
+    queue.expected = min(answered + len(queue.creates), CREATED_JOBS_MAX)
+    if queue.expected >= BUSY_CREATES and len(queue.creates) < queue.expected:
+        queue.is_full.clear()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await queue.is_full.wait()
