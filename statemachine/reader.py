@@ -51,6 +51,11 @@ class StateReader:
             transaction = self._state.active(raw)
             yield ReadView(transaction, transaction.tables)
 
+    def commit_id(self) -> int:
+        """Return a number that changes with every commit. It is much cheaper than a view."""
+        with self._environment.begin() as raw:
+            return int(raw.id())
+
     def raise_if_damaged(self) -> None:
         """Raise CorruptState if any read so far has found damage."""
         self._state.raise_if_damaged()

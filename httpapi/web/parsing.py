@@ -90,6 +90,8 @@ async def read_body(request: web.Request) -> bytes:
     if (request.content_length or 0) > BODY_BYTES_MAX:
         raise _too_large()
     try:
+        if request.content.is_eof():  # It has arrived completely, as most do, so it needs no timer.
+            return await _collect(request)
         async with asyncio.timeout(BODY_TIMEOUT_S):
             return await _collect(request)
     except TimeoutError:

@@ -8,18 +8,19 @@ from functools import lru_cache
 ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 ULID_LENGTH = 26
 RANDOM_BYTES = 10
+_PAIRS = [first + second for first in ALPHABET for second in ALPHABET]
 _RANDOM_MAX = (1 << (RANDOM_BYTES * 8)) - 1
 
 
 def encode_ulid(time_ms: int, randomness: int) -> str:
     """Encode 48 bits of milliseconds and 80 random bits as 26 characters of Crockford's base 32."""
     value = (time_ms << (RANDOM_BYTES * 8)) | randomness
-    return _encode_head(value >> 10) + ALPHABET[(value >> 5) & 31] + ALPHABET[value & 31]
+    return _encode_head(value >> 10) + _PAIRS[value & 1023]
 
 
 @lru_cache(maxsize=1)  # The ULIDs of one millisecond are consecutive.
 def _encode_head(value: int) -> str:
-    return "".join([ALPHABET[(value >> shift) & 31] for shift in range(115, -1, -5)])
+    return "".join([_PAIRS[(value >> shift) & 1023] for shift in range(110, -1, -10)])
 
 
 class UlidSource:

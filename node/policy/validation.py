@@ -9,7 +9,7 @@ import re
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import compress
-from operator import attrgetter, is_not
+from operator import is_not
 from typing import Any, NoReturn
 
 import msgspec
@@ -43,13 +43,13 @@ DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
 """Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
 """Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
-_spec_values = attrgetter(*JobSpec.__struct_fields__)
+_SPEC_FIELDS = list(enumerate(JobSpec.__struct_fields__))
+"""The position and name of each field. A subclass such as JobRequest has them at the same positions."""
 _SPEC_DEFAULTS = [field.default for field in msgspec.structs.fields(JobSpec)]
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Times:
+class Times(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed schedule and its first tick."""
 
     spec: ScheduleSpec
@@ -104,9 +104,9 @@ def admit(
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, over_limit.items()))
     since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
-    values = _spec_values(request)
+    values = msgspec.structs.astuple(request)
     # Passing all fields to Job, even those with its defaults, would cost as much as the whole validation.
-    fields = dict(compress(zip(JobSpec.__struct_fields__, values, strict=True), map(is_not, values, _SPEC_DEFAULTS)))
+    fields = {name: values[position] for position, name in compress(_SPEC_FIELDS, map(is_not, values, _SPEC_DEFAULTS))}
     fields.update(
         tz=times.spec.tz,
         args=args,

@@ -47,6 +47,9 @@ TOKEN_NAME_LENGTH_MAX = 100
 class Tokens(BaseService):
     """Implements TokenService."""
 
+    _required: tuple[int | None, bool] = (None, False)
+    """The commit at which the replica was last asked whether tokens are required, and its answer."""
+
     async def create(self, request: TokenRequest) -> TokenCreated:
         now_ms = self._clock.wall_ms()
         token_id = self._deps.new_id()
@@ -85,8 +88,12 @@ class Tokens(BaseService):
         expect_ok(reply)
 
     async def are_required(self) -> bool:
-        with self._reads.open_at(0) as (view, _):
-            required = view.requires_tokens()
+        reader = self._reads.reader
+        commit_id = None if reader.closed else reader.commit_id()
+        if commit_id is None or commit_id != self._required[0]:
+            with self._reads.open_at(0) as (view, _):
+                self._required = commit_id, view.requires_tokens()
+        required = self._required[1]
         # An empty or outdated replica lacks the flag, so trust its absence only after this node has caught up once.
         if required or self._reads.has_caught_up:
             return required
