@@ -1,7 +1,7 @@
 """The working set of one apply: cached reads, buffered writes and emitted events.
 
-Every run touches sessions, counters and buckets, so these are decoded and written once per apply. Nothing outlives the
-apply, so an aborted transaction leaves no state in memory.
+Every run touches sessions, counters and buckets, so these are decoded and written once per apply. The context does not
+outlive the apply, so an aborted transaction leaves no state in memory.
 """
 
 from __future__ import annotations
