@@ -75,6 +75,8 @@ class LargeTable:
             finally:
                 sampling.cancel()
         empty = await self._burst().measure(env)
+        for wiped in directory.glob("wiped-*"):
+            await asyncio.to_thread(shutil.rmtree, wiped)
         bursts = {"burst p99 (s)": large[DELAY_P99], "burst p99, empty cluster (s)": empty[DELAY_P99]}
         errors = {name: figures[name] + large[name] for name in EXACTLY_ONCE}
         return {BURST_RATIO: large[DELAY_P99] / empty[DELAY_P99], **bursts, MEMORY: peak.mb, **figures, **errors}
@@ -117,7 +119,9 @@ class LargeTable:
         name = next(name for name in cluster.places if name != before["leader"])
         job_ids, ticks_s = await start_load(env, api, rate=self.rate, seconds=1)
         await cluster.stop(name)
-        await asyncio.to_thread(shutil.rmtree, cluster.places[name].data_dir)
+        # Deleting gigabytes now would stall the fsyncs of the other nodes, which share this disk.
+        data_dir = cluster.places[name].data_dir
+        data_dir.rename(data_dir.with_name(f"wiped-{env.clock.wall_ms()}"))
         env.progress(f"waiting for the wiped node {name}")
         started = env.clock.monotonic()
         cluster.start(name)
