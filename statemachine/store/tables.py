@@ -113,7 +113,10 @@ TABLE_NAMES = ("meta", *sorted(field.name for field in fields(Tables) if field.n
 
 
 def open_environment(path: Any, *, readonly: bool = False, map_bytes: int = MAP_SIZE_BYTES) -> Any:
-    """Open the LMDB directory as its only writer, or read-only. Raise `lmdb.Error` on failure."""
+    """Open the LMDB directory as its only writer, or read-only. Raise `lmdb.Error` on failure.
+
+    A reader mostly looks up single rows. With readahead, each one that is not cached would read a hundred pages.
+    """
     return lmdb.open(
         path,
         map_size=map_bytes,
@@ -122,6 +125,7 @@ def open_environment(path: Any, *, readonly: bool = False, map_bytes: int = MAP_
         readonly=readonly,
         create=not readonly,
         lock=True,
+        readahead=not readonly,
     )
 
 

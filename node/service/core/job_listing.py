@@ -109,7 +109,7 @@ def _by_id(view: ReadView, where: JobFilter, after_id: str | None) -> Iterable[s
 async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str | None, *, descending: bool) -> Entries:
     index = view.job_index()
     after = None if place is None else place.encode("latin-1", "replace")
-    few = _few(_by_id(view, where, None)) if where.state in ("paused", "quarantined") or where.name else None
+    few = _few(_by_id(view, where, None)) if _is_narrow(where) else None
     entries: Iterable[NameEntry]
     if few is None and index.is_complete():
         entries = index.by_name(where.team, prefix, after, descending=descending)
@@ -131,7 +131,7 @@ async def _by_tick(view: ReadView, where: JobFilter, after: DuePlace | None) -> 
     few = None
     if where.prefix is not None and view.job_index().is_complete():
         few = _few(job_id for _, job_id in view.job_index().by_name(where.team, _name_prefix(where)))
-    if few is None:
+    if few is None and (_is_narrow(where) or _count(view, where.team) <= JOBS_SORTED_MAX):
         few = _few(_by_id(view, where, None))
     if few is None:
         return _scan_ticks(view, where, after)
@@ -147,6 +147,11 @@ def _scan_ticks(view: ReadView, where: JobFilter, after: DuePlace | None) -> Ite
             yield _tick_text((due_ms, bucket, job_id)), view.job(job_id) if where.team in (None, entry.team) else None
     for job_id in _by_id(view, where, after_id):
         yield _tick_text(_place_of(job_id, None)), view.job(job_id) if view.next_run_ms(job_id) is None else None
+
+
+def _is_narrow(where: JobFilter) -> bool:
+    """Return whether `_by_id` may have an index that lists fewer jobs than the team has."""
+    return where.state in ("paused", "quarantined") or bool(where.name)
 
 
 def _few(job_ids: Iterable[str]) -> list[str] | None:
