@@ -30,8 +30,10 @@ def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
     yield from _check_url(target.get("url"), headers, allow_link_local)
     if str(target.get("method", "POST")).upper() not in METHODS:
         yield "target.method", f"must be one of {', '.join(METHODS)}"
-    yield from _check_headers(headers)
-    yield from _check_signing(target.get("signing_secret"), headers)
+    if headers:
+        yield from _check_headers(headers)
+    if (secret := target.get("signing_secret")) is not None:
+        yield from _check_signing(secret, headers)
     body = target.get("body")
     if body is not None and len(body.encode()) > BODY_BYTES_MAX:
         yield "target.body", f"is longer than {BODY_BYTES_MAX} bytes"
@@ -79,9 +81,7 @@ def _check_headers(headers: Mapping[str, str]) -> Iterator[FieldError]:
         seen.add(name.lower())
 
 
-def _check_signing(secret: str | None, headers: Mapping[str, str]) -> Iterator[FieldError]:
-    if secret is None:
-        return
+def _check_signing(secret: str, headers: Mapping[str, str]) -> Iterator[FieldError]:
     try:
         signing_key(secret)
     except ValueError as error:

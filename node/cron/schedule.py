@@ -7,9 +7,10 @@ a command computes ticks, so nodes with different tz databases still apply ident
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import get_args
+
+from msgspec import Struct
 
 from node.cron.describe import describe_once, describe_schedule
 from node.cron.dst import ClockChange, find_clock_changes
@@ -43,8 +44,7 @@ CLOCK_CHANGE_HORIZON_MS = 366 * 86_400_000
 """Look-ahead for clock changes in a preview: one leap year."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ScheduleSpec:
+class ScheduleSpec(Struct, frozen=True, kw_only=True):
     """The scheduling fields of a job: either cron expressions or a single instant."""
 
     expressions: tuple[str, ...] = ()

@@ -9,7 +9,7 @@ import re
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import compress
-from operator import is_not
+from operator import attrgetter, itemgetter, ne
 from typing import Any, NoReturn
 
 import msgspec
@@ -37,15 +37,18 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job
+from statemachine.model.targets import NoopTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
 """Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
 """Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
-_SPEC_FIELDS = list(enumerate(JobSpec.__struct_fields__))
-"""The position and name of each field. A subclass such as JobRequest has them at the same positions."""
-_SPEC_DEFAULTS = [field.default for field in msgspec.structs.fields(JobSpec)]
+_ALWAYS_SET = {"name", "team", "target", "tz", "args", "max_retries", "priority", "misfire_policy"}
+_OPTIONAL = [name for name in JobSpec.__struct_fields__ if name not in _ALWAYS_SET]
+"""The fields that `admit` copies from the request only if they differ from their defaults."""
+_optional_values = itemgetter(*map(JobRequest.__struct_fields__.index, _OPTIONAL))
+_DEFAULTS = attrgetter(*_OPTIONAL)(JobSpec(name="", team="", target=NoopTarget()))
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
 
@@ -104,10 +107,15 @@ def admit(
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, over_limit.items()))
     since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
-    values = msgspec.structs.astuple(request)
+    values = _optional_values(msgspec.structs.astuple(request))
     # Passing all fields to Job, even those with its defaults, would cost as much as the whole validation.
-    fields = {name: values[position] for position, name in compress(_SPEC_FIELDS, map(is_not, values, _SPEC_DEFAULTS))}
+    fields = (
+        {} if values == _DEFAULTS else dict(compress(zip(_OPTIONAL, values, strict=True), map(ne, values, _DEFAULTS)))
+    )
     fields.update(
+        name=request.name,
+        team=request.team,
+        target=request.target,
         tz=times.spec.tz,
         args=args,
         max_retries=DEFAULT_RETRIES[request.delivery] if request.max_retries is None else request.max_retries,
@@ -206,7 +214,7 @@ def _name_errors(request: JobRequest, over_limit: Container[str]) -> list[ErrorA
     for index, name in enumerate(calendars):
         errors.append((f"exclude_calendars[{index}]", identifier_error(name, CALENDAR_NAME_LENGTH_MAX)))
     for field, labels in (("labels", request.labels), ("run_on", request.run_on)):
-        if field not in over_limit:
+        if labels and field not in over_limit:
             errors += [(f"{field}.{name}", label_error(name, value)) for name, value in labels.items()]
     return [(path, message) for path, message in errors if message is not None]
 

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from typing import Any, Unpack
 
-import msgspec
+from msgspec.structs import replace
 
 from node.base.isolation import contain
 from node.cron.schedule import ScheduleSpec
@@ -229,7 +228,7 @@ class Jobs(BaseService):
             return created
         # The tick in the reply may fall on an excluded day.
         view = await read_after_commit("The job was created", self._read_back(created.job_id))
-        return msgspec.structs.replace(created, next_run_ms=view.next_run_ms)
+        return replace(created, next_run_ms=view.next_run_ms)
 
     async def _created_earlier(self, team: str, key: str, digest: bytes) -> JobCreated | None:
         with await self._reads.open() as (view, _):
@@ -419,7 +418,7 @@ class Jobs(BaseService):
 
 def digest_of(request: JobRequest) -> bytes:
     """Return a fingerprint of a request that does not depend on JSON formatting, key order or defaulted fields."""
-    return request_digest("create", job=msgspec.structs.replace(request, idempotency_key=None))
+    return request_digest("create", job=replace(request, idempotency_key=None))
 
 
 def _command(new: NewJob, job: Job) -> PutJob:
@@ -475,7 +474,7 @@ def _superseded_ticks(job: Job, before: Before, now_ms: int) -> FireSkip | None:
 
 
 def _is_same_definition(job: Job, before: Job) -> bool:
-    return msgspec.structs.replace(job, **{name: getattr(before, name) for name in _SERVER_FIELDS}) == before
+    return replace(job, **{name: getattr(before, name) for name in _SERVER_FIELDS}) == before
 
 
 def _check_reply(job_id: str, reply: AnyReply) -> None:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import random
 from calendar import isleap
-from dataclasses import replace
 from datetime import date
 from itertools import pairwise
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from node.cron import schedule as schedule_module
 from node.cron.dates import SEARCH_YEARS_MAX
