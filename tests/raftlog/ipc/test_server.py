@@ -194,6 +194,19 @@ def test_only_subscribed_topics_are_sent(setup: Setup) -> None:
     assert setup.is_silent(sock)
 
 
+def test_event_that_cannot_be_encoded_is_dropped(setup: Setup, caplog: pytest.LogCaptureFixture) -> None:
+    class Broken(Event):
+        @property
+        def body(self) -> bytes:  # type: ignore[override]
+            raise TypeError("a bug")
+
+    sock = setup.greeted()
+    setup.send(sock, protocol.SUBSCRIBE, "n1")
+    setup.server.deliver(ready(events=grouped(8, [Broken("n1", b"x"), Event("n1", b"y")])))
+    assert setup.receive(sock) == [protocol.EVENTS, 8, "n1", [b"y"]]
+    assert "failed to encode an event" in caplog.text
+
+
 class TestStatus:
     def test_status_change_is_sent_immediately(self, setup: Setup) -> None:
         sock = setup.greeted()
