@@ -10,6 +10,7 @@ from node.base.clock import rfc3339
 from node.interface import (
     Conflict,
     Invalid,
+    JobCreated,
     JobFilter,
     Malformed,
     NotFound,
@@ -195,3 +196,11 @@ async def test_delete_waits_for_a_claim_beyond_the_run_scan_limit(
     assert not done
     idle.log.apply([encode_command(ExpireSession(now_ms=now_ms, node="n2", incarnation=1, renewal=0))])
     await asyncio.wait_for(delete, 5)
+
+
+async def test_concurrent_creates_share_a_log_entry_but_not_their_results(idle: LiveNode) -> None:
+    creates = [idle.service.jobs.create(job_request(name=name)) for name in "aab"]
+    first, duplicate, other = await asyncio.gather(*creates, return_exceptions=True)
+    assert isinstance(first, JobCreated) and isinstance(duplicate, Conflict) and isinstance(other, JobCreated)
+    view, read = await idle.service.jobs.get(other.job_id)
+    assert (view.job.name, read.applied_index) == ("b", 1)

@@ -130,3 +130,11 @@ def test_state_size_excludes_the_raft_log(tmp_path: Path) -> None:
             transaction.put(b"entry", bytes(100_000), db=log)
         after = reader.space()
     assert 0 < before.state_bytes == after.state_bytes < after.live_bytes - 100_000
+
+
+def test_the_commit_id_changes_only_with_a_commit(driver: Driver) -> None:
+    reader = StateReader(driver.environment)
+    before = reader.commit_id()
+    assert reader.commit_id() == before
+    driver.put("A")
+    assert reader.commit_id() != before
