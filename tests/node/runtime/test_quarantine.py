@@ -25,7 +25,7 @@ EXECUTION_PATH = (
     "node.worker.assignment.AttemptBuilder.build",
     "node.worker.assignment.ClaimedAttempt.assignment",
     "node.worker.worker.Worker.started",
-    "node.worker.worker.Worker.open_log",
+    "node.worker.worker.Worker.ended",
     "node.worker.outcomes.report_of",
 )
 
