@@ -156,11 +156,21 @@ class CapacityWithWorkers(Capacity):
         """Return the next worker that admits the team. It is the node `avoid` only if no other does."""
         ring, found = self._ring(team.name), None
         for worker in () if ring is None else ring.candidates(ahead=ahead):
-            if self._admits(worker, team, ahead):
+            if self._admits(worker, team, ahead) and not self._would_block(worker, team):
                 found = worker
                 if worker.session.node != avoid:
                     break
         return found
+
+    def _would_block(self, worker: WorkerState, team: Claimant) -> bool:
+        """Return whether a claim would make one team wait for another on a worker that is too small for headroom.
+
+        This is accepted only if no member could run it, because the team might otherwise starve.
+        """
+        if not self._code or headroom(worker.session.slots) or spare_fraction(worker, self._kind) > 0:
+            return False
+        own = sum(_claims_of(team, worker, False)) + sum(_claims_of(team, worker, True))
+        return own < worker.held_due + worker.held_ahead and any(node.session.slots for node in self._nodes.values())
 
     def _ring(self, team: str) -> WorkerRing | None:
         if team not in self._rings:

@@ -193,3 +193,23 @@ def random_command(driver: Driver, rng: random.Random, nonce: str) -> c.Command:
         )
         commands += [from_worker(node, start), from_worker(node, finish(run.run_id, token=run.token)), revoke]
     return rng.choice(commands)
+
+
+def test_claim_ahead_of_time_does_not_queue_behind_another_team_on_a_worker_without_headroom(cluster: Driver) -> None:
+    cluster.own_all()
+    cluster.apply(open_worker("w1", slots=1), put_job("B", team="u", target=HTTP), put_job("C", team="u", target=HTTP))
+    assert nodes(start_runs(cluster, 1)) == ["w1"]
+    open_node(cluster, "n2", slots=3, ahead=1)
+    outcome = cluster.apply(fire(*(tick(NOW_MS + 1000, job_id=job_id) for job_id in "BC")))
+    assert nodes(outcome) == ["n2"]
+
+
+@pytest.mark.parametrize(("member_slots", "expected"), [(1, ["n2"]), (0, ["w1"])])
+def test_slot_claimed_ahead_on_a_worker_without_headroom_is_kept_if_members_have_slots(
+    cluster: Driver, member_slots: int, expected: list[str]
+) -> None:
+    cluster.own_all()
+    cluster.apply(open_worker("w1", slots=1), put_job("B", team="u", target=HTTP))
+    assert nodes(cluster.apply(fire(tick(NOW_MS + 1000, job_id="B")))) == ["w1"]
+    open_node(cluster, "n2", slots=member_slots)
+    assert nodes(start_runs(cluster, 2)) == expected
