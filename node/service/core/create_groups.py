@@ -16,9 +16,9 @@ from statemachine.protocol.commands import AnyReply, PutJob
 
 LINGER_S = 0.25
 """Longest wait of a create for the result of the caller's previous group."""
-GATHER_S = 0.008
-"""Further wait after that result for a caller's concurrent requests to return. If the write took longer, the wait grows
-to match it, because a loaded cluster needs larger groups.
+GATHER_S = 0.004
+"""Further wait after that result for a caller's concurrent requests to return. After a slow write it is half of that
+write's duration, because a loaded cluster needs larger groups.
 """
 GATHER_MAX_S = 0.05
 BUSY_CREATES = 3
@@ -71,7 +71,7 @@ class CreateGroups:
                 group = {reply: queue.creates.pop(reply) for reply in list(queue.creates)[:CREATED_JOBS_MAX]}
                 sent_s = clock()
                 await asyncio.wait([self._start(self._write_group(group))], timeout=LINGER_S)
-                await _gather(queue, len(group), min(max(clock() - sent_s, GATHER_S), GATHER_MAX_S))
+                await _gather(queue, len(group), min(max((clock() - sent_s) / 2, GATHER_S), GATHER_MAX_S))
         finally:
             del self._queues[caller]
 
