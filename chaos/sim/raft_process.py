@@ -226,7 +226,7 @@ class RaftProcess:
         applied, self._applied_index = self._applied_index, ready.status.applied_index
         last, self._last_index = self._last_index, ready.status.last_index
         types = {message["type"] for _, message in ready.held}
-        events = {type(decode_event(event.body)) for group in ready.events for event in group.events}
+        events = {type(decode_event(body)) for _, _, bodies in ready.events for body in bodies}
         return {
             ANY: True,
             VOTE: bool(types & {"request_vote", "response_vote"}),

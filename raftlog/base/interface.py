@@ -61,10 +61,7 @@ class Proposal:
 
 
 class Event(NamedTuple):
-    """A best-effort notification for node processes. `topic` is EVERY_NODE or a node ID; `body` is opaque.
-
-    `body` is read only if the topic has a subscriber, so an applier may return an object that computes it on demand.
-    """
+    """A best-effort notification for node processes. `topic` is EVERY_NODE or a node ID; `body` is opaque."""
 
     topic: str
     body: bytes

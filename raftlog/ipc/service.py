@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected
-from raftlog.base.interface import Event, LogStatus, Proposal, Role
+from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import WireError, pack
 from raftlog.ipc import protocol
 from raftlog.replica.ready import Ready
@@ -84,9 +84,9 @@ class LogService:
         """Send a committed tick's events, results, read states and status to the client."""
         if self._writer is None or not self._greeted:
             return
-        for applied_index, topic, events in ready.events:
+        for applied_index, topic, bodies in ready.events:
             if topic in self._topics:
-                self._send(protocol.EVENTS, applied_index, topic, _bodies_of(events))
+                self._send(protocol.EVENTS, applied_index, topic, list(bodies))
         for incarnation, seq, replies in ready.results:
             if incarnation == self._node.incarnation:
                 self._send(protocol.REPLY, seq, list(replies))
@@ -188,14 +188,3 @@ _HANDLERS: Final[dict[str, Callable[..., None]]] = {
     protocol.SUBSCRIBE: LogService._subscribe,
     protocol.UNSUBSCRIBE: LogService._unsubscribe,
 }
-
-
-def _bodies_of(events: Sequence[Event]) -> list[bytes]:
-    """Return the bodies that can be computed. Events are only hints, so a bug in one must not stop the replicas."""
-    bodies = []
-    for event in events:
-        try:
-            bodies.append(event.body)
-        except Exception:
-            logger.exception("failed to encode an event for %s; dropping it", event.topic)
-    return bodies

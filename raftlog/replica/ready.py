@@ -45,7 +45,7 @@ class AppliedEvents(NamedTuple):
 
     applied_index: int
     topic: str
-    events: Sequence[Event]
+    bodies: Sequence[bytes]
 
 
 class Ready(Struct, frozen=True, kw_only=True):
@@ -63,7 +63,7 @@ class Ready(Struct, frozen=True, kw_only=True):
 
 def grouped(applied_index: int, events: Sequence[Event]) -> list[AppliedEvents]:
     """Group events by topic, in order of each topic's first event."""
-    by_topic: dict[str, list[Event]] = {}
+    by_topic: dict[str, list[bytes]] = {}
     for event in events:
-        by_topic.setdefault(event.topic, []).append(event)
-    return [AppliedEvents(applied_index, topic, group) for topic, group in by_topic.items()]
+        by_topic.setdefault(event.topic, []).append(event.body)
+    return [AppliedEvents(applied_index, topic, bodies) for topic, bodies in by_topic.items()]

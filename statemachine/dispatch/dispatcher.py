@@ -311,7 +311,7 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
         claimed_ms=ctx.now_ms,
         end_by_ms=end_by_ms(ctx, run),
     )
-    ctx.emit_lazily(session.node, claim_event, claimed)
+    ctx.emit(session.node, claim_event(claimed))
 
 
 def claim_event(run: Run) -> RunClaimed:

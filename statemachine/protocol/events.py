@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 import msgspec
 
 from statemachine.model.records import AttemptLease, Run, RunKind, RunState
@@ -120,10 +118,6 @@ class RunsChanged(msgspec.Struct, frozen=True, kw_only=True, array_like=True, ta
     """Sent to watchers: all runs that one apply changed."""
 
     changes: tuple[RunChange, ...]
-
-
-def runs_changed(runs: Iterable[Run]) -> RunsChanged:
-    return RunsChanged(changes=tuple(map(change_of, runs)))
 
 
 def change_of(run: Run) -> RunChange:

@@ -7,8 +7,7 @@ outlive the apply, so an aborted transaction leaves no state in memory.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -39,7 +38,7 @@ from statemachine.protocol.codec import (
     encode_event,
 )
 from statemachine.protocol.commands import AnyEvent
-from statemachine.protocol.events import runs_changed
+from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
 from statemachine.store.node_state import NodeState
 from statemachine.store.ready_queue import WaitingQueue
@@ -63,18 +62,11 @@ T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
 
 
-@dataclass(slots=True)
-class Event:
-    """An event and its topic. It is built and encoded on demand, because most replicas do not subscribe to it."""
+class Event(NamedTuple):
+    """An encoded event and its topic."""
 
     topic: str
-    source: Any
-    build: Callable[[Any], AnyEvent] | None = None
-    """Makes the event from `source`, which must not change. None if `source` is the event."""
-
-    @property
-    def body(self) -> bytes:
-        return encode_event(self.source if self.build is None else self.build(self.source))
+    body: bytes
 
 
 class ApplyContext:
@@ -387,11 +379,7 @@ class ApplyContext:
         self._rollup_entries.append(entry)
 
     def emit(self, topic: str, event: AnyEvent) -> None:
-        self.events.append(Event(topic, event))
-
-    def emit_lazily(self, topic: str, build: Callable[[T], AnyEvent], source: T) -> None:
-        """Emit `build(source)`, which is called after the apply, and only if the topic has a subscriber."""
-        self.events.append(Event(topic, source, build))
+        self.events.append(Event(topic, encode_event(event)))
 
     # Flushing
 
@@ -416,8 +404,8 @@ class ApplyContext:
         runs = self._runs
         rows = [(run_id.encode(), encode(runs[run_id])) for run_id in self.each(sorted(runs))]
         self.transaction.put_all(rows, db=self.tables.runs)
-        if changed := [runs[run_id] for run_id in self._changed_runs if run_id in runs]:
-            self.emit_lazily(WATCHERS, runs_changed, changed)
+        if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
+            self.emit(WATCHERS, RunsChanged(changes=tuple([change_of(runs[run_id]) for run_id in self.each(changed)])))
 
     def _flush_clock(self) -> None:
         clock_ms = self.clock_ms

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftlog.base.errors import CommandTooLarge, LogOverloaded
-from raftlog.base.interface import Event, LogStatus, Proposal, Role
+from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
 from raftlog.ipc import protocol
 from raftlog.ipc.server import CLIENT_WAIT_S, LogServer
@@ -22,7 +22,7 @@ from raftlog.ipc.service import CLIENT_SILENCE_S, STATUS_PERIOD_S
 from raftlog.ipc.unix_socket import short_address
 from raftlog.replica.proposals import Result
 from raftlog.replica.read_index import ReadState
-from raftlog.replica.ready import Ready, grouped
+from raftlog.replica.ready import AppliedEvents, Ready
 from tests.support.raftlog.sample_status import STATUS
 
 
@@ -188,23 +188,10 @@ def test_transfer_reaches_the_node_with_or_without_a_target(setup: Setup) -> Non
 def test_only_subscribed_topics_are_sent(setup: Setup) -> None:
     sock = setup.greeted()
     setup.send(sock, protocol.SUBSCRIBE, "n1")
-    events = grouped(8, [Event("n2", b"x"), Event("n1", b"y"), Event("n1", b"z")]) + grouped(9, [Event("*", b"w")])
+    events = [AppliedEvents(8, "n2", [b"x"]), AppliedEvents(8, "n1", [b"y", b"z"]), AppliedEvents(9, "*", [b"w"])]
     setup.server.deliver(ready(events=events))
     assert setup.receive(sock) == [protocol.EVENTS, 8, "n1", [b"y", b"z"]]
     assert setup.is_silent(sock)
-
-
-def test_event_that_cannot_be_encoded_is_dropped(setup: Setup, caplog: pytest.LogCaptureFixture) -> None:
-    class Broken(Event):
-        @property
-        def body(self) -> bytes:  # type: ignore[override]
-            raise TypeError("a bug")
-
-    sock = setup.greeted()
-    setup.send(sock, protocol.SUBSCRIBE, "n1")
-    setup.server.deliver(ready(events=grouped(8, [Broken("n1", b"x"), Event("n1", b"y")])))
-    assert setup.receive(sock) == [protocol.EVENTS, 8, "n1", [b"y"]]
-    assert "failed to encode an event" in caplog.text
 
 
 class TestStatus:

@@ -6,7 +6,7 @@ import pytest
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogFatalError, LogOverloaded, MessageRejected
-from raftlog.base.interface import Event, Proposal
+from raftlog.base.interface import Proposal
 from raftlog.replica.proposals import Result
 from raftlog.replica.ready import AppliedEvents
 from raftlog.storage.envelope import decode, encode
@@ -145,5 +145,5 @@ def test_events_are_delivered_with_their_index_on_every_node(bench: Bench) -> No
     bench.elect("n1")
     bench.propose("n2", 1, b"event:n3", b"event:", b"silent", b"event:n3")
     bench.settle()
-    expected = [AppliedEvents(3, "n3", [Event("n3", b"event:n3")] * 2), AppliedEvents(3, "*", [Event("*", b"event:")])]
+    expected = [AppliedEvents(3, "n3", [b"event:n3", b"event:n3"]), AppliedEvents(3, "*", [b"event:"])]
     assert bench.events == dict.fromkeys(bench.members, expected)

@@ -61,9 +61,8 @@ class Bench:
                 )
                 started = process_time()
                 applied = self.machine.apply(transaction, index=self.index, proposal=proposal)
-                own = [event.body for event in applied.events if event.topic == "n1"]  # A replica encodes only these.
                 seconds += process_time() - started
-                events += map(decode_event, own + [event.body for event in applied.events if event.topic != "n1"])
+                events += [decode_event(event.body) for event in applied.events]
         return events, seconds
 
 
