@@ -127,6 +127,18 @@ def test_worker_cannot_put_a_retry_in_the_past_or_far_ahead(cluster: Driver, clo
     assert timers_ms == ([NOW_MS + retry_at_ms - clock_ms] if is_allowed else [])
 
 
+def test_worker_can_withdraw_a_run(cluster: Driver) -> None:
+    cluster.apply(run_now("A", "1"))
+    assert cluster.apply(from_worker("w1", c.Withdraw(now_ms=NOW_MS, run_id=RUN, token=1))).reply.code == "ok"
+
+
+def test_worker_can_report_a_failure_after_the_job_was_deleted(cluster: Driver) -> None:
+    start_leased(cluster)
+    cluster.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    report = replace(finish(RUN), outcome=AttemptOutcome.FAILED, retry_at_ms=NOW_MS + 1000)
+    assert cluster.apply(from_worker("w1", report)).reply.code == "ok"
+
+
 def test_worker_cannot_delay_the_retry_of_a_detached_attempt(cluster: Driver) -> None:
     cluster.apply(run_now("A", "1"))
     report = c.Detach(
