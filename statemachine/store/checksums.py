@@ -178,16 +178,13 @@ class Transaction:
             db.cache(key, stored, record)
         return record
 
-    def put(self, key: bytes, value: bytes, *, db: Table, overwrite: bool = True, append: bool = False) -> bool:
-        """Write a row. Return False if it exists and not `overwrite`, or if `append` and it would not be the last."""
+    def put(self, key: bytes, value: bytes, *, db: Table, overwrite: bool = True) -> bool:
+        """Write a row. Return False if it exists and not `overwrite`."""
         if not overwrite and self.get(key, db=db) is not None:
             return False
         seed = crc32(key, db.seed ^ len(key))
         change = crc32(value, seed)
-        if append:
-            if not self.raw.put(key, value + _pack(change), append=True, db=db.handle):
-                return False
-        elif (old := self.raw.replace(key, value + _pack(change), db.handle)) is not None:
+        if (old := self.raw.replace(key, value + _pack(change), db.handle)) is not None:
             if crc32(old, seed) != _VALID:
                 raise db.corrupt("wrong checksum", key)
             change -= _unpack_from(old, -CHECKSUM_BYTES)[0]

@@ -157,13 +157,6 @@ def test_a_cached_record_follows_writes_and_rollbacks(filled: Driver) -> None:
         assert transaction.load(b"key-1", table, decode) is None
 
 
-def test_only_a_last_key_can_be_appended(filled: Driver) -> None:
-    with filled.machine.begin(write=True) as transaction:
-        table = transaction.tables.rotation
-        assert [transaction.put(key, b"new", db=table, append=True) for key in (b"key-9", b"key-8")] == [True, False]
-        assert [transaction.get(key, db=table) for key in (b"key-9", b"key-8")] == [b"new", None]
-
-
 def test_the_record_cache_is_bounded(filled: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.store.checksums.CACHED_BYTES_MAX", 20)
     with filled.machine.begin() as transaction:
@@ -222,7 +215,7 @@ def test_the_digest_depends_only_on_the_rows(filled: Driver) -> None:
         before, table = transaction.ledger.digest(), transaction.tables.rotation
         transaction.put(b"other", b"", db=transaction.tables.teams)
         transaction.put(b"key-3", b"changed", db=table)
-        assert not transaction.put(b"key-2", b"", append=True, db=table)
+        assert not transaction.put(b"key-2", b"", overwrite=False, db=table)
         transaction.save()
         assert transaction.ledger.digest() != before
         with suppress(KeyError), transaction.nested(filled.environment) as child:
