@@ -130,8 +130,8 @@ HISTORY_READS_MAX = 8192
 """Runs that one apply may load per team when it searches the history of jobs (store/recent_runs.py)."""
 OVERLAP_SCAN_MIN = 32
 """Replaces OVERLAP_SCAN_MAX for the rest of the apply once a team has used HISTORY_READS_MAX."""
-EARLY_RELEASE_SCAN_MAX = 8
-"""Newest ticks of a job checked for one that is still scheduled, before a new tick is released ahead of time."""
+EARLY_RELEASE_SCAN_MAX = 16
+"""Newest ticks of a job checked for one that is still scheduled, before a tick is released ahead of time."""
 JOB_CONCURRENT_MAX = 1000
 """The highest `max_concurrent` of a job. All its active runs are read at each release."""
 PARKED_MAX = 1000

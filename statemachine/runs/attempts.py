@@ -25,6 +25,7 @@ from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import Abandon, Complete, Detach, Finish, PlainReply, Reply, Start, Withdraw
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
+from statemachine.runs.early_release import release_next_tick
 from statemachine.runs.lifecycle import allows, change, reason_code, requeue, skip, with_attempt
 from statemachine.runs.losses import LossCause, lose_attempt
 from statemachine.runs.skips import SKIP_REASONS
@@ -84,6 +85,8 @@ def finish(ctx: ApplyContext, command: Finish) -> Reply:
         started_ms=started_ms,
         log_bytes=command.log_bytes,
     )
+    if run.exclusive:
+        release_next_tick(ctx, run.job_id)
     return OK
 
 

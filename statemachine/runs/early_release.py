@@ -7,13 +7,16 @@ back safely without its holder, so until the holder has withdrawn it, it still c
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 
 from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import Job, Run, RunState
+from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
-from statemachine.runs.lifecycle import is_released_early, reschedule
+from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Table
 from statemachine.store.keys import parked_prefix, row_prefix, row_run_id
 from statemachine.store.schedule_cursor import rows_before
 
@@ -23,18 +26,50 @@ def may_release_early(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
     An overdue tick may too: its Release would only delay it by another commit.
     """
+    return _is_eligible(ctx, job, run) and not _has_scheduled_tick(ctx, job)
+
+
+def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
+    """Release the next tick of a job whose active run has just ended, if it was fired while the job was busy.
+
+    If the scan misses an even earlier tick, the Release of that one takes this one back.
+    """
+    job = ctx.job(job_id)
+    if job is None:
+        return
+    first = None
+    for run in _newest_ticks(ctx, job):
+        if run is not None and run.state is RunState.SCHEDULED:
+            first = run
+        elif run is None or run.token:
+            break  # Ticks are released in order, so none waits before this one.
+    if first is None or first.token or first.job_version != job.version or first.release_ms <= ctx.now_ms:
+        return
+    if _is_eligible(ctx, job, first) and not _has_rows(ctx, ctx.tables.parked, job):
+        change(ctx, activate(ctx, first), Transition.RELEASE, rearm_release_ms=first.release_ms)
+
+
+def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_in_order = run.catch_up or job.misfire_policy == "catch_up"
     if ctx.version < 2 or is_in_order or run.release_ms - ctx.now_ms > FIRE_AHEAD_MAX_MS:
         return False
-    prefix, active = parked_prefix(job.job_id), ctx.transaction.cursor(db=ctx.tables.active_by_job)
-    return not (active.set_range(prefix) and active.key().startswith(prefix)) and not _has_scheduled_tick(ctx, job)
+    return not _has_rows(ctx, ctx.tables.active_by_job, job)
+
+
+def _has_rows(ctx: ApplyContext, table: Table, job: Job) -> bool:
+    prefix, cursor = parked_prefix(job.job_id), ctx.transaction.cursor(db=table)
+    return bool(cursor.set_range(prefix) and cursor.key().startswith(prefix))
+
+
+def _newest_ticks(ctx: ApplyContext, job: Job) -> Iterator[Run | None]:
+    """Yield the runs of the job's newest ticks, newest first, or None for one that is no longer stored."""
+    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job.job_id, scheduled=True), None)
+    return (ctx.run(row_run_id(job.job_id, key)) for key, _ in islice(rows, EARLY_RELEASE_SCAN_MAX))
 
 
 def _has_scheduled_tick(ctx: ApplyContext, job: Job) -> bool:
     """Return whether a tick waits for its release. Ticks are released in order, so none precedes a claimed one."""
-    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job.job_id, scheduled=True), None)
-    for key, _ in islice(rows, EARLY_RELEASE_SCAN_MAX):
-        run = ctx.run(row_run_id(job.job_id, key))
+    for run in _newest_ticks(ctx, job):
         if run is None or run.token or run.state is RunState.SCHEDULED:
             return run is not None and run.state is RunState.SCHEDULED
     return False

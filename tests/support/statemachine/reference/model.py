@@ -728,7 +728,7 @@ class Model:
 
     def may_release_early(self, job: Job, release_ms: int) -> bool:
         ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
-        newest = sorted(ticks, key=lambda run: -run.due_ms)[:8]
+        newest = sorted(ticks, key=lambda run: -run.due_ms)[:16]
         waits = next(
             (run.state is RunState.SCHEDULED for run in newest if run.token or run.state is RunState.SCHEDULED), False
         )
@@ -844,7 +844,20 @@ class Model:
         )
         run = self.set(run, log_bytes=command.log_bytes)
         self.after_attempt(run, command.outcome, self.retry_at(command))
+        if run.exclusive and job is not None:
+            self.release_next_tick(job)
         return c.PlainReply()
+
+    def release_next_tick(self, job: Job) -> None:
+        ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
+        newest = sorted(ticks, key=lambda run: -run.due_ms)[:16]
+        claimed_ms = next((run.due_ms for run in newest if run.token and run.state is not RunState.SCHEDULED), -1)
+        if job.misfire_policy == "catch_up" or self.active(job) or self.parked(job):
+            return
+        for run in [run for run in newest if run.state is RunState.SCHEDULED and run.due_ms > claimed_ms][-1:]:
+            is_new = not (run.token or run.catch_up) and run.job_version == job.version
+            if is_new and self.now_ms < run.release_ms <= self.now_ms + 90 * SECOND:
+                self.set(run, state=RunState.QUEUED, exclusive=True, rearm_release_ms=run.release_ms)
 
     def clamp_time(self, run: Run, reported_ms: int) -> int:
         claimed_ms = self.now_ms if run.claimed_ms is None else run.claimed_ms
