@@ -215,7 +215,7 @@ def test_the_digest_depends_only_on_the_rows(filled: Driver) -> None:
         before, table = transaction.ledger.digest(), transaction.tables.rotation
         transaction.put(b"other", b"", db=transaction.tables.teams)
         transaction.put(b"key-3", b"changed", db=table)
-        assert not transaction.put(b"key-2", b"", overwrite=False, db=table)
+        assert not transaction.put(b"key-3", b"", overwrite=False, db=table)
         transaction.save()
         assert transaction.ledger.digest() != before
         with suppress(KeyError), transaction.nested(filled.environment) as child:
