@@ -146,7 +146,7 @@ class _Attempt:
         self._prepared = prepared if isinstance(prepared, PreparedCall) else self._full_call().prepare()
         self._started_s = loop.time()
         self.future: asyncio.Future[Any] | None = None
-        """What `expire` cancels."""
+        """The task or response future that is cancelled when the attempt times out."""
         self.is_expired = False
         self._redirects = 0
         self._status: int | None = None

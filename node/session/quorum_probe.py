@@ -31,7 +31,7 @@ class QuorumProbe:
         self._every_s = every_s
         self._requested_s = self._warned_s = float("-inf")
         self.refusal: str | None = None
-        """Why this node did not even send the last probe, for example because it is catching up."""
+        """The local error that rejected the last probe, such as a new member that is catching up, or None."""
 
     @property
     def stale_s(self) -> float:
