@@ -161,13 +161,15 @@ def test_stale_wrong_reading_does_not_support_the_next_wrong_clock(
     assert skews.time_ms() == clock.true_ms() + min(before_ms, jump_ms, key=abs)
 
 
-@pytest.mark.parametrize("jump_ms", [10_000, -10_000])
-def test_replicated_clock_is_used_until_another_node_renews(clock: FakeClock, skews: ClockSkews, jump_ms: int) -> None:
+@pytest.mark.parametrize(("jump_ms", "behind_ms"), [(8_000, 1500), (10_000, 0), (-10_000, 1500)])
+def test_replicated_clock_is_used_until_another_node_renews(
+    clock: FakeClock, skews: ClockSkews, jump_ms: int, behind_ms: int
+) -> None:
     """A node that restarts with a wrong clock gets its first claims before the other nodes renew."""
     clock.off_ms = jump_ms
     assert skews.time_ms() == clock.wall_ms()
     skews.observe_cluster_clock(clock.true_ms() - 1500)
-    assert -1500 <= skews.time_ms() - clock.true_ms() <= 0
+    assert skews.time_ms() == clock.true_ms() - behind_ms
     clock.off_ms = 0
     assert skews.time_ms() == clock.wall_ms()
     skews.observe_cluster_clock(None)
