@@ -10,8 +10,8 @@ import pytest
 from chaos.live.next_build import install_build
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "0.1.0"
-PREVIOUS_COMMIT = "9b40257feafe2feff2772ea22e5699c866e43a5d"
+PREVIOUS_RELEASE = "0.2.0"
+PREVIOUS_COMMIT = "1eee6dd1661492b2693c697e1543c38957ca1c1d"
 
 
 def check_out_previous_release(folder: Path) -> dict[str, str]:
