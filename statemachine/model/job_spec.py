@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from statemachine.model.cluster_version import since
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
@@ -255,6 +256,11 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             item_length=LABEL_LENGTH_MAX,
         ),
     ] = {}
+    all_nodes: Annotated[
+        bool,
+        doc("Run each tick on every node that matches `run_on`, with a result per node.", "Run on all nodes"),
+        since(3),
+    ] = False
     notify: Annotated[Notify | None, doc("Notification settings. Defaults to the team's.", "Notifications")] = None
     pause_on_failure: Annotated[
         int | None,
