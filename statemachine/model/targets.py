@@ -117,6 +117,36 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
             **_ARGUMENTS,
         ),
     ] = ()
+    user: Annotated[
+        str | None,
+        doc("User in the container, as USER[:GROUP] by name or id. Defaults to the image's.", "User", max_length=128),
+        since(3),
+    ] = None
+    workdir: Annotated[
+        str | None,
+        doc("Absolute path of the working directory. Defaults to the image's.", "Working directory", max_length=4095),
+        since(3),
+    ] = None
+    mounts: Annotated[
+        tuple[str, ...],
+        doc(
+            "Host paths or volumes to mount, each as SOURCE:PATH or SOURCE:PATH:ro. The node must allow the source.",
+            "Mounts",
+            max_items=32,
+            item_length=8192,
+        ),
+        since(3),
+    ] = ()
+    registry_auth: Annotated[
+        str | None,
+        doc(
+            "Credentials for the image's registry, as `USER:${secret:NAME}`, or a `${secret:NAME}` that holds "
+            "USER:PASSWORD.",
+            "Registry credentials",
+            max_length=512,
+        ),
+        since(3),
+    ] = None
 
     def destination(self) -> str:
         return f"image {self.image}"
@@ -139,7 +169,8 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     ]
     env: Environment = {}
     cwd: Annotated[
-        str | None, doc("Absolute path of the working directory. Defaults to /.", "Working directory", max_length=4095)
+        str | None,
+        doc("Absolute path of the working directory. Defaults to `HOME`.", "Working directory", max_length=4095),
     ] = None
     memory_mb: Annotated[
         int | None,
@@ -151,6 +182,16 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     ] = None
     open_files: Annotated[
         int | None, doc("Open file limit per process. Unlimited by default.", "Open files", ge=8, le=1_000_000)
+    ] = None
+    user: Annotated[
+        str | None,
+        doc("User to run as, which the node must allow. Defaults to the node's user.", "User", max_length=128),
+        since(3),
+    ] = None
+    stdin: Annotated[
+        str | None,
+        doc(f"Text for standard input, which {_SECRETS}. Empty by default.", "Standard input", max_length=64 * 1024),
+        since(3),
     ] = None
 
     def destination(self) -> str:
