@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from horae.cli.apply.crontab_parser import Entry, job_name, read_crontab, unique_names
-from horae.cli.apply.importer import Imported, finish_import
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import output_option
+from horae.cli.imports.crontab_parser import Entry, job_name, read_crontab, unique_names
+from horae.cli.imports.entry import Imported
+from horae.cli.imports.importer import run_import
+from horae.cli.imports.options import ImportOptions, import_options
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 
 SYSTEM_FILE = "/etc/crontab"
@@ -48,19 +48,15 @@ def crontab() -> None:
     "--system", is_flag=True, help="Expect a user field before each command, as in /etc/crontab and /etc/cron.d."
 )
 @click.option("--notify-url", help="Webhook to notify of dead runs and recoveries, replacing cron's mail.")
-@click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
-@server_option
-@output_option
+@import_options
 def import_crontab(
-    server: str,
-    output: str | None,
+    options: ImportOptions,
     files: tuple[str, ...],
     tz: str | None,
     team: str | None,
     user: str | None,
     system: bool,
     notify_url: str | None,
-    dry_run: bool,
 ) -> None:
     """Create a job for each entry of a crontab.
 
@@ -88,7 +84,7 @@ def import_crontab(
             + (" (this machine's zone)." if local else ".")
         )
     imported = convert_entries(entries, tz=tz, team=team, user=user, notify_url=notify_url)
-    finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="crontab entries")
+    run_import(imported, options, noun="crontab entries")
 
 
 def local_zone() -> str | None:
@@ -125,7 +121,7 @@ def _imported(
     file: str, entry: Entry, name: str, *, tz: str | None, team: str | None, user: str | None, notify_url: str | None
 ) -> Imported:
     if entry.error is not None:
-        return Imported(file=file, line=entry.line, source=entry.text, errors=[entry.error])
+        return Imported(file=file, line=entry.line, text=entry.text, source=file, key=name, errors=[entry.error])
     notes = [f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if entry.environment.get(name)]
     errors = []
     zone = entry.environment.get("CRON_TZ") or tz
@@ -149,7 +145,9 @@ def _imported(
         notes.append("runs in /, not in a home directory; set HOME in the crontab to change that")
     if notify_url is not None:
         body["notify"] = {"url": notify_url}
-    return Imported(file=file, line=entry.line, source=entry.text, body=body, notes=notes, errors=errors)
+    return Imported(
+        file=file, line=entry.line, text=entry.text, source=file, key=name, body=body, notes=notes, errors=errors
+    )
 
 
 def _target(entry: Entry) -> dict[str, Any]:

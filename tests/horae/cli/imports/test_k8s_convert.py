@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from horae.cli.apply.importer import Imported
-from horae.cli.apply.k8s_convert import HARMLESS, IGNORED, UNSUPPORTED, convert_cronjob, is_harmless
+from horae.cli.imports.entry import Imported
+from horae.cli.imports.k8s_convert import HARMLESS, IGNORED, UNSUPPORTED, convert_cronjob, is_harmless
 from horae.cli.support.manifests import Document
 from tests.support.horae.kubernetes import cron_job
 

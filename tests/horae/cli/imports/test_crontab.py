@@ -9,7 +9,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from horae.cli.apply import crontab
+from horae.cli.imports import crontab
 from horae.cli.main import main
 from tests.support.horae.cli import Horae
 

@@ -6,7 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.apply.crontab_parser import LINE_LENGTH_MAX, NAME_LENGTH_MAX, Entry, job_name, read_crontab, unique_names
+from horae.cli.imports.crontab_parser import (
+    LINE_LENGTH_MAX,
+    NAME_LENGTH_MAX,
+    Entry,
+    job_name,
+    read_crontab,
+    unique_names,
+)
 
 
 def one(text: str, *, is_system: bool = False) -> Entry:

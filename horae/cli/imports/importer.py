@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from horae.cli.apply.command import apply_documents
+from horae.cli.imports.entry import Imported
+from horae.cli.imports.options import ImportOptions
 from horae.cli.support.output import Json, cell, sanitize, show, table, wants_table
 
 if TYPE_CHECKING:
@@ -20,34 +21,15 @@ COMMAND_LENGTH_MAX = 48
 """Maximum characters of a command in the preview table."""
 
 
-@dataclass(kw_only=True)
-class Imported:
-    """One converted entry: a job body or the reasons for rejecting it. `notes` lists differences in behaviour."""
-
-    file: str
-    line: int
-    source: str
-    body: dict[str, Any] | None = None
-    notes: list[str] = field(default_factory=list)
-    errors: list[str] = field(default_factory=list)
-    description: str = ""
-    ticks: Sequence[str] = ()
-
-    @property
-    def where(self) -> str:
-        return f"{self.file}:{self.line}"
-
-
-def finish_import(
-    imported: Sequence[Imported], *, server: str, output: str | None, dry_run: bool, source_name: str
-) -> None:
+def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: str) -> None:
     """Preview the import and create the jobs, except for a dry run or YAML output. Exits with 1 on any rejection."""
     from horae.cli.support.manifests import Document
 
+    server, output, dry_run = options.server, options.output, options.dry_run
     for item in imported:
         _validate(item)
     valid = [item for item in imported if not item.errors]
-    rejected = [f"{item.where}: {sanitize(item.source)}: {rejection}" for item in imported for rejection in item.errors]
+    rejected = [f"{item.where}: {sanitize(item.text)}: {rejection}" for item in imported for rejection in item.errors]
     if output == "yaml":
         click.echo(_yaml(valid), nl=False)
     elif wants_table(output):
@@ -62,7 +44,7 @@ def finish_import(
             click.echo(f"{click.style('rejected', fg='red')} {message}", err=True)
         raise SystemExit(1)
     if not imported:
-        click.echo(f"Nothing to import: no {source_name} found.", err=True)
+        click.echo(f"Nothing to import: no {noun} found.", err=True)
 
 
 def _validate(item: Imported) -> None:
@@ -133,7 +115,7 @@ def _yaml(valid: Sequence[Imported]) -> str:
     parts = []
     for item in valid:
         comments = [
-            f"# {sanitize(item.where)}: {sanitize(item.source)}",
+            f"# {sanitize(item.where)}: {sanitize(item.text)}",
             *(f"# note: {sanitize(note)}" for note in item.notes),
         ]
         parts.append("\n".join(comments) + "\n" + dump_yaml(item.body))
@@ -144,7 +126,7 @@ def _as_json(item: Imported) -> Json:
     return {
         "file": item.file,
         "line": item.line,
-        "source": item.source,
+        "source": item.text,
         "job": item.body,
         "description": item.description,
         "next": list(item.ticks),

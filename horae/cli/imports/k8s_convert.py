@@ -8,7 +8,7 @@ from decimal import Decimal, InvalidOperation, Overflow
 from math import ceil
 from typing import Any
 
-from horae.cli.apply.importer import Imported
+from horae.cli.imports.entry import Imported
 from horae.cli.support.manifests import Document
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 
@@ -237,7 +237,13 @@ def convert_cronjob(document: Document, *, tz: str | None, team: str | None, is_
         return None
     members = dict(body)
     name = members.get("metadata", {}).get("name") if isinstance(members.get("metadata"), dict) else None
-    imported = Imported(file=document.file, line=document.lines.get("", 1), source=f"CronJob {name or '?'}")
+    imported = Imported(
+        file=document.file,
+        line=document.lines.get("", 1),
+        text=f"CronJob {name or '?'}",
+        source="kubernetes",
+        key=str(name),
+    )
     reader = _Reader(imported, is_lossy=is_lossy)
     del members["kind"]
     if members.pop("apiVersion", None) not in VERSIONS:

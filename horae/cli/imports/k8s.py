@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import output_option, sanitize
+from horae.cli.imports.options import ImportOptions, import_options
+from horae.cli.support.output import sanitize
 
 
 @click.group()
@@ -30,18 +30,14 @@ def k8s() -> None:
     help="Import CronJobs that have unsupported fields, such as volumes. Those fields are dropped and reported.",
 )
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
-@click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
-@server_option
-@output_option
+@import_options
 def import_manifests(
-    server: str,
-    output: str | None,
+    options: ImportOptions,
     files: tuple[str, ...],
     tz: str | None,
     team: str | None,
     lossy: bool,
     recursive: bool,
-    dry_run: bool,
 ) -> None:
     """Create a job for each CronJob in Kubernetes manifests.
 
@@ -56,8 +52,8 @@ def import_manifests(
       horae k8s import cronjob.yaml --dry-run
       kubectl get cronjobs -A -o yaml | horae k8s import - --lossy -o yaml > jobs.yaml
     """
-    from horae.cli.apply.importer import finish_import
-    from horae.cli.apply.k8s_convert import convert_cronjob
+    from horae.cli.imports.importer import run_import
+    from horae.cli.imports.k8s_convert import convert_cronjob
     from horae.cli.support.manifests import read_manifests
 
     documents, read_errors = read_manifests(files, is_recursive=recursive, list_kind="List")
@@ -70,7 +66,7 @@ def import_manifests(
             click.echo(f"skipped {document.at('')}: {sanitize(_kind(document.body))} is not a CronJob", err=True)
         else:
             imported.append(job)
-    finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="CronJobs")
+    run_import(imported, options, noun="CronJobs")
 
 
 def _kind(body: Any) -> str:

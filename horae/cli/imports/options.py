@@ -1,0 +1,42 @@
+"""The options that all import commands share."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass, fields
+from typing import Any
+
+import click
+
+from horae.cli.support.connection import server_option
+from horae.cli.support.output import output_option
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ImportOptions:
+    """The values of the shared options."""
+
+    server: str
+    output: str | None
+    source: str | None
+    dry_run: bool
+
+
+_OPTIONS = (
+    click.option("--source", metavar="NAME", help="Name that identifies the input when you import it again."),
+    click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without changing anything."),
+    server_option,
+    output_option,
+)
+
+
+def import_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the shared options to a command, which receives them as `options: ImportOptions`."""
+
+    @functools.wraps(command)
+    def with_options(**values: Any) -> None:
+        shared = {field.name: values.pop(field.name) for field in fields(ImportOptions)}
+        command(options=ImportOptions(**shared), **values)
+
+    return functools.reduce(lambda wrapped, option: option(wrapped), reversed(_OPTIONS), with_options)
