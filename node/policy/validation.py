@@ -153,8 +153,8 @@ def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[
         receiver = {"type": "http", "url": notify.url, "signing_secret": notify.signing_secret}
         for path, message in check_target(receiver, allow_link_local=allow_link_local):
             yield path.replace("target", "notify", 1), message
-    elif notify.on:
-        yield "notify.url", "is required, for example https://alerts.example/horae"
+    elif notify.on and not notify.to:
+        yield "notify.url", "is required unless notify.to is set, for example https://alerts.example/horae"
     if len(set(notify.on)) != len(notify.on):
         yield "notify.on", "lists an event twice"
 

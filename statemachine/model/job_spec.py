@@ -33,9 +33,9 @@ TIMEOUT_S_MAX = 366.0 * DAY_S
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
 DeliveryMode = Literal["at_least_once", "at_most_once"]
-NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped"]
+NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped", "output"]
 """dead: a run used all its attempts. failed: an attempt failed. recovered: a run succeeded after a failure
-notification. late: a run started late. skipped: a tick was skipped unintentionally."""
+notification. late: a run started late. skipped: a tick was skipped unintentionally. output: a run wrote output."""
 
 KeepRuns = Annotated[
     int | None,
@@ -58,12 +58,23 @@ KeepDays = Annotated[
 
 
 class Notify(msgspec.Struct, frozen=True, kw_only=True):
-    """Webhook notification settings."""
+    """Notification settings."""
 
-    on: Annotated[tuple[NotifyEvent, ...], doc("Events to send notifications for.", max_items=5)] = (
+    on: Annotated[
+        tuple[NotifyEvent, ...], doc("Events to send notifications for.", max_items=5), since(3, "output")
+    ] = (
         "dead",
         "recovered",
     )
+    to: Annotated[
+        tuple[str, ...],
+        doc(
+            "Destinations: e-mail addresses, Apprise URLs such as `slack://…`, or `${secret:NAME}` references to them.",
+            max_items=10,
+            item_length=2048,
+        ),
+        since(3),
+    ] = ()
     url: Annotated[str, doc("Webhook URL that receives notifications by POST.", max_length=2048)] = ""
     threshold: Annotated[
         int, doc("Consecutive failures before a `dead` or `failed` notification is sent.", ge=1, le=1_000_000)
@@ -78,7 +89,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     signing_secret: SigningSecret = None
 
     def __repr__(self) -> str:
-        """Omit the secret and the URL's credentials and query."""
+        """Omit the secret, the destinations and the URL's credentials and query."""
         return f"Notify({', '.join(self.on)} to {self.url.partition('?')[0].rpartition('@')[2]})"
 
 

@@ -590,7 +590,7 @@ class Notification(Record, frozen=True, kw_only=True):
     """Cluster-wide sequence number."""
     next_ms: int = 0
     """Time of the next delivery attempt."""
-    event: NotifyEvent
+    event: Annotated[NotifyEvent, since(3, "output")]
     url: str
     team: str
     job_id: str

@@ -201,8 +201,8 @@ def build_request(options: dict[str, Any]) -> Json:
     flags = job_flags()
     body = _values(flags.job, given) | {"target": _target(flags.targets, given)}
     if notify := [flag.name for flag in flags.notify if flag.name in given]:
-        if "--notify-url" not in notify:
-            raise click.UsageError(f"{notify[0]} requires --notify-url.")
+        if "--notify-url" not in notify and "--notify-to" not in notify:
+            raise click.UsageError(f"{notify[0]} requires --notify-to or --notify-url.")
         body["notify"] = _values(flags.notify, given)
     return body
 
