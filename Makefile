@@ -10,15 +10,16 @@ PACKAGES := horae node raftlog statemachine httpapi executor chaos bench
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
+export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-tools docs record-log chaos chaos-short \
-	chaos-short-sim chaos-short-live mutants fuzz dist wheel lock clean
+.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-kubernetes test-tools docs record-log \
+	chaos chaos-short chaos-short-sim chaos-short-live mutants fuzz dist wheel lock clean
 
 help:  ## List the targets
-	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-12s %s\n", $$1, $$2}'
+	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
 
 install: $(RUNTIME)  ## Install the `horae` command into .venv/bin, with runtime dependencies only
 
@@ -32,12 +33,12 @@ check: $(DEV)  ## Check lint rules, formatting, types and import layers
 	$(VENV)/bin/lint-imports
 
 test: $(DEV)  ## Run the fast tests and a real three-node failover (about 3 minutes)
-	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist)'
+	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
 test-all: test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
-	$(PYTEST) -n 2 --dist loadgroup -m 'not ($(FAST) or long or dist)' --ignore=tests/statemachine
+	$(PYTEST) -n 2 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
 
 test-coverage: $(DEV)  ## Run the state machine's tests and require full branch coverage
 	$(PYTEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
@@ -48,6 +49,10 @@ test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 
 test-long: $(DEV) dist  ## Run the long property tests, the tests of the chaos simulator and systemd, and the speed measurements
 	$(PYTEST) -m long -o faulthandler_timeout=0
+
+test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
+	scripts/install-kubernetes $(KUBERNETES_TOOLS)
+	scripts/with-kubernetes $(PYTEST) -m kubernetes tests/kubernetes
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
 	scripts/install-test-tools $(VENV)/bin

@@ -50,6 +50,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.cluster)
             is_untimed = any(item.path.is_relative_to(path) for path in UNTIMED)
             item.add_marker(pytest.mark.xdist_group(item.path.stem if is_untimed else folder))
+        elif folder == "kubernetes":
+            item.add_marker(pytest.mark.kubernetes)
+            if "HORAE_TEST_KUBERNETES" not in os.environ:  # never touch the cluster in a developer's own kubeconfig
+                item.add_marker(pytest.mark.skip(reason="needs scripts/with-kubernetes: run make test-kubernetes"))
         elif "docker_socket" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.slow)
             item.add_marker(pytest.mark.xdist_group("docker"))
