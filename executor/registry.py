@@ -10,7 +10,14 @@ import msgspec
 
 from executor.base.interface import Executor
 from executor.base.owner import Owner
-from executor.base.secret_refs import FieldError, has_reference, needs_expansion, reference_errors, with_placeholders
+from executor.base.secret_refs import (
+    FieldError,
+    credential_errors,
+    has_reference,
+    needs_expansion,
+    reference_errors,
+    with_placeholders,
+)
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.validation import check_http
@@ -81,12 +88,12 @@ def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -
     if registration is None:
         return [("target.type", f"must be one of {', '.join(REGISTRY)}")]
     if b"$" not in msgspec.json.encode(target):  # Most targets have no secret reference, and this is much faster.
-        return list(registration.check(target, allow_link_local))
-    errors = list(reference_errors(target))
+        errors = list(credential_errors(target))
+    else:
+        errors = list((dict(credential_errors(target)) | dict(reference_errors(target))).items())
+        target = _as_expanded(target)
     paths = {path for path, _ in errors}
-    return errors + [
-        error for error in registration.check(_as_expanded(target), allow_link_local) if error[0] not in paths
-    ]
+    return errors + [error for error in registration.check(target, allow_link_local) if error[0] not in paths]
 
 
 def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:

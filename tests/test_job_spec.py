@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-from typing import Any, get_args
+from collections.abc import Iterator
+from typing import Any, get_args, get_type_hints
 
 import msgspec
 import pytest
@@ -26,8 +27,18 @@ from tests.support.httpapi.backend import NOW_MS, open_backend
 from tests.support.paths import ROOT
 from tests.support.reference_pages import jobs_page
 
+
+def leaf_paths(struct: type[msgspec.Struct], prefix: str) -> Iterator[str]:
+    """Yield the path of each field, with nested structs replaced by their fields."""
+    for name, annotation in get_type_hints(struct).items():
+        if name in struct.__struct_fields__:
+            options = get_args(annotation) if type(None) in get_args(annotation) else (annotation,)
+            nested = [option for option in options if hasattr(option, "__struct_fields__")]
+            yield from leaf_paths(nested[0], f"{prefix}.{name}") if nested else [f"{prefix}.{name}"]
+
+
 TARGETS = {kind.__struct_config__.tag: kind for kind in get_args(Target)}
-TARGET_PATHS = {tag: [f"target.{name}" for name in kind.__struct_fields__] for tag, kind in TARGETS.items()}
+TARGET_PATHS = {tag: list(leaf_paths(kind, "target")) for tag, kind in TARGETS.items()}
 SCHEMAS = msgspec.json.schema_components([JobRequest])[1]
 BODY = {"name": "a", "schedule": "@every 60s", "target": {"type": "noop"}}
 REQUIRED_VALUES = {"url": "https://a.example", "image": "a", "argv": ["a"]}

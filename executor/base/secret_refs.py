@@ -27,6 +27,30 @@ _INNER = re.compile(rf"secret:({NAME_PATTERN})", re.ASCII)
 _NAME = re.compile(NAME_PATTERN, re.ASCII)
 _HEAD = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^/?#\\]*(?=[/?#])")
 """The scheme and authority of a URL. It must be followed by a delimiter, or a secret could extend the host."""
+CREDENTIAL_FIELDS = (
+    "tls.client_key",
+    "oauth2.client_secret",
+    "aws.secret_access_key",
+    "aws.session_token",
+)
+"""Target fields that must be exactly one reference. A job never stores their values, so the API need not mask them."""
+TEXT_FIELDS = (
+    "url",
+    "body",
+    "signing_secret",
+    "headers",
+    "env",
+    "stdin",
+    "registry_auth",
+    "tls.ca_cert",
+    "tls.client_cert",
+    "oauth2.client_id",
+    "aws.access_key_id",
+    *CREDENTIAL_FIELDS,
+)
+"""Target fields in which references are expanded. Each is a string or a map of strings, at most one struct deep."""
+_PATHS = [path.partition(".")[::2] for path in TEXT_FIELDS]
+_CREDENTIAL_PATHS = [path.partition(".")[::2] for path in CREDENTIAL_FIELDS]
 BODY_IS_SECRET = "body_is_secret"
 """A key that `expand` adds to a target whose body or Content-Type contains a secret."""
 
@@ -49,9 +73,8 @@ def is_reference(text: str) -> bool:
 def expand(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
     """Return a copy of the target with every reference replaced by its value.
 
-    References are expanded in the url, headers, body and signing_secret of an HTTP target and in the env of containers
-    and commands. Values are percent-encoded in the url. Raises what `value_of` raises, and ValueError if the URL's host
-    contains a reference or the values exceed EXPANSION_BYTES_MAX.
+    References are expanded in TEXT_FIELDS. Values are percent-encoded in the url. Raises what `value_of` raises, and
+    ValueError if the URL's host contains a reference or the values exceed EXPANSION_BYTES_MAX.
     """
     if _has_reference_in_host(target.get("url")):
         raise ValueError("invalid target: the host of its url contains a secret reference")
@@ -73,10 +96,7 @@ def expand(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
 
 def needs_expansion(target: Mapping[str, Any]) -> bool:
     """Return True if the target contains a reference or an escaped reference."""
-    texts = [target.get(name) for name in ("url", "body", "signing_secret")]
-    for name in ("headers", "env"):
-        texts += (target.get(name) or {}).values()
-    may_refer = any(isinstance(text, str) and "${" in text for text in texts)  # much cheaper than expanding
+    may_refer = any("${" in text for _, text in _texts(target))  # much cheaper than expanding
     return may_refer and _expand_fields(target, lambda name: "") != target
 
 
@@ -95,14 +115,27 @@ def reference_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
     # References are not expanded in argument lists.
     for name, value in target.items():
         for number, word in enumerate(value if isinstance(value, list | tuple) else ()):
-            if any(_name_of(match) is not None for match in _REFERENCE.finditer(word)):
+            if isinstance(word, str) and has_reference(word):
                 message = "is visible to every user of the machine and cannot contain a secret; use target.env"
                 yield f"target.{name}[{number}]", message
+
+
+def credential_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
+    """Yield (field path, message) for each of CREDENTIAL_FIELDS that holds anything but a reference."""
+    for name, inner in _CREDENTIAL_PATHS:
+        if (value := target.get(name)) and (text := value.get(inner)) is not None and not is_reference(text):
+            message = "must be a secret reference; run `horae secret set NAME` and write ${secret:NAME}"
+            yield f"target.{name}.{inner}", message
 
 
 def with_placeholders(target: Mapping[str, Any]) -> dict[str, Any]:
     """Replace each reference with letters of the same length, so that the target can be validated without secrets."""
     return _expand_fields(target, lambda name: "x" * (len(name) + len("${secret:}")))
+
+
+def is_placeholder(text: str) -> bool:
+    """Return True if `with_placeholders` may have produced `text` from one reference. Validators skip such a value."""
+    return len(text) > len("${secret:}") and not text.strip("x")
 
 
 def has_reference(text: str) -> bool:
@@ -111,24 +144,33 @@ def has_reference(text: str) -> bool:
 
 
 def _expand_fields(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
-    changed: dict[str, Any] = {}
-    if isinstance(target.get("url"), str):
-        changed["url"] = _expand_url(target["url"], value_of)
-    for name in ("body", "signing_secret"):
-        if isinstance(target.get(name), str):
-            changed[name] = _expand_text(target[name], value_of)
-    for name in ("headers", "env"):
-        if target.get(name):
-            changed[name] = _expand_values(target[name], value_of)
-    return {**target, **changed}
+    expanded = dict(target)
+    for name, inner, value in _fields(target):
+        if isinstance(value, str):
+            value = (_expand_url if name == "url" else _expand_text)(value, value_of)
+        else:
+            value = _expand_values(value, value_of)
+        expanded[name] = {**expanded[name], inner: value} if inner else value
+    return expanded
+
+
+def _fields(target: Mapping[str, Any]) -> Iterator[tuple[str, str, Any]]:
+    """Yield the name, the name inside a nested struct (or "") and the value of each of TEXT_FIELDS that is set."""
+    for name, inner in _PATHS:
+        if (value := target.get(name)) and inner:
+            value = value.get(inner)
+        if value and isinstance(value, str | dict):
+            yield name, inner, value
 
 
 def _texts(target: Mapping[str, Any]) -> Iterator[FieldError]:
-    """Yield (field path, text) for every field in which references are expanded."""
-    found = [(f"target.{name}", target.get(name)) for name in ("url", "body", "signing_secret")]
-    for name in ("headers", "env"):
-        found += [(f"target.{name}.{key}", text) for key, text in (target.get(name) or {}).items()]
-    yield from ((path, text) for path, text in found if isinstance(text, str))
+    """Yield (field path, text) for every string in which references are expanded."""
+    for name, inner, value in _fields(target):
+        path = f"target.{name}.{inner}" if inner else f"target.{name}"
+        if isinstance(value, str):
+            yield path, value
+        else:
+            yield from ((f"{path}.{key}", text) for key, text in value.items() if isinstance(text, str))
 
 
 def _name_of(match: re.Match[str]) -> str | None:

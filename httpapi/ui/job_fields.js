@@ -11,17 +11,18 @@ const OVERRIDES = {
   tz: { list: "zones" },
   priority: { kind: "number", hint: "Priority within the team. 9 is the highest." },
   "target.url": { mode: "url" },
-  "target.body": { kind: "long" },
 };
 
 const KINDS = { string: "text", integer: "number", number: "number", boolean: "flag", array: "lines", object: "pairs" };
+/** A string that may be longer than this gets a text area. */
+const LINE_LENGTH_MAX = 8192;
 const FORMAT_HINTS = { lines: "One per line.", pairs: "One NAME=VALUE per line." };
 
 /** Return the field specs by section, given the OpenAPI document's `components.schemas`. */
 export function jobFields(schemas) {
   const job = specsOf(schemas.JobRequest, "", ["target", "idempotency_key"]);
   const take = (path) => job.splice(job.findIndex((spec) => spec.path === path), 1)[0];
-  const targets = schemas.JobRequest.properties.target.anyOf.map(({ $ref }) => schemas[$ref.split("/").pop()]);
+  const targets = schemas.JobRequest.properties.target.anyOf.map((option) => resolve(option, schemas));
   const typeOf = (target) => target.properties.type.enum[0];
   const options = targets.map((target) => [typeOf(target), typeOf(target)]);
   return {
@@ -30,21 +31,38 @@ export function jobFields(schemas) {
     runAt: take("run_at"),
     zone: take("tz"),
     type: { path: "target.type", label: "Type", kind: "choice", options, fallback: "http" },
-    targets: Object.fromEntries(targets.map((target) => [typeOf(target), specsOf(target, "target.", ["type"])])),
+    targets: Object.fromEntries(targets.map((target) => [typeOf(target), specsOf(target, "target.", ["type"], schemas)])),
     args: take("args"),
     execution: EXECUTION.map(take),
     more: job,
   };
 }
 
-function specsOf(schema, prefix, omitted) {
+function resolve({ $ref }, schemas) {
+  return schemas[$ref.split("/").pop()];
+}
+
+/** Return a spec for each field. With `schemas`, a nested struct is replaced by its fields, which are all optional. */
+function specsOf(schema, prefix, omitted, schemas = null) {
   const fields = Object.entries(schema.properties).filter(([name]) => !omitted.includes(name));
-  return fields.map(([name, field]) => specOf(prefix + name, field, schema.required.includes(name)));
+  return fields.flatMap(([name, field]) => {
+    const nested = schemas && (field.anyOf ?? [field]).find((option) => option.$ref);
+    if (nested) return specsOf({ ...resolve(nested, schemas), required: [] }, `${prefix}${name}.`, [], schemas);
+    return specOf(prefix + name, field, schema.required.includes(name));
+  });
+}
+
+function kindOf(type, field) {
+  if (type.enum) return "choice";
+  if (type.type === "string" && (field.maxLength ?? type.maxLength) > LINE_LENGTH_MAX) return "long";
+  const items = { array: type.items, object: type.additionalProperties }[type.type];
+  const isStructured = ["array", "object"].includes(type.type) && !items?.type && !items?.enum;
+  return isStructured ? "json" : (KINDS[type.type] ?? "json");
 }
 
 function specOf(path, field, required) {
   const type = (field.anyOf ?? [field]).find((option) => option.type !== "null");
-  const kind = OVERRIDES[path]?.kind ?? (type.enum ? "choice" : (KINDS[type.type] ?? "json"));
+  const kind = OVERRIDES[path]?.kind ?? kindOf(type, field);
   const fallback = typeof field.default === "object" ? undefined : field.default;
   const choices = (type.enum ?? []).map((value) => [value, value]);
   return {

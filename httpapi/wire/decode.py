@@ -78,6 +78,8 @@ def _has_only_known_names(kind: type[msgspec.Struct], value: dict[str, Any]) -> 
             known = members.get(None) or members.get(member.get("type"))
             if known is None or not member.keys() <= known:
                 return False
+            if dict in map(type, member.values()) and _member_errors(name, _fields(kind)[name][0].type, member):
+                return False
     return value.keys() <= _fields(kind).keys()
 
 
@@ -105,16 +107,19 @@ def _fields(kind: type[msgspec.Struct]) -> dict[str, tuple[inspect.Field, Any]]:
 
 
 def _member_errors(path: str, kind: inspect.Type, value: Any) -> list[FieldError]:
-    """Return the errors for an unknown `type` or unknown members in a nested object."""
+    """Return the errors for an unknown `type` or unknown members in a nested object, or in the objects inside it."""
     if not isinstance(value, dict) or not (structs := _structs(kind)):
         return []
-    if None in structs:
-        return unknown_names(value, [field.encode_name for field in structs[None].fields], path)
     tag, tags = value.get("type"), [str(tag) for tag in structs]
-    if tag not in tags:
+    if None not in structs and tag not in tags:
         message = f"is required: one of {', '.join(tags)}" if tag is None else wrong_choice(tag, tags)
         return [FieldError(path=f"{path}.type", message=message)]
-    return unknown_names(value, ["type", *(field.encode_name for field in structs[tag].fields)], path)
+    struct = structs.get(None) or structs[tag]
+    errors = unknown_names(value, _json_names(struct), path)
+    for field in struct.fields:
+        if isinstance(member := value.get(field.encode_name), dict):
+            errors += _member_errors(f"{path}.{field.encode_name}", field.type, member)
+    return errors
 
 
 def _type_errors(path: str, kind: inspect.Type, annotation: Any, value: Any) -> list[FieldError]:

@@ -15,6 +15,8 @@ from statemachine.model.fields import doc
 from statemachine.model.limits import DAY_S
 
 _SECRETS = "may contain `${secret:NAME}`"
+_CREDENTIAL = "Must be `${secret:NAME}`."
+_PEM_LENGTH_MAX = 32 * 1024
 _ARGUMENTS = {"max_items": 128, "item_length": 8192}
 _MEMORY_MB_MAX = 16 * 1024 * 1024
 
@@ -31,6 +33,34 @@ SigningSecret = Annotated[
         max_length=512,
     ),
 ]
+
+
+class Tls(msgspec.Struct, frozen=True, kw_only=True):
+    """A custom certificate authority and a client certificate."""
+
+    ca_cert: Annotated[
+        str | None,
+        doc(
+            "CA certificates to trust instead of the system's, as PEM text or `${secret:NAME}`.",
+            "CA certificate",
+            max_length=_PEM_LENGTH_MAX,
+        ),
+    ] = None
+    client_cert: Annotated[
+        str | None,
+        doc(
+            "Client certificate and its intermediates, as PEM text or `${secret:NAME}`.",
+            "Client certificate",
+            max_length=_PEM_LENGTH_MAX,
+        ),
+    ] = None
+    client_key: Annotated[
+        str | None,
+        doc(f"Unencrypted PEM private key of the client certificate. {_CREDENTIAL}", "Client key", max_length=128),
+    ] = None
+
+
+TlsField = Annotated[Tls | None, doc("Custom CA and client certificate.", "TLS"), since(3)]
 
 
 class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
@@ -63,6 +93,7 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
         str, doc("Status codes that count as success, such as 2xx or 200-204,304.", "Success codes", max_length=64)
     ] = "2xx"
     verify_tls: Annotated[bool, doc("Verify the server's TLS certificate.", "Verify TLS certificates")] = True
+    tls: TlsField = None
     follow_redirects: Annotated[
         bool, doc("Follow up to five redirects. Secrets are not sent to other hosts.", "Follow redirects")
     ] = False

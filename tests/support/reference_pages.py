@@ -46,14 +46,22 @@ def jobs_page() -> str:
 
 
 def _fields(name: str, schemas: Mapping[str, Any], *, without: tuple[str, ...] = ()) -> Iterator[str]:
-    schema = schemas[name]
     yield "| Field | Type | Default | Limits | Description |"
     yield "|---|---|---|---|---|"
+    yield from _rows(name, schemas, without)
+
+
+def _rows(name: str, schemas: Mapping[str, Any], without: tuple[str, ...], prefix: str = "") -> Iterator[str]:
+    """Yield a row for each field. The fields of a struct inside a target follow the row of that struct."""
+    schema = schemas[name]
     for field, member in schema["properties"].items():
         if field in without:
             continue
         default = "required" if field in schema.get("required", ()) else f"`{json.dumps(member.get('default'))}`"
-        yield row(f"`{field}`", _kind(member), default, _limits(member), member["description"])
+        yield row(f"`{prefix}{field}`", _kind(member), default, _limits(member), member["description"])
+        for option in member.get("anyOf", [member]) if name != "JobRequest" else ():
+            if "$ref" in option:
+                yield from _rows(option["$ref"].rpartition("/")[2], schemas, (), f"{prefix}{field}.")
 
 
 def _kind(schema: Mapping[str, Any]) -> str:
@@ -63,7 +71,7 @@ def _kind(schema: Mapping[str, Any]) -> str:
         return " or ".join(dict.fromkeys(kind for kind in kinds if kind != "null")).replace("target or ", "")
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
-        return f"[{'target' if name.endswith('Target') else 'notify'}](#{'notify' if name == 'Notify' else 'target'})"
+        return "[target](#target)" if name.endswith("Target") else "[notify](#notify)" if name == "Notify" else "object"
     if "enum" in schema:
         return ", ".join(f"`{value}`" for value in schema["enum"] if value is not None)
     if schema.get("type") == "array":

@@ -6,7 +6,7 @@ The spec is imported on first use, so that `horae job --help` loads nothing but 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import Any, NamedTuple, TextIO, get_args
 
@@ -51,10 +51,13 @@ class Flag(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """Return the field's JSON type, or `secret` (read from a file) or `words` (split as a shell would)."""
-        types = {member.get("type", "string") for member in self.schema.get("anyOf", [self.schema])} - {"null"}
-        if self.path.endswith("_secret"):
+        """Return the field's JSON type, or `secret` (read from a file), `words` (split as a shell would) or `json`."""
+        members = self.schema.get("anyOf", [self.schema])
+        types = {member.get("type", "string") for member in members} - {"null"}
+        if self.path.endswith("signing_secret"):
             return "secret"
+        if any(map(_is_structured, members)):
+            return "json"
         if "array" in types:
             return "words" if self.path.startswith("target.") else "array"
         return str(types.pop()) if len(types) == 1 else "string"
@@ -68,6 +71,8 @@ class Flag(NamedTuple):
             parts.append(f"Values: {', '.join(choices)}.")
         if self.kind in ("array", "object"):
             parts.append("Repeatable.")
+        if self.kind == "json":
+            parts.append("Given as JSON.")
         if self.kind == "secret":
             parts.append("Read from this file, or from standard input with -.")
         if default := self.schema.get("default"):
@@ -97,6 +102,8 @@ class Flag(NamedTuple):
                 return not self.schema.get("default")
             case "secret":
                 return _read_secret(self.name, value)
+            case "json":
+                return parse_json(self.name, value)
             case "words":
                 return _parse_words(self.name, value)
             case "array":
@@ -127,8 +134,7 @@ def job_flags() -> Flags:
     targets = {}
     for kind in get_args(Target):
         tag, schema = kind.__struct_config__.tag, schemas[kind.__name__]
-        fields = schema["properties"]
-        targets[tag] = [Flag(f"target.{name}", field) for name, field in fields.items() if name != "type"]
+        targets[tag] = [flag for flag in _struct_flags("target", schema, schemas) if flag.path != "target.type"]
         if set(schema["required"]) <= {"type"}:
             targets[tag].insert(0, Flag(tag, {"type": "boolean", "description": schema["description"]}))
     fields = schemas["JobRequest"]["properties"]
@@ -137,6 +143,21 @@ def job_flags() -> Flags:
         notify=[Flag(f"notify.{name}", field) for name, field in schemas["Notify"]["properties"].items()],
         targets=targets,
     )
+
+
+def _struct_flags(path: str, schema: Json, schemas: Json) -> Iterator[Flag]:
+    """Yield a flag for each field of a struct and of the structs nested in it."""
+    for name, field in schema["properties"].items():
+        if refs := [member["$ref"] for member in field.get("anyOf", [field]) if "$ref" in member]:
+            yield from _struct_flags(f"{path}.{name}", schemas[refs[0].rpartition("/")[2]], schemas)
+        else:
+            yield Flag(f"{path}.{name}", field)
+
+
+def _is_structured(schema: Json) -> bool:
+    """Return True for a list or map whose items are not strings."""
+    items = {"array": "items", "object": "additionalProperties"}.get(schema.get("type", ""))
+    return items is not None and schema.get(items, {}).keys().isdisjoint({"type", "enum"})
 
 
 class JobCommand(click.Command):
@@ -208,7 +229,16 @@ def build_request(options: dict[str, Any]) -> Json:
 
 
 def _values(flags: Iterable[Flag], given: Json) -> Json:
-    return {flag.path.rpartition(".")[2]: flag.parse(given[flag.name]) for flag in flags if flag.name in given}
+    """Return the values of the given flags, nested as their paths are below `target` or `notify`."""
+    values: Json = {}
+    for flag in flags:
+        if flag.name in given:
+            *parents, name = flag.path.split(".")
+            place = values
+            for parent in parents[1:]:
+                place = place.setdefault(parent, {})
+            place[name] = flag.parse(given[flag.name])
+    return values
 
 
 def _target(targets: dict[str, list[Flag]], given: Json) -> Json:
