@@ -21,9 +21,8 @@ from node.cron.search import CronTicks, EveryTicks, FoldPolicy, GapPolicy
 from node.cron.syntax.errors import InvalidSchedule, quoted
 from node.cron.syntax.fields import Hashed
 from node.cron.syntax.parser import Cron, Every
-from node.cron.syntax.suggestions import EXAMPLE
 from node.cron.ticks import OnceTicks, Ticks, UnionTicks
-from node.cron.validate import validate_expression
+from node.cron.validate import cluster_version_for, validate_expression
 from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
 from statemachine.model.limits import SCHEDULES_MAX
 
@@ -32,6 +31,7 @@ __all__ = [
     "InvalidSchedule",
     "Schedule",
     "ScheduleSpec",
+    "cluster_version_for",
     "compile_schedule",
     "instant_text",
     "parse_run_at",
@@ -162,7 +162,7 @@ def _compile(spec: ScheduleSpec, job_id: str) -> Schedule:
 def _parse_all(expressions: tuple[str, ...]) -> list[Cron | Every]:
     if len(expressions) > SCHEDULES_MAX:
         reason = f"at most {SCHEDULES_MAX} expressions are allowed, got {len(expressions)}"
-        raise InvalidSchedule(field="schedule", reason=reason, suggestion=EXAMPLE)
+        raise InvalidSchedule(field="schedule", reason=reason)
     if len(expressions) == 1:
         return [validate_expression(expressions[0])]
     return [validate_expression(text, index) for index, text in enumerate(expressions)]
@@ -182,7 +182,7 @@ def _union(
 def _check(spec: ScheduleSpec) -> None:
     if bool(spec.expressions) == (spec.run_at_ms is not None):
         reason = "set either schedule or run_at" + (", not both" if spec.expressions else "")
-        raise InvalidSchedule(field="schedule", reason=reason, suggestion=EXAMPLE)
+        raise InvalidSchedule(field="schedule", reason=reason)
     _check_choice("dst_gap", spec.dst_gap, get_args(GapPolicy))
     _check_choice("dst_fold", spec.dst_fold, get_args(FoldPolicy))
     for field, at_ms in (("run_at", spec.run_at_ms), ("starts_at", spec.starts_at_ms), ("ends_at", spec.ends_at_ms)):

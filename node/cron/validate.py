@@ -8,11 +8,13 @@ from typing import cast
 
 from node.cron.pattern import HashResolver, canonical, pattern_of
 from node.cron.syntax.errors import InvalidSchedule, ParseError
-from node.cron.syntax.fields import DAY, MONTH, FieldKind, Hashed
+from node.cron.syntax.fields import DAY, KINDS, MONTH, FieldKind, Hashed, is_stepped_value
 from node.cron.syntax.parser import Cron, Every, parse
+from node.cron.syntax.steps import is_wildcard
 from node.cron.syntax.suggestions import suggest_expression
 
 EXPRESSION_CACHE_SIZE = 8192
+NEVER_OCCURS = "this date never occurs; use L for the last day of a month, or pause the job to disable it"
 _MIDNIGHT = cast("Cron", parse("0 0 * * *"))
 
 
@@ -22,9 +24,23 @@ def validate_expression(text: str, index: int | None = None) -> Cron | Every:
         return _parse_and_check(text)
     except ParseError as error:
         suggestion = suggest_expression(text, _is_valid)
+        is_now_fixed = len(text.split()) == len(KINDS) and is_wildcard(text) and not is_wildcard(suggestion or text)
         raise InvalidSchedule(
-            field="schedule", index=index, part=error.part, reason=error.reason, suggestion=suggestion
+            field="schedule",
+            index=index,
+            part=error.part,
+            reason=error.reason,
+            suggestion=suggestion,
+            settings="dst_gap skip and dst_fold both" if is_now_fixed else "",
         ) from None
+
+
+@lru_cache(maxsize=EXPRESSION_CACHE_SIZE)
+def cluster_version_for(text: str) -> int:
+    """Return the lowest cluster version at which every node can parse a valid expression."""
+    fields = zip(KINDS, text.split(), strict=False) if "/" in text else ()
+    items = ((kind, item) for kind, field in fields for item in field.split(",") if "/" in item)
+    return 3 if any(is_stepped_value(kind, item) for kind, item in items) else 1
 
 
 @lru_cache(maxsize=EXPRESSION_CACHE_SIZE)
@@ -35,7 +51,7 @@ def _parse_and_check(text: str) -> Cron | Every:
         dates = expression._replace(minute=_MIDNIGHT.minute, hour=_MIDNIGHT.hour)  # the time of day is irrelevant
         for resolve in _worst_case_resolvers(expression):
             if not pattern_of(canonical(dates, resolve)).dates.can_occur():
-                raise ParseError("this date never occurs", DAY.name)
+                raise ParseError(NEVER_OCCURS, DAY.name)
     return expression
 
 

@@ -13,7 +13,7 @@ from typing import Any, Unpack
 from msgspec.structs import replace
 
 from node.base.isolation import contain
-from node.cron.schedule import ScheduleSpec
+from node.cron.schedule import ScheduleSpec, cluster_version_for
 from node.interface import (
     ANY_JOB,
     Conflict,
@@ -58,7 +58,7 @@ from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
 from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
-from statemachine.model.cluster_version import version_of
+from statemachine.model.cluster_version import VERSION_FIRST, version_of
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
@@ -174,10 +174,20 @@ class Jobs(BaseService):
         key, job_id, now_ms = idempotency_key or request.idempotency_key, self._deps.new_id(), self._clock.wall_ms()
         job: Job | Invalid
         try:
-            job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local)
+            job = self._admit(request, job_id, now_ms)
         except Invalid as error:
             job = error.with_traceback(None)  # The frames would keep the request in memory.
         return NewJob(team=request.team, job=job, idempotency_key=key, digest=digest_of(request) if key else b"")
+
+    def _admit(self, request: JobRequest, job_id: str, now_ms: int, before: Before | None = None) -> Job:
+        job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before)
+        # The state machine does not parse schedules, so it cannot reject syntax that an older node could not fire.
+        if (version := max(map(cluster_version_for, job.expressions), default=VERSION_FIRST)) > VERSION_FIRST:
+            with self._reads.open_at(0) as (view, _):
+                if view.cluster_version() < version:
+                    reason = f"a step after a single value requires cluster version {version}"
+                    raise Invalid.of_field("schedule", f"{reason}; remove the step, or finish the upgrade")
+        return job
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         creates = {number: _command(new, new.job) for number, new in enumerate(jobs) if isinstance(new.job, Job)}
@@ -274,9 +284,7 @@ class Jobs(BaseService):
             if expected_version not in (None, before.job.version):
                 raise PreconditionFailed
             now_ms = self._clock.wall_ms()
-            job = admit(
-                request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before
-            )
+            job = self._admit(request, job_id, now_ms, before)
             if _is_same_definition(job, before.job):
                 return None
             skip = _superseded_ticks(job, before, now_ms)

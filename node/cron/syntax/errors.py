@@ -7,23 +7,34 @@ class InvalidSchedule(ValueError):
     """An invalid schedule, time zone or timestamp.
 
     `field` is the API field ("schedule", "tz", "run_at"), `index` the position in a list of expressions, and `part` the
-    cron field ("hour"), if any. `suggestion` is a valid value for `field`.
+    cron field ("hour"), if any. `suggestion` is a valid value for `field`, or None if the intent is unclear.
+    `settings` names other fields that the suggestion needs.
     """
 
     def __init__(
-        self, *, field: str, reason: str, suggestion: str, index: int | None = None, part: str | None = None
+        self,
+        *,
+        field: str,
+        reason: str,
+        suggestion: str | None = None,
+        settings: str = "",
+        index: int | None = None,
+        part: str | None = None,
     ) -> None:
         super().__init__(field, reason, suggestion, index, part)
         self.field = field
         self.reason = reason
         self.suggestion = suggestion
+        self.settings = settings
         self.index = index
         self.part = part
 
     @property
     def message(self) -> str:
         """The reason and the suggestion, without the field name."""
-        return f'{self.reason}; try "{self.suggestion}"'
+        if self.suggestion is None:
+            return self.reason
+        return f'{self.reason}; try "{self.suggestion}"' + (f" with {self.settings}" if self.settings else "")
 
     def __str__(self) -> str:
         path = self.field if self.index is None else f"{self.field}[{self.index}]"

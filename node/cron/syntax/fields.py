@@ -99,6 +99,12 @@ def parse_item(kind: FieldKind, text: str) -> Item:
     return _parse_span(kind, text, *span.groups())
 
 
+def is_stepped_value(kind: FieldKind, text: str) -> bool:
+    """Return whether a valid list item is a single value with a step, which releases before 0.3.0 reject."""
+    item = parse_item(kind, text)
+    return "/" in text and isinstance(item, Span) and item.first == item.last
+
+
 def _parse_value(kind: FieldKind, text: str) -> int:
     """Parse a number or a three-letter name."""
     if not text.isdigit():
@@ -119,7 +125,8 @@ def _parse_step(kind: FieldKind, text: str | None, span: int) -> int:
     if not significant:
         raise ParseError("the step must be at least 1", kind.name)
     if len(significant) > 2 or int(significant) > span:
-        raise ParseError(f"the step {quoted(text)} exceeds {span}, so only the first value would match", kind.name)
+        reason = f"the step {quoted(text)} exceeds {span}, so only the first value would match"
+        raise ParseError(f"{reason} (for a longer interval, use @every)", kind.name)
     return int(significant)
 
 
@@ -131,7 +138,8 @@ def _parse_span(kind: FieldKind, text: str, first_text: str, last_text: str | No
         last = first if step_text is None else kind.last
     else:
         last = _range_end(kind, text, first, last_text)
-    return Span(first, last, _parse_step(kind, step_text, last - first))
+    # Implementations agree that a range of one value, as in 59/15 and 10-10/3, matches that value.
+    return Span(first, last, _parse_step(kind, step_text, last - first or kind.last - kind.first))
 
 
 def _range_end(kind: FieldKind, text: str, first: int, last_text: str) -> int:

@@ -94,11 +94,11 @@ def _parse_every(text: str) -> Every:
 def _field_count_reason(fields: int) -> str:
     reason = f"expected 5 fields (minute hour day-of-month month day-of-week), got {fields}"
     if fields in (6, 7):
-        return f"{reason}; for intervals in seconds, use @every"
-    return reason
+        return f"{reason}; remove the seconds and year fields, or use an interval such as @every 10s"
+    return f"{reason}; for example, 30 2 * * * means daily at 02:30"
 
 
 def _invalid_nickname_reason(text: str) -> str:
     if text.lower() == "@reboot":
-        return '"@reboot" is not supported because a cluster has no boot event'
-    return f"{quoted(text)} is not a known nickname (expected one of{' '.join(NICKNAMES)} @every)"
+        return '"@reboot" is not supported because a cluster has no boot event; use a systemd unit'
+    return f"{quoted(text)} is not a known nickname (expected one of {' '.join(NICKNAMES)} @every)"

@@ -34,8 +34,9 @@ def accepts(text: str) -> bool:
         schedule = compile_schedule(ScheduleSpec(expressions=(text,), tz="Europe/Berlin"), "job")
     except InvalidSchedule as error:
         assert error.field == "schedule"
-        suggestion = ScheduleSpec(expressions=(error.suggestion,), tz="Europe/Berlin")
-        assert compile_schedule(suggestion, "job").next(0) is not None, (text, error.suggestion)
+        if error.suggestion is not None:
+            suggestion = ScheduleSpec(expressions=(error.suggestion,), tz="Europe/Berlin")
+            assert compile_schedule(suggestion, "job").next(0) is not None, (text, error.suggestion)
         assert error.reason.isprintable()
         return False
     assert schedule.describe()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+from datetime import date, timedelta
+from itertools import product
 
 import pytest
 
@@ -47,6 +49,8 @@ def days(text: str, month: str, tz: str = "UTC") -> list[int]:
         ("*/59", [0, 59]),
         ("10-30/10", [10, 20, 30]),
         ("10-12/2", [10, 12]),
+        ("59/15", [59]),
+        ("10-10/3", [10]),
         ("50/3", [50, 53, 56, 59]),
         ("5,*", range(60)),
         ("*/40,3", [0, 3, 40]),
@@ -209,49 +213,52 @@ INVALID_EXPRESSIONS = [
     ("0 0 * * 5-0", "day-of-week", "reversed", "0 0 * * 5-7"),
     ("0 0 * nov-feb *", "month", "reversed", "0 0 * 11-12,1-2 *"),
     ("0 20-2/3 * * *", "hour", "reversed", "0 2,20,23 * * *"),
-    ("H(30-10) * * * *", "minute", "reversed", "H * * * *"),
+    ("H(30-10) * * * *", "minute", "reversed", None),
     ("*/60 * * * *", "minute", "step", "0 * * * *"),
-    ("*/90 * * * *", "minute", "step", "@every 90m"),
+    ("*/90 * * * *", "minute", "step", "0 * * * *"),
     ("0 */24 * * *", "hour", "step", "0 0 * * *"),
     ("0 0 */31 * *", "day-of-month", "step", "0 0 1 * *"),
     ("0 0 1 */12 *", "month", "step", "0 0 1 1 *"),
     ("0 0 * * */8", "day-of-week", "step", "0 0 * * 0"),
     ("10-20/11 * * * *", "minute", "step", "10 * * * *"),
-    ("59/1 * * * *", "minute", "step", "59 * * * *"),
-    ("5-5/1 * * * *", "minute", "step", "5 * * * *"),
-    ("*/0 * * * *", "minute", "at least 1", "* * * * *"),
+    ("59/60 * * * *", "minute", "step", "59 * * * *"),
+    ("1 1 */32,1-7 * 2", "day-of-month", "step", "1 1 * * 2#1"),
+    ("0 0 */31,20 * 1", "day-of-month", "step", "0 0 */19,1,20 * 1"),
+    ("0 0 5 * */8,3", "day-of-week", "step", "0 0 5 * */7,3"),
+    ("0 0 */31 * 1", "day-of-month", "step", None),
+    ("*/0 * * * *", "minute", "at least 1", None),
     ("H/60 * * * *", "minute", "step", "H * * * *"),
     ("0 0 * * H/7", "day-of-week", "step", "0 0 * * H"),
     ("*/10 * * * * *", None, "seconds", "@every 10s"),
     ("* * * * * *", None, "seconds", "@every 1s"),
-    ("0 */5 * * * *", None, "seconds", "@every 10s"),
+    ("0 */5 * * * *", None, "seconds", None),
     ("0 0 12 * * ?", None, "seconds", "0 12 * * ?"),
     ("0 0 12 * * ? *", None, "seconds", "0 12 * * ?"),
     ("0 2 * * * /usr/bin/report --all", None, "fields", "0 2 * * *"),
     ("30 2", None, "got 2", "30 2 * * *"),
-    ("whenever", None, "got 1", "0 2 * * *"),
-    ("", None, "got 0", "0 2 * * *"),
+    ("whenever", None, "got 1", None),
+    ("", None, "got 0", None),
     ("daily", None, "got 1", "@daily"),
     ("R * * * *", "minute", "random value", "H * * * *"),
     ("R/5 * * * *", "minute", "random value", "H/5 * * * *"),
     ("R(1-9) * * * *", "minute", "random value", "H(1-9) * * * *"),
     ("0~30 * * * *", "minute", "random value", "H(0-30) * * * *"),
-    ("@reboot", None, "@reboot", "@hourly"),
+    ("@reboot", None, "@reboot", None),
     ("@fortnightly", None, "nickname", "@every 14d"),
     ("@dayly", None, "nickname", "@daily"),
-    ("@every", None, "interval", "@every 1h"),
-    ("@every 0s", None, "interval", "@every 1h"),
+    ("@every", None, "interval", None),
+    ("@every 0s", None, "interval", None),
     ("@every 1.5h", None, "interval", "@every 1h30m"),
     ("@every 5 minutes", None, "interval", "@every 5m"),
     ("@every 1h 30m", None, "interval", "@every 1h30m"),
-    ("@every 99999d", None, "3660 days", "@every 3660d"),
-    ("0 0 31 2 *", "day-of-month", "never occurs", "0 0 L 2 *"),
-    ("0 0 30,31 feb *", "day-of-month", "never occurs", "0 0 L feb *"),
-    ("0 0 15W * */6", "day-of-month", "never occurs", "0 0 15W * *"),
-    ("0 0 */15 * 1#2", "day-of-month", "never occurs", "0 0 */15 * *"),
-    ("0 0 L-30 2 *", "day-of-month", "never occurs", "0 0 L 2 *"),
-    ("0 0 H(29-31) 2 *", "day-of-month", "never occurs", "0 0 L 2 *"),
-    ("0 0 31 H *", "day-of-month", "never occurs", "0 0 L H *"),
+    ("@every 99999d", None, "3660 days", None),
+    ("0 0 31 2 *", "day-of-month", "never occurs", None),
+    ("0 0 30,31 feb *", "day-of-month", "never occurs", None),
+    ("0 0 15W * */6", "day-of-month", "never occurs", None),
+    ("0 0 */15 * 1#2", "day-of-month", "never occurs", None),
+    ("0 0 L-30 2 *", "day-of-month", "never occurs", None),
+    ("0 0 H(29-31) 2 *", "day-of-month", "never occurs", None),
+    ("0 0 31 H *", "day-of-month", "never occurs", None),
     ("0 0\n* * *", None, "single line", "0 0 * * *"),
     ("0 0 * * *\n", None, "single line", "0 0 * * *"),
     ("30 4\r\n1 * *", None, "single line", "30 4 1 * *"),
@@ -260,33 +267,33 @@ INVALID_EXPRESSIONS = [
     ("0\u00a00 * * *", None, "ASCII", "0 0 * * *"),
     ("0 0 * * *\x00", None, "ASCII", "0 0 * * *"),
     ("TZ=Asia/Tokyo 0 5 * * *", None, "tz", "0 5 * * *"),
-    ("60 * * * *", "minute", "0-59", "0 * * * *"),
-    ("0 24 * * *", "hour", "0-23", "0 0 * * *"),
-    ("0 0 0 * *", "day-of-month", "1-31", "0 0 1 * *"),
-    ("0 0 1 13 *", "month", "1-12", "0 0 1 12 *"),
-    ("0 0 * * 8", "day-of-week", "0-7", "0 0 * * 7"),
-    ("0-60 * * * *", "minute", "0-59", "0-59 * * * *"),
+    ("60 * * * *", "minute", "0-59", None),
+    ("0 24 * * *", "hour", "0-23", None),
+    ("0 0 0 * *", "day-of-month", "1-31", None),
+    ("0 0 1 13 *", "month", "1-12", None),
+    ("0 0 * * 8", "day-of-week", "0-7", None),
+    ("0-60 * * * *", "minute", "0-59", None),
     ("0 0 * * MONDAY-FRIDAY", "day-of-week", "MONDAY", "0 0 * * mon-fri"),
-    ("0 0 * MON *", "month", "MON", "0 0 * * *"),
-    ("jan * * * *", "minute", "not a number", "0 * * * *"),
-    ("? * * * *", "minute", "day field", "0 * * * *"),
-    ("0 0 L,? * *", "day-of-month", "day field", "0 0 L * *"),
+    ("0 0 * MON *", "month", "MON", None),
+    ("jan * * * *", "minute", "not a number", None),
+    ("? * * * *", "minute", "day field", "* * * * *"),
+    ("0 0 L,? * *", "day-of-month", "day field", None),
     ("0 0 W15 * *", "day-of-month", "W15", "0 0 15W * *"),
-    ("0 0 L-3W * *", "day-of-month", "L-3W", "0 0 L-3 * *"),
-    ("0 0 L-31 * *", "day-of-month", "at most 30", "0 0 L * *"),
+    ("0 0 L-3W * *", "day-of-month", "L-3W", None),
+    ("0 0 L-31 * *", "day-of-month", "at most 30", None),
     ("0 0 1-L * *", "day-of-month", "L", "0 0 1-31 * *"),
     ("0 0 * * L5", "day-of-week", "L5", "0 0 * * 5L"),
-    ("0 0 * * L", "day-of-week", "5L", "0 0 * * 6L"),
-    ("0 0 * * 1#6", "day-of-week", "1-5", "0 0 * * 1L"),
-    ("0 0 * * 1#0", "day-of-week", "1-5", "0 0 * * 1#1"),
+    ("0 0 * * L", "day-of-week", "5L", None),
+    ("0 0 * * 1#6", "day-of-week", "1-5", None),
+    ("0 0 * * 1#0", "day-of-week", "1-5", None),
     ("0 0 * * 1-3#2", "day-of-week", "1-3#2", "0 0 * * 1#2,2#2,3#2"),
     ("0 0 15 * 5,,6", "day-of-week", "empty", "0 0 15 * 5,6"),
     ("5.0 * * * *", "minute", "5.0", "5 * * * *"),
-    ("-5 * * * *", "minute", "-5", "5 * * * *"),
-    ("1-2-3 * * * *", "minute", "1-2-3", "1-3 * * * *"),
+    ("-5 * * * *", "minute", "-5", None),
+    ("1-2-3 * * * *", "minute", "1-2-3", None),
     ("** * * * *", "minute", "**", "* * * * *"),
-    ("*-5 * * * *", "minute", "*-5", "* * * * *"),
-    ("5*/2 * * * *", "minute", "5*", "0 * * * *"),
+    ("*-5 * * * *", "minute", "*-5", None),
+    ("5*/2 * * * *", "minute", "5*", None),
     # A suggestion must keep the intended time: digits are not merged, and steps and fields are preserved.
     ("0 9\u201317 * * *", None, "ASCII", "0 9-17 * * *"),
     ("0 9\u221217 * * *", None, "ASCII", "0 9-17 * * *"),
@@ -302,21 +309,21 @@ INVALID_EXPRESSIONS = [
     ("0 0 L3 * *", "day-of-month", "L3", "0 0 L-3 * *"),
     ("~/10 * * * *", "minute", "random value", "H/10 * * * *"),
     ("0~29/10 * * * *", "minute", "random value", "H(0-29)/10 * * * *"),
-    ("30~10 * * * *", "minute", "random value", "H * * * *"),
-    ("0 0 * * fri#6", "day-of-week", "1-5", "0 0 * * friL"),
-    ("0 */36 * * *", "hour", "step", "@every 36h"),
-    ("0 0 */45 * *", "day-of-month", "step", "@every 45d"),
+    ("30~10 * * * *", "minute", "random value", None),
+    ("0 0 * * fri#6", "day-of-week", "1-5", None),
+    ("0 */36 * * *", "hour", "step", "0 0 * * *"),
+    ("0 0 */45 * *", "day-of-month", "step", "0 0 1 * *"),
     ("0 */36 * * 1", "hour", "step", "0 0 * * 1"),
-    ("0 15 10 ? * 6L", None, "seconds", "15 10 ? * 6L"),
+    ("0 15 10 ? * 6L", None, "seconds", None),
     ("0 15 10 ? * FRI#3", None, "seconds", "15 10 ? * FRI#3"),
-    ("30 9 1 1 * 2027", None, "got 6", "30 9 1 1 *"),
-    ("0 30 9 1 1 ? 2027", None, "got 7", "30 9 1 1 ?"),
+    ("30 9 1 1 * 2027", None, "got 6", None),
+    ("0 30 9 1 1 ? 2027", None, "got 7", None),
     ("0 2 * * * # nightly", None, "fields", "0 2 * * *"),
     ("every 5 minutes", None, "got 3", "@every 5m"),
     ("@every day", None, "interval", "@every 1d"),
     ("@every month", None, "interval", "@monthly"),
-    ("@every 1mo", None, "interval", "@every 30d"),
-    ("@every 1y", None, "interval", "@every 365d"),
+    ("@every 1mo", None, "interval", None),
+    ("@every 1y", None, "interval", None),
     ("@every Monday", None, "interval", "0 0 * * mon"),
 ]
 
@@ -324,13 +331,49 @@ INVALID_EXPRESSIONS = [
 @pytest.mark.parametrize(
     ("text", "part", "reason", "suggestion"), INVALID_EXPRESSIONS, ids=lambda value: repr(value)[:30]
 )
-def test_error_has_the_field_reason_and_suggestion(text: str, part: str | None, reason: str, suggestion: str) -> None:
+def test_error_has_the_field_reason_and_suggestion(
+    text: str, part: str | None, reason: str, suggestion: str | None
+) -> None:
     error = rejection(text)
     assert (error.field, error.index, error.part) == ("schedule", None, part)
     assert reason in error.reason
     assert part is None or error.reason.startswith(f"{part}: ")
     assert error.suggestion == suggestion
-    assert compile_schedule(ScheduleSpec(expressions=(suggestion,), tz="UTC"), "job").next(0) is not None
+    if suggestion is not None:
+        assert compile_schedule(ScheduleSpec(expressions=(suggestion,), tz="UTC"), "job").next(0) is not None
+
+
+def test_suggestion_that_is_no_longer_a_wildcard_names_the_settings_that_keep_its_ticks() -> None:
+    assert rejection("*/60 2 * * *").message.endswith('"0 2 * * *" with dst_gap skip and dst_fold both')
+    assert rejection("*/60 * * * *").message.endswith('"0 * * * *"')
+
+
+def test_suggestion_for_an_oversized_step_matches_the_same_dates() -> None:
+    def values(field: str, first: int, last: int) -> set[int]:
+        found: set[int] = set()
+        for item in field.split(","):
+            span, _, step = item.partition("/")
+            low, _, high = span.replace("*", f"{first}-{last}").partition("-")
+            found.update(range(int(low), int(high or low) + 1, int(step or 1)))
+        return found
+
+    dates = [date(2026, 1, 1) + timedelta(days) for days in range(4 * 365)]
+    day_fields = ["*/32", "*/32,1-7", "*/40,2-14", "*/31,17", "*/31,29-31", "*/31,9", "8-14/9", "3,*/50", "*/2", "8-14"]
+    suggested = 0
+    for day, weekday in product(day_fields, ["*", "2", "1-5", "0,3", "0-6", "*/8", "*/9,4", "1-3/5", "*/2"]):
+        try:
+            validate_expression(f"0 0 {day} * {weekday}")
+            continue
+        except InvalidSchedule as error:
+            suggestion = error.suggestion
+        if suggestion is not None:
+            combine = all if day.startswith("*") or weekday.startswith("*") else any
+            month_days, weekdays = values(day, 1, 31), {value % 7 for value in values(weekday, 0, 7)}
+            expected = [on for on in dates if combine([on.day in month_days, on.isoweekday() % 7 in weekdays])]
+            matching = pattern(suggestion).dates
+            assert [on for on in dates if matching.has((on - date(1970, 1, 1)).days)] == expected, (day, weekday)
+            suggested += 1
+    assert suggested > 60
 
 
 @pytest.mark.parametrize("text", ["*/7", "fri-sun", "0-7/7", "sun/2", "1#1,2L,*", "H(mon-fri)"])
