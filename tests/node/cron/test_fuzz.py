@@ -99,7 +99,7 @@ def test_arbitrary_timestamp_parses_or_gets_a_valid_suggestion(text: str) -> Non
 def test_rejected_expression_never_reaches_croniter(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
     monkeypatch.setattr(pattern, "croniter", _Spy(seen))
-    for text in ["1-1/5 * * * *", "a b c d e", "0 22-2 * * *", "*/60 * * * *", "0 0 * * fri-mon"]:
+    for text in ["1-2/5 * * * *", "a b c d e", "0 22-2 * * *", "*/60 * * * *", "0 0 * * fri-mon"]:
         with pytest.raises(InvalidSchedule):
             compile_schedule(ScheduleSpec(expressions=(text,), tz="UTC"), "job")
         assert text not in seen

@@ -24,6 +24,7 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request, session_of
+from tests.support.statemachine.driver import set_version
 
 
 async def test_created_job_is_immediately_readable_and_listed(idle: LiveNode) -> None:
@@ -204,3 +205,15 @@ async def test_concurrent_creates_share_a_log_entry_but_not_their_results(idle: 
     assert isinstance(first, JobCreated) and isinstance(duplicate, Conflict) and isinstance(other, JobCreated)
     view, read = await idle.service.jobs.get(other.job_id)
     assert (view.job.name, read.applied_index) == ("b", 1)
+
+
+async def test_schedule_that_older_nodes_cannot_parse_is_rejected_during_an_upgrade(idle: LiveNode) -> None:
+    jobs = idle.service.jobs
+    set_version(idle.log.machine, 2)
+    created = await jobs.create(job_request(schedule="*/15 10-12/2 * * *", tz="UTC"))
+    stepped = job_request(name="b", schedule=["@daily", "0 10-10/3 * * *"], tz="UTC")
+    for write in (jobs.create(stepped), jobs.update(created.job_id, stepped)):
+        with pytest.raises(Invalid, match="cluster version 3"):
+            await write
+    set_version(idle.log.machine, 3)
+    assert (await jobs.create(stepped)).created
