@@ -21,6 +21,7 @@ from executor.base.secret_refs import (
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.validation import check_http
+from executor.kubernetes.validation import check_kubernetes
 from executor.noop import NoopExecutor
 from executor.process.validation import check_command, check_container
 from executor.supervisor.client import SupervisedExecutor
@@ -40,6 +41,7 @@ REGISTRY = {
     "http": Registration(check_http),
     "container": Registration(lambda target, _: check_container(target), enabled_by="--docker-socket"),
     "command": Registration(lambda target, _: check_command(target), enabled_by="--allow-commands"),
+    "kubernetes": Registration(lambda target, _: check_kubernetes(target), enabled_by="--kubernetes"),
     "noop": Registration(lambda target, _: ()),
 }
 

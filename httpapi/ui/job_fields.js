@@ -11,6 +11,7 @@ const OVERRIDES = {
   tz: { list: "zones" },
   priority: { kind: "number", hint: "Priority within the team. 9 is the highest." },
   "target.url": { mode: "url" },
+  "target.job_template": { kind: "json", rows: 16 },
 };
 
 const KINDS = { string: "text", integer: "number", number: "number", boolean: "flag", array: "lines", object: "pairs" };

@@ -29,6 +29,14 @@ class TeamRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         tuple[TargetType, ...] | None,
         doc("Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."),
     ] = None
+    namespaces: Annotated[
+        tuple[str, ...] | None,
+        doc(
+            "Kubernetes namespaces allowed, or `*` for all. Defaults to none if tokens are required, otherwise all.",
+            max_items=256,
+            item_length=63,
+        ),
+    ] = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -21,7 +21,7 @@ UNPLACEABLE_COUNTED_MAX = 10_000
 NEEDS_READ_MAX = 1_000
 START_REPORTED_MS = 2_000
 """A run still marked as claimed this long after its release is really waiting: a start would be reported by now."""
-_ENABLED_BY = {"command": "allow_commands", "container": "docker_socket"}
+_ENABLED_BY = {"command": "allow_commands", "container": "docker_socket", "kubernetes": "kubernetes"}
 _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 

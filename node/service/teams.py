@@ -8,6 +8,7 @@ from typing import Unpack
 import msgspec
 
 from executor.http.signing import SECRET_MASK
+from executor.kubernetes.validation import NAMESPACE, NAMESPACE_RULE
 from node.base.names import identifier_error
 from node.interface import (
     TEAM_LENGTH_MAX,
@@ -25,6 +26,7 @@ from node.interface import (
 from node.policy.validation import field_errors, notify_errors
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok, read_after_commit
+from statemachine.access.grants import ALL_NAMESPACES
 from statemachine.model.fields import limit_errors
 from statemachine.model.limits import TEAMS_MAX
 from statemachine.model.records import (
@@ -88,6 +90,11 @@ def _validation_errors(team: str, request: TeamRequest, *, allow_link_local: boo
     errors += notify_errors(request.notify, allow_link_local=allow_link_local)
     if request.target_types and len(set(request.target_types)) != len(request.target_types):
         errors.append(("target_types", "contains a duplicate; list each type once"))
+    errors += [
+        (f"namespaces[{index}]", f"is not a valid namespace; use {NAMESPACE_RULE}, or * for all")
+        for index, name in enumerate(request.namespaces or ())
+        if name != ALL_NAMESPACES and not NAMESPACE.fullmatch(name)
+    ]
     return field_errors(errors, limit_errors(request))
 
 

@@ -134,8 +134,8 @@ class Attempts:
         self._tracer = tracer
         self._secrets = secrets
         self._missing_grant = missing_grant
-        self._denials: dict[tuple[str, str], str | None] = {}
-        """Results of `missing_grant` by team and target type, during one step."""
+        self._denials: dict[tuple[str, str, str | None], str | None] = {}
+        """Results of `missing_grant` by team, target type and namespace, during one step."""
         self._instant: deque[ClaimedAttempt] = deque()
         self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
@@ -358,7 +358,7 @@ class Attempts:
         """Return why this node or the attempt's team may not run its target type, or None."""
         if attempt.kind not in self._executors:
             return describe_missing(attempt.kind)
-        key = attempt.team, attempt.kind
+        key = attempt.team, attempt.kind, attempt.definition.target.get("namespace")
         if key not in self._denials:
             self._denials[key] = self._missing_grant(attempt.definition.job)
         return self._denials[key]

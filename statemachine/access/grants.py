@@ -1,11 +1,11 @@
-"""Cluster-wide access rules: whether tokens are required, and which target types a team may use."""
+"""Cluster-wide access rules: whether tokens are required, and which target types and namespaces a team may use."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from statemachine.model.records import Job
-from statemachine.model.targets import TargetType
+from statemachine.model.targets import KubernetesTarget, TargetType
 from statemachine.protocol.codec import decode_team
 from statemachine.store.tables import TOKENS_REQUIRED_KEY, Tables
 
@@ -13,6 +13,7 @@ DEFAULT_TARGET_TYPES: tuple[TargetType, ...] = ("http",)
 """The target types that every team may use in a cluster that requires tokens. `command` and `container` need an
 explicit grant, because a command can read the cluster secret and a container bypasses the egress rules.
 """
+ALL_NAMESPACES = "*"
 
 
 def requires_tokens(transaction: Any, tables: Tables) -> bool:
@@ -26,17 +27,28 @@ def require_tokens(transaction: Any, tables: Tables) -> None:
 
 
 def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:
-    """Return an error message if the job's team may not use its target type, else None. `noop` needs no grant."""
+    """Return an error message if the job's team may not use its target, else None. `noop` needs no grant."""
     target_type = job.target.__struct_config__.tag
     if target_type == "noop":
         return None
-    team = transaction.get(job.team.encode(), db=tables.teams)
-    granted = None if team is None else decode_team(team).target_types
+    record = transaction.get(job.team.encode(), db=tables.teams)
+    team = None if record is None else decode_team(record)
+    granted = None if team is None else team.target_types
     if granted is None and requires_tokens(transaction, tables):
         granted = DEFAULT_TARGET_TYPES
-    if granted is None or target_type in granted:
+    if granted is not None and target_type not in granted:
+        return (
+            f"team {job.team} may not use {target_type} targets; an admin can grant them with "
+            f"`horae team set {job.team} --target-types {','.join((*granted, str(target_type)))}`"
+        )
+    if not isinstance(job.target, KubernetesTarget):
+        return None
+    namespaces = None if team is None else team.namespaces
+    if namespaces is None:
+        namespaces = () if requires_tokens(transaction, tables) else (ALL_NAMESPACES,)
+    if ALL_NAMESPACES in namespaces or job.target.namespace in namespaces:
         return None
     return (
-        f"team {job.team} may not use {target_type} targets; an admin can grant them with "
-        f"`horae team set {job.team} --target-types {','.join((*granted, str(target_type)))}`"
+        f"team {job.team} may not use the namespace {job.target.namespace}; an admin can grant it with "
+        f"`horae team set {job.team} --namespaces {','.join((*namespaces, job.target.namespace))}`"
     )

@@ -116,6 +116,8 @@ class Team(Record, frozen=True, kw_only=True):
     keep_days: KeepDays = None
     target_types: tuple[TargetType, ...] | None = None
     """The target types its jobs may use. None means the cluster's default (access/grants.py)."""
+    namespaces: Annotated[tuple[str, ...] | None, since(3)] = None
+    """The Kubernetes namespaces its jobs may use, where `*` stands for all. None means the cluster's default."""
 
 
 class Attempt(Record, frozen=True, kw_only=True):

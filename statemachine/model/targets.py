@@ -6,7 +6,7 @@ the content of the fields.
 
 import re
 from functools import cache
-from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, get_args
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, get_args
 
 import msgspec
 
@@ -229,13 +229,33 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
         return f"program {''.join(self.argv[:1])}"
 
 
+@since(3)
+class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
+    """A Kubernetes Job."""
+
+    code = 4
+    survives_restart = True
+
+    namespace: Annotated[
+        str, doc("Kubernetes namespace in which to run a Job.", "Namespace", min_length=1, max_length=63)
+    ]
+    job_template: Annotated[
+        dict[str, Any],
+        doc("The Job's `metadata` and `spec`, as in the `jobTemplate` of a CronJob.", "Job template", max_entries=8),
+    ]
+
+    def __repr__(self) -> str:
+        """Omit the template, whose variables may be confidential."""
+        return f"KubernetesTarget({self.namespace})"
+
+
 class NoopTarget(BaseTarget, frozen=True, kw_only=True, tag="noop"):
     """A target that does nothing and succeeds, for tests and benchmarks."""
 
     code = 0
 
 
-Target = HttpTarget | ContainerTarget | CommandTarget | NoopTarget
+Target = HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | NoopTarget
 
 TARGET_TYPES: tuple[str, ...] = tuple(
     kind.__struct_config__.tag for kind in sorted(get_args(Target), key=lambda kind: kind.code)

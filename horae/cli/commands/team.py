@@ -17,7 +17,7 @@ from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
-SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types")
+SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types", "namespaces")
 
 
 class Limit(click.ParamType[int | None]):
@@ -51,13 +51,13 @@ class JsonObject(click.ParamType[Any]):
         return None if value is None or value == "none" else parse_json("--notify", value)
 
 
-class TargetTypes(click.ParamType[list[str] | None]):
-    """A comma-separated list of target types, or 'default'. The server validates the names."""
+class Names(click.ParamType[list[str] | None]):
+    """A comma-separated list of names, or 'default'. The server validates them."""
 
-    name = "TYPES|default"
+    name = "NAMES|default"
 
     def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> list[str] | None:
-        return None if value == "default" else [name.strip() for name in value.split(",")]
+        return None if value == "default" else [name.strip() for name in value.split(",") if name.strip()]
 
 
 @click.group()
@@ -95,10 +95,17 @@ def team() -> None:
 )
 @click.option(
     "--target-types",
-    type=TargetTypes(),
+    type=Names(),
     metavar="TYPES|default",
     help="Comma-separated target types that the team may use, such as http,container. 'default' allows only "
     "http if the cluster requires tokens, otherwise all types.",
+)
+@click.option(
+    "--namespaces",
+    type=Names(),
+    metavar="NAMES|default",
+    help="Comma-separated Kubernetes namespaces that the team may use, or '*' for all. 'default' allows none if the "
+    "cluster requires tokens, otherwise all.",
 )
 @server_option
 @output_option
@@ -197,7 +204,7 @@ def _team_table(page: Json) -> str:
 
 
 def _label_default_types(team: Json) -> Json:
-    return {**team, "target_types": "default"} if team["target_types"] is None else team
+    return team | {name: "default" for name in ("target_types", "namespaces") if team.get(name) is None}
 
 
 def _team_fields(team: Json) -> str:

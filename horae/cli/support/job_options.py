@@ -33,6 +33,7 @@ _PARSERS: dict[str, Callable[[str, Any], Any]] = {
     "run_on": parse_tags,
     "schedule": lambda flag, texts: texts[0] if len(texts) == 1 else list(texts),
     "target.headers": lambda flag, texts: dict(map(_parse_header, texts)),
+    "target.job_template": lambda flag, file: _read_document(flag, file),
     "target.method": lambda flag, text: text.upper(),
 }
 """Custom flag parsers by job field. An unlisted field is parsed according to its JSON type."""
@@ -56,6 +57,8 @@ class Flag(NamedTuple):
         types = {member.get("type", "string") for member in members} - {"null"}
         if self.path.endswith("signing_secret"):
             return "secret"
+        if self.path == "target.job_template":
+            return "document"
         if any(map(_is_structured, members)):
             return "json"
         if "array" in types:
@@ -73,7 +76,7 @@ class Flag(NamedTuple):
             parts.append("Repeatable.")
         if self.kind == "json":
             parts.append("Given as JSON.")
-        if self.kind == "secret":
+        if self.kind in ("secret", "document"):
             parts.append("Read from this file, or from standard input with -.")
         if default := self.schema.get("default"):
             shown = ", ".join(default) if self.kind == "array" else f"{default:g}" if self.kind == "number" else default
@@ -89,7 +92,7 @@ class Flag(NamedTuple):
             [self.name],
             type={"integer": int, "number": Number(), "secret": click.File("r")}.get(kind, str),
             multiple=kind in ("array", "object"),
-            metavar=pair if kind == "object" else None,
+            metavar={"object": pair, "document": "FILE"}.get(kind),
             help=help_text,
         )
 
@@ -264,6 +267,15 @@ def _read_secret(flag: str, file: TextIO) -> str:
         raise click.UsageError(
             f"{flag}: the file is not UTF-8 text. Write a binary key as whsec_ plus base64."
         ) from None
+
+
+def _read_document(flag: str, file: str) -> Any:
+    from horae.cli.support.manifests import read_manifests
+
+    documents, errors = read_manifests([file])
+    if errors or len(documents) != 1:
+        raise click.UsageError(f"{flag}: {errors[0] if errors else 'the file must contain one YAML or JSON document'}")
+    return documents[0].body
 
 
 def _parse_words(flag: str, text: str) -> list[str]:
