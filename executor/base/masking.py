@@ -69,7 +69,7 @@ async def masked_paced(text: str, values: Sequence[str]) -> str:
 
 def is_expensive(output: OutputSink | None) -> bool:
     """Return True if even a short write to `output` must wait for the CPU budget, because it masks large secrets."""
-    return isinstance(output, MaskedOutput) and not _are_cheap(output.values)
+    return isinstance(output, MaskedOutput) and output.is_expensive
 
 
 def _are_cheap(values: Sequence[str]) -> bool:
@@ -82,6 +82,7 @@ class MaskedOutput:
     def __init__(self, output: OutputSink | BytesIO, values: Sequence[str]) -> None:
         self._output = output
         self.values = values
+        self.is_expensive: bool = not _are_cheap(values) or (isinstance(output, MaskedOutput) and output.is_expensive)
         self._held = b""
         """Output that is not written yet, because it may be the start of a secret."""
         self._held_masked = 0

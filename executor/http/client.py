@@ -1,34 +1,29 @@
 """The HTTP client for untrusted servers, used for targets and webhooks: opens connections and reuses them.
 
-It never resends a request, keeps no cookies, ignores proxy settings and never decompresses.
+It never resends a request, keeps no cookies, ignores the environment's proxy variables and never decompresses.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 import ssl
-from functools import cache, cached_property
-
-from aiohappyeyeballs import start_connection
+from collections.abc import Callable
+from functools import cached_property, partial
 
 from executor.base.pacing import CURRENT_TEAM
-from executor.http.connection import Connection, RequestFailed, Response
-from executor.http.egress import AddressBlocked, EgressRules
+from executor.http.connection import Connection, ProxyConnection, RequestFailed, Response
+from executor.http.dialer import Dialer, authority, connecting
+from executor.http.egress import EgressRules
 from executor.http.keepalive import KeepaliveLimits
-from executor.http.resolver import AddressCache, Resolver, system_resolver
+from executor.http.resolver import Resolver
+from executor.http.tls import TlsContexts
 from executor.http.urls import Endpoint
 
-CONNECT_TIMEOUT_S = 10.0
-"""Time to connect and complete the TLS handshake, unless the request's own timeout expires first."""
-NEXT_ADDRESS_AFTER_S = 0.25
-"""Time after which the next address of a host is tried in parallel (Happy Eyeballs, RFC 8305)."""
 EXPIRE_EVERY_S = 0.25
 """Interval at which idle connections are closed if they are too old to reuse."""
 
 Pool = tuple[str, Endpoint]
-"""A team and a server. Another team's connections may be left broken or authenticated."""
+"""A team, and a server with its TLS settings. Another team's connections may be left broken or authenticated."""
 
 
 class HttpClient:
@@ -38,10 +33,9 @@ class HttpClient:
     """
 
     def __init__(self, rules: EgressRules, resolver: Resolver | None, connections_max: int) -> None:
-        self._rules = rules
-        self._addresses = AddressCache(resolver or system_resolver)
+        self._dialer = Dialer(rules, resolver)
         self._connections_max = connections_max
-        self._tls = {verify: _tls_context(verify) for verify in (True, False)}
+        self._tls = TlsContexts()
         self._idle: dict[Pool, list[Connection]] = {}
         """Idle connections by pool, oldest first."""
         self._count = 0
@@ -127,7 +121,7 @@ class HttpClient:
         while self._idle:
             self._discard_oldest(next(iter(self._idle)))
         self._keepalive.close()
-        self._addresses.close()
+        self._dialer.close()
         await asyncio.sleep(0)  # transports release their sockets in the next iteration
 
     def _expire(self) -> None:
@@ -160,49 +154,19 @@ class HttpClient:
             raise
 
     async def _connect(self, endpoint: Endpoint) -> Connection:
+        host, port = endpoint.host, endpoint.port
+        protocol: Callable[[], Connection] = Connection
+        tls, name = (await self._tls_context(endpoint), host.rstrip(".")) if endpoint.is_tls else (None, None)
+        if tls is None and (proxy := self._dialer.forwarding_proxy(host)) is not None:
+            protocol = partial(ProxyConnection, proxy, authority(host, port).removesuffix(":80"))
+            connected = await self._dialer.connect_for_forwarding(proxy, host, port)
+        else:
+            connected = await self._dialer.connect(host, port)
+        async with connecting(f"{host}:{port}"):
+            return (await self.loop.create_connection(protocol, sock=connected, ssl=tls, server_hostname=name))[1]
+
+    async def _tls_context(self, endpoint: Endpoint) -> ssl.SSLContext:
         try:
-            addresses = await self._addresses.resolve(endpoint.host, endpoint.port)
-        except OSError as error:
-            raise RequestFailed(f"cannot resolve {endpoint.host}: {_os_reason(error)}") from None
-        try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                connected = await start_connection(
-                    addresses, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S, socket_factory=self._rules.guarded_socket
-                )
-                return await self._start_transport(connected, endpoint)
-        except OSError as error:
-            raise RequestFailed(_describe_connect_error(f"{endpoint.host}:{endpoint.port}", error)) from None
-
-    async def _start_transport(self, connected: socket.socket, endpoint: Endpoint) -> Connection:
-        tls, name = (self._tls[endpoint.verify_tls], endpoint.host.rstrip(".")) if endpoint.is_tls else (None, None)
-        return (await self.loop.create_connection(Connection, sock=connected, ssl=tls, server_hostname=name))[1]
-
-
-@cache
-def _tls_context(verify: bool) -> ssl.SSLContext:
-    """Return the shared TLS settings. The first call blocks while it loads the system's certificates."""
-    context = ssl.create_default_context() if verify else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if not verify:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    context.set_alpn_protocols(["http/1.1"])
-    return context
-
-
-def _describe_connect_error(where: str, error: OSError) -> str:
-    match error:
-        case ssl.SSLCertVerificationError():
-            return f"the TLS certificate of {where} is not trusted: {error.verify_message}"
-        case ssl.SSLError():
-            return f"the TLS handshake with {where} failed: {error.reason or error}"
-        case TimeoutError():
-            return "cannot connect: the connection timed out"
-        case _:
-            return f"cannot connect to {where}: {_os_reason(error)}"
-
-
-def _os_reason(error: OSError) -> str:
-    if isinstance(error, AddressBlocked):
-        return str(error)
-    if error.errno is not None and error.errno > 0:  # DNS errors have negative numbers and their own text
-        return os.strerror(error.errno)
-    return error.strerror or str(error) or "the connection was closed"
+            return await self._tls.get(CURRENT_TEAM.get(), endpoint.tls, endpoint.verify_tls)
+        except ValueError as error:
+            raise RequestFailed(f"invalid target: {error}") from None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Callable, Mapping
 from typing import cast
 
@@ -10,8 +11,9 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 from multidict import CIMultiDict
 
 from executor.base.interface import OutputSink
-from executor.base.masking import is_expensive
+from executor.base.masking import MaskedOutput, is_expensive
 from executor.base.pacing import PacedStream
+from executor.http.proxy import Proxy
 
 HEAD_BYTES_MAX = 128 * 1024
 """Size limit for a response's headers plus any 1xx responses: enough for a 102 every 20 s for a day. It also limits
@@ -83,6 +85,7 @@ class Connection(asyncio.Protocol):
         self._stream = PacedStream(self._parse, self._on_drained)
         self._is_paused = False
         self._is_lost = False
+        self._tls_alert: str | None = None
         self._done: asyncio.Future[None] | None = None
         """The result of the current request, or None while the connection is idle."""
         self._response: Response
@@ -154,6 +157,8 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_open, self._is_lost = False, True
+        if isinstance(exc, ssl.SSLError):  # TLS 1.3 rejects a client certificate only after the handshake.
+            self._tls_alert = getattr(exc, "reason", None)
         if not self._stream.pending:  # otherwise the response may already be complete
             self._on_closed()
 
@@ -168,7 +173,8 @@ class Connection(asyncio.Protocol):
         if self._done is None:
             return
         if not self._response.status:
-            self._finish(RequestFailed("the connection was closed without a response"))
+            cause = f" ({self._tls_alert})" if self._tls_alert else ""
+            self._finish(RequestFailed(f"the connection was closed without a response{cause}"))
         elif self._response.ends_with_connection():
             self._finish()
         else:
@@ -264,6 +270,30 @@ class Connection(asyncio.Protocol):
     def on_message_complete(self) -> None:
         if self._response.status:
             self._is_complete, self._keeps_alive = True, self._parser.should_keep_alive()
+
+
+class ProxyConnection(Connection):
+    """A connection to a proxy, which forwards one plain HTTP request to `authority`."""
+
+    def __init__(self, proxy: Proxy, authority: str) -> None:
+        super().__init__()
+        self._proxy = proxy
+        self._origin = f"http://{authority}".encode()
+        self._masked: MaskedOutput | None = None
+
+    def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+        if self._proxy.credentials is not None and response.output is not None:
+            # The error pages of some proxies repeat the request's headers.
+            response.output = self._masked = MaskedOutput(response.output, [self._proxy.credentials])
+        line, _, rest = request.partition(b"\r\n")
+        line = line.replace(b" ", b" " + self._origin, 1)
+        super().send(b"".join((line, b"\r\n", self._proxy.authorization, rest)), response, done)
+
+    def _finish(self, error: Exception | None = None) -> None:
+        self._keeps_alive = False  # tinyproxy closes the connection without announcing it
+        if self._masked is not None and error is None:
+            self._masked.close()
+        super()._finish(error)
 
 
 def _text(data: bytes) -> str:

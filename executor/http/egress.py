@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
+from executor.http.proxy import Proxy
+
 LINK_LOCAL = (ipaddress.IPv4Network("169.254.0.0/16"), ipaddress.IPv6Network("fe80::/10"))
 METADATA = frozenset(
     ipaddress.ip_address(text)
@@ -93,6 +95,11 @@ class EgressRules:
     allow_loopback: bool = True
     allow: tuple[Network, ...] = ()
     deny: tuple[Network, ...] = ()
+    proxy: Proxy | None = None
+
+    def proxy_for(self, host: str) -> Proxy | None:
+        """Return the proxy through which `host` is reached, or None for a direct connection."""
+        return self.proxy if self.proxy is not None and self.proxy.applies_to(host) else None
 
     def block_reason(self, address: str) -> str | None:
         """Return why jobs may not call the IP address (with or without %zone), or None if they may."""

@@ -59,7 +59,8 @@ def _for_another_host(call: HttpCall, url: URL) -> HttpCall:
         )
     headers = CIMultiDict(DEFAULT_HEADERS)
     headers.update((name, value) for name, value in call.headers.items() if name.lower() not in call.private)
-    return replace(call, headers=headers, signing_key=None, is_other_host=True)
+    tls = call.tls and replace(call.tls, client_cert=None, client_key=None)
+    return replace(call, headers=headers, tls=tls, signing_key=None, is_other_host=True)
 
 
 def _becomes_get(status: int, method: str) -> bool:

@@ -18,6 +18,7 @@ from executor.base.interface import Assignment
 from executor.base.secret_refs import BODY_IS_SECRET
 from executor.http.signing import signature_headers, signing_key
 from executor.http.success_codes import parse_success_codes
+from executor.http.tls import TlsSettings, tls_settings
 from executor.http.urls import Endpoint, endpoint_of, parse_url, split_credentials
 
 METHODS = ("GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE")
@@ -102,6 +103,7 @@ class HttpCall:
     """True if the body and its Content-Type must not be sent to another host."""
     success: frozenset[int]
     verify_tls: bool
+    tls: TlsSettings | None
     follow_redirects: bool
     signing_key: bytes | None = field(repr=False)
     is_other_host: bool = False
@@ -111,7 +113,7 @@ class HttpCall:
         headers = self.headers.copy()
         traceparent = headers.pop("traceparent", None)
         return PreparedCall(
-            endpoint=endpoint_of(self.url, self.verify_tls),
+            endpoint=endpoint_of(self.url, self.verify_tls, self.tls),
             head=encode_head(self.method, self.url, headers, self.body),
             body=self.body or b"",
             traceparent=traceparent,
@@ -142,6 +144,7 @@ def build_call(target: Mapping[str, Any], args: bytes) -> HttpCall:
         is_body_secret=bool(target.get(BODY_IS_SECRET, False)),
         success=parse_success_codes(target.get("success_codes", "2xx")),
         verify_tls=bool(target.get("verify_tls", True)),
+        tls=tls_settings(target),
         follow_redirects=bool(target.get("follow_redirects", False)),
         signing_key=None if secret is None else _signing_key(secret),
     )

@@ -11,6 +11,7 @@ from aiohttp import BasicAuth
 from yarl import URL
 
 from executor.http.egress import block_reason, literal_address
+from executor.http.tls import TlsSettings
 
 _AUTHORITY = re.compile(
     r"https?://([^/?#\\\[\]]*@)?(\[[0-9a-f:.]+(%[\w.-]+)?\]|[^/?#\\\[\]@:]*)(:[0-9]*)?([/?#]|\Z)", re.I | re.ASCII
@@ -29,13 +30,16 @@ class Endpoint(NamedTuple):
     port: int
     is_tls: bool
     verify_tls: bool
+    tls: TlsSettings | None = None
 
 
 _shared_endpoint = lru_cache(maxsize=ENDPOINTS_SHARED_MAX)(Endpoint)
 
 
-def endpoint_of(url: URL, verify_tls: bool = True) -> Endpoint:
+def endpoint_of(url: URL, verify_tls: bool = True, tls: TlsSettings | None = None) -> Endpoint:
     """Return the endpoint of a URL from `parse_url`."""
+    if tls is not None and url.scheme == "https":
+        return Endpoint(str(url.raw_host), url.port or 0, True, verify_tls, tls)
     return _shared_endpoint(url.raw_host, url.port, url.scheme == "https", verify_tls)
 
 

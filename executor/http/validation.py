@@ -11,6 +11,7 @@ from executor.base.secret_refs import FieldError
 from executor.http.request import METHODS, header_error
 from executor.http.signing import HEADER_PREFIX, signing_key
 from executor.http.success_codes import parse_success_codes
+from executor.http.tls import check_tls, tls_settings
 from executor.http.urls import parse_url, split_credentials, url_error
 
 URL_CHARS_MAX = 2048
@@ -34,6 +35,11 @@ def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
         yield from _check_headers(headers)
     if (secret := target.get("signing_secret")) is not None:
         yield from _check_signing(secret, headers)
+    if target.get("tls"):
+        yield from check_tls(target)
+        urls = (target.get("url"), (target.get("oauth2") or {}).get("token_url"))
+        if tls_settings(target) and not any(str(url).lower().startswith("https:") for url in urls):
+            yield "target.tls", "requires an https URL"
     body = target.get("body")
     if body is not None and len(body.encode()) > BODY_BYTES_MAX:
         yield "target.body", f"is longer than {BODY_BYTES_MAX} bytes"

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.http.egress import EgressRules
+from executor.http.proxy import Proxy, parse_proxy
 from executor.registry import build_executors
 from node.base.config import (
     AHEAD_DEFAULT,
@@ -69,6 +70,9 @@ class ExecutionSettings:
     allow_link_local: bool = False
     allow_egress: str = ""
     deny_egress: str = ""
+    proxy: str | None = field(default=None, repr=False)
+    no_proxy: str = ""
+    proxy_resolves_names: bool = False
     allow_commands: bool = False
     docker_socket: str | None = None
     allow_host_network: bool = False
@@ -101,6 +105,15 @@ class ExecutionSettings:
         if self.docker_socket is not None:
             socket_path(self.docker_socket)
         check_otel_endpoint(self.otel_endpoint)
+
+    def outbound_proxy(self) -> Proxy | None:
+        """Return the proxy for targets and notifications, if there is one. Raises ConfigError."""
+        if not self.proxy:
+            return None
+        try:
+            return parse_proxy(self.proxy, self.no_proxy, resolves_names=self.proxy_resolves_names)
+        except ValueError as error:
+            raise ConfigError(str(error)) from None
 
     @property
     def runs_processes(self) -> bool:

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 TOKEN_FILE = "local-workers.token"
 RESTART_AFTER_S = 1.0
+PROXY_VARIABLE = "HORAE_PROXY"
+"""The proxy URL may contain a password, which every user of the machine could read in a command line."""
 
 logger = logging.getLogger(__name__)
 
@@ -62,7 +64,10 @@ class LocalWorkers:
                 async with self._token_lock:
                     await self._ensure_token()
                 process = self._processes[node] = await asyncio.create_subprocess_exec(
-                    *IGNORE_SIGINT, *self._command_line(node), stdin=asyncio.subprocess.DEVNULL
+                    *IGNORE_SIGINT,
+                    *self._command_line(node),
+                    stdin=asyncio.subprocess.DEVNULL,
+                    env=os.environ | {PROXY_VARIABLE: self._settings.proxy or ""},
                 )
                 code = await process.wait()
                 if not self._is_stopping:
@@ -94,7 +99,7 @@ class LocalWorkers:
         """Leave commands and containers to the member: they have their own processes, and must survive a restart."""
         member = self._settings
         shared = {field.name: getattr(member, field.name) for field in dataclasses.fields(ExecutionSettings)}
-        shared |= {"allow_commands": False, "docker_socket": None}
+        shared |= {"allow_commands": False, "proxy": None, "docker_socket": None}
         settings = WorkerSettings(
             **shared,
             join=member.node_config().own_url,
@@ -113,7 +118,8 @@ def main(encoded: str, parent: str) -> int:
     from horae.server.worker import run_worker
 
     die_with_parent(int(parent))
-    return run_worker(msgspec.json.decode(encoded, type=WorkerSettings, dec_hook=lambda _, text: Path(text)))
+    settings = msgspec.json.decode(encoded, type=WorkerSettings, dec_hook=lambda _, text: Path(text))
+    return run_worker(dataclasses.replace(settings, proxy=os.environ.get(PROXY_VARIABLE)))
 
 
 if __name__ == "__main__":

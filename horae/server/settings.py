@@ -212,7 +212,8 @@ class ServeSettings(ExecutionSettings):
         # The peers count too: a node that listens on loopback still runs jobs submitted on other machines.
         addresses = {f"peers {node}": address for node, address in self.peers.items()} | {"raft": self.raft}
         hosts = [split_address(name, address)[0] for name, address in addresses.items()]
-        return egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts + self._api_hosts())
+        rules = egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts + self._api_hosts())
+        return replace(rules, proxy=self.outbound_proxy())
 
     def _check_addresses(self) -> None:
         """Check the addresses that are given to other nodes and to clients."""

@@ -52,7 +52,7 @@ class WorkerSettings(ExecutionSettings):
             rules = egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, ())
         except ListenerError as error:
             raise ConfigError(str(error)) from None
-        return replace(rules, allow_loopback=self.allow_loopback)
+        return replace(rules, allow_loopback=self.allow_loopback, proxy=self.outbound_proxy())
 
     def read_token(self) -> str:
         """Return the token in `token_file`. Raises ConfigError."""

@@ -33,6 +33,24 @@ _OPTIONS = (
         help="Networks that jobs may call even if they match --deny-egress or belong to this machine.",
     ),
     setting("--deny-egress", default="", metavar="CIDR,…", help="Networks that jobs must not call."),
+    setting(
+        "--proxy",
+        metavar="URL",
+        help="Outbound proxy for targets and notifications, as http://[USER:PASSWORD@]HOST:PORT. The egress rules "
+        "still apply. Pass a password in the environment or the configuration file.",
+    ),
+    setting(
+        "--no-proxy",
+        default="",
+        metavar="DOMAIN|CIDR,…",
+        help="Domains (with their subdomains) and networks that are called without --proxy.",
+    ),
+    setting(
+        "--proxy-resolves-names",
+        is_flag=True,
+        help="Send host names to --proxy instead of checked addresses, for a proxy that filters by name or a node "
+        "without external DNS. The proxy must then block internal and metadata addresses itself.",
+    ),
     target_options,
     setting(
         "--callback-url",

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from executor.base.interface import Outcome, OutcomeKind
-from executor.http import client
+from executor.http import tls
 from executor.http.executor import HttpExecutor
 from tests.support.executor.servers import (
     Collected,
@@ -209,7 +209,7 @@ async def test_concurrent_requests_share_a_lookup_and_skip_unusable_addresses() 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio's transport for the rejected handshake
 async def test_the_host_name_is_verified_even_after_an_unverified_request(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(ROOT / "tests" / "executor" / "self_signed.pem"))
-    monkeypatch.setattr(client, "_tls_context", client._tls_context.__wrapped__)
+    monkeypatch.setattr(tls, "_default_context", tls._default_context.__wrapped__)
     http = HttpExecutor(resolver=FakeResolver("127.0.0.1"))
     async with serving(Recorder().record, self_signed()) as url:
         for host in ("127.0.0.1", "localhost", "localhost."):
@@ -224,7 +224,7 @@ async def test_the_host_name_is_verified_even_after_an_unverified_request(monkey
 async def test_a_handshake_that_never_ends_fails_the_attempt(
     http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("executor.http.client.CONNECT_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("executor.http.dialer.CONNECT_TIMEOUT_S", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         outcome = await run(http, assignment(f"https://127.0.0.1:{listener.getsockname()[1]}"))
-    assert outcome == Outcome(kind=OutcomeKind.FAILED, detail="cannot connect: the connection timed out")
+    assert outcome.kind is OutcomeKind.FAILED and str(outcome.detail).endswith(": the connection timed out")
