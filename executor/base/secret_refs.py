@@ -64,6 +64,11 @@ def is_secret_name(text: str) -> bool:
     return _NAME.fullmatch(text) is not None
 
 
+def escape_references(text: str) -> str:
+    """Return the field value that expands to exactly `text`."""
+    return _REFERENCE.sub(r"$\g<0>", text)
+
+
 def is_reference(text: str) -> bool:
     """Return True if `text` consists of exactly one reference."""
     match = _REFERENCE.fullmatch(text)

@@ -117,7 +117,7 @@ class Client:
         return await self._json("GET", path_of("jobs", job_id), query=query_of(consistency=consistency))
 
     async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
-        """Return a page of jobs. The filters are team, name, prefix, q, label, state, target, sort and consistency."""
+        """Return a page of jobs. Filters: team, name, prefix, q, label, state, target, source, sort and consistency."""
         return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
 
     def all_jobs(self, **filters: str | None) -> AsyncIterator[Json]:

@@ -53,6 +53,7 @@ from node.interface import (
     LABEL_FILTERS_MAX,
     NAME_LENGTH_MAX,
     REASON_LENGTH_MAX,
+    SOURCE_LENGTH_MAX,
     FieldError,
     Invalid,
     JobChanged,
@@ -115,6 +116,11 @@ LABEL = Parameter(
 )
 STATE = parameters.choice("state", "Filter by job state.", JobState)
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
+SOURCE = parameters.text(
+    "source",
+    "Filter by the `source.name` of imported jobs. A value that ends with `/` selects the sources in that folder.",
+    SOURCE_LENGTH_MAX,
+)
 SORT = parameters.choice(
     "sort",
     "Sort order. `name` and its reverse, `-name`, ignore ASCII case. `next_run_at` lists jobs without a next run last. "
@@ -182,6 +188,7 @@ async def list_jobs(
     labels: Annotated[Labels, LABEL],
     state: Annotated[JobState | None, STATE],
     target: Annotated[TargetType | None, TARGET],
+    source: Annotated[str | None, SOURCE],
     sort: Annotated[JobSort | None, SORT],
     page: Paging,
 ) -> web.Response:
@@ -191,7 +198,14 @@ async def list_jobs(
     jobs, so a short page can still have a `next_cursor`.
     """
     where = JobFilter(
-        team=scopes.team_filter(team), name=name, prefix=prefix, text=text, labels=labels, state=state, target=target
+        team=scopes.team_filter(team),
+        name=name,
+        prefix=prefix,
+        text=text,
+        labels=labels,
+        state=state,
+        target=target,
+        source=source,
     )
     return page_response(await api.jobs.list(where=where, sort=sort, **page), render.job)
 
@@ -280,7 +294,7 @@ async def create_many(api: Scheduler, request: web.Request, key: IdempotencyKey)
 async def replace(api: Scheduler, job_id: str, body: JobRequest, version: IfMatch) -> web.Response:
     """Replace a job.
 
-    Omitted fields are reset to their defaults. A paused job stays paused.
+    Omitted fields are reset to their defaults. A paused job stays paused, and an imported job keeps its `source`.
     """
     scopes.check_team(body.team)
     return _changed(await api.jobs.update(job_id, body, expected_version=version))

@@ -21,7 +21,7 @@ const FORMAT_HINTS = { lines: "One per line.", pairs: "One NAME=VALUE per line."
 
 /** Return the field specs by section, given the OpenAPI document's `components.schemas`. */
 export function jobFields(schemas) {
-  const job = specsOf(schemas.JobRequest, "", ["target", "idempotency_key"]);
+  const job = specsOf(schemas.JobRequest, "", ["target", "source", "idempotency_key"]);
   const take = (path) => job.splice(job.findIndex((spec) => spec.path === path), 1)[0];
   const targets = schemas.JobRequest.properties.target.anyOf.map((option) => resolve(option, schemas));
   const typeOf = (target) => target.properties.type.enum[0];

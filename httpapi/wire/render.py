@@ -111,6 +111,7 @@ def job_definition(record: Job) -> Json:
         "starts_at": instant_or_null(record.starts_at_ms),
         "ends_at": instant_or_null(record.ends_at_ms),
         "args": msgspec.json.decode(record.args),
+        "source": msgspec.to_builtins(record.source),
         "target": _masked(record.target),
         "notify": _masked(record.notify),
     }

@@ -99,6 +99,7 @@ from statemachine.model.fields import doc, field_doc
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import (
     DEFINITION_FIELDS,
+    SOURCE_LENGTH_MAX,
     DeliveryMode,
     JobRequest,
     JobSpec,

@@ -41,6 +41,8 @@ class JobFilter:
     """Required labels as (name, value). A value of None matches any value."""
     state: JobState | None = None
     target: TargetType | None = None
+    source: str | None = None
+    """Name of an import's source, or of its folder with a final slash."""
 
     def fits(self, job: Job) -> bool:
         """Return whether the job matches."""
@@ -52,6 +54,7 @@ class JobFilter:
             and all(name in job.labels and value in (None, job.labels[name]) for name, value in self.labels)
             and self.state in (None, job_state(job))
             and self.target in (None, job.target.__struct_config__.tag)
+            and (self.source is None or (job.source is not None and self.source in job.source.filters()))
         )
 
 

@@ -122,6 +122,8 @@ def admit(
         priority=PRIORITIES[request.priority] if isinstance(request.priority, str) else request.priority,
         misfire_policy=request.misfire_policy or ("skip" if request.run_at is None else "run_once"),
     )
+    if before is not None and request.source is None:
+        fields["source"] = before.job.source
     return Job(
         **fields,
         job_id=job_id,

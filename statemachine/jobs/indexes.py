@@ -1,4 +1,4 @@
-"""Maintain the indexes that find and list jobs: by team, by name and by pause state.
+"""Maintain the indexes that find and list jobs: by team, name, source and pause state.
 
 Cluster version 1 has only `job_names`, which is keyed by digest and has no order. From version 2 on, a job that still
 has a row there is not in the newer indexes yet, so that table is also the to-do list of the migration.
@@ -17,7 +17,7 @@ from statemachine.model.limits import MIGRATED_JOBS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import SEPARATOR, name_key, pair_key, team_prefix
+from statemachine.store.keys import SEPARATOR, name_key, pair_key, pair_prefix, team_prefix
 from statemachine.store.tables import Tables
 
 
@@ -60,6 +60,8 @@ def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
         _add_ordered(ctx, jobs)
     else:
         insert_all([pair_key(job.name, job.team) for job in jobs], ids, db=tables.job_names)
+    for key in [key for job in jobs if job.source is not None for key in _source_keys(job)]:
+        ctx.transaction.put(key, b"", db=tables.source_jobs)
 
 
 def unindex_job(ctx: ApplyContext, job: Job) -> None:
@@ -72,6 +74,13 @@ def unindex_job(ctx: ApplyContext, job: Job) -> None:
         delete(pair_key(job.name, job.team), db=tables.job_names)
     if job.paused_ms is not None:
         delete(job_id, db=tables.paused_jobs)
+    for key in _source_keys(job):
+        delete(key, db=tables.source_jobs)
+
+
+def _source_keys(job: Job) -> list[bytes]:
+    filters = () if job.source is None else sorted(job.source.filters())
+    return [pair_prefix(text) + job.job_id.encode() for text in filters]
 
 
 def index_pause_state(ctx: ApplyContext, job: Job) -> None:

@@ -29,6 +29,7 @@ from statemachine.model.limits import (
 from statemachine.model.targets import SigningSecret, Target
 
 TIMEOUT_S_MAX = 366.0 * DAY_S
+SOURCE_LENGTH_MAX = 512
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
@@ -91,6 +92,32 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         """Omit the secret, the destinations and the URL's credentials and query."""
         return f"Notify({', '.join(self.on)} to {self.url.partition('?')[0].rpartition('@')[2]})"
+
+
+@since(3)
+class JobSource(msgspec.Struct, frozen=True, kw_only=True):
+    """The entry of another scheduler that a job was imported from."""
+
+    name: Annotated[
+        str,
+        doc("Collection of entries, such as `crontab:web1:/etc/crontab`.", min_length=1, max_length=SOURCE_LENGTH_MAX),
+    ]
+    keys: Annotated[
+        tuple[str, ...],
+        doc("Identifiers of the entry, most specific first.", min_items=1, max_items=8, item_length=SOURCE_LENGTH_MAX),
+    ]
+    digests: Annotated[
+        dict[str, str],
+        doc(
+            "Digest of each imported value by field path, which lets the next import detect edits.",
+            max_entries=512,
+            item_length=SOURCE_LENGTH_MAX,
+        ),
+    ] = {}
+
+    def filters(self) -> set[str]:
+        """Return the values of the `source` filter that select the job: its name, and its folder with a final slash."""
+        return {self.name, self.name[: self.name.rfind("/") + 1]} - {""}
 
 
 class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -282,6 +309,11 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = "keep"
     keep_runs: KeepRuns = None
     keep_days: KeepDays = None
+    source: Annotated[
+        JobSource | None,
+        doc("Origin of an imported job, set by the import commands. An update without it keeps it.", "Source"),
+        since(3),
+    ] = None
 
 
 class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):

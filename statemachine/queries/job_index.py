@@ -34,6 +34,9 @@ class JobIndex:
             return self._ids(self._tables.jobs, b"", after_id)
         return self._ids(self._tables.team_jobs, _team_key(team), after_id)
 
+    def by_source(self, source: str, after_id: str | None = None) -> Iterator[str]:
+        return self._ids(self._tables.source_jobs, pair_prefix(source), after_id)
+
     def paused(self, after_id: str | None = None) -> Iterator[str]:
         return self._ids(self._tables.paused_jobs, b"", after_id)
 

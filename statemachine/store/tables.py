@@ -57,6 +57,7 @@ class Tables:
     names: Any  # name key, team → job_id
     team_names: Any  # team \0 name key → job_id
     paused_jobs: Any  # job_id → nothing
+    source_jobs: Any  # digest of a source filter, job_id → nothing: imported jobs
     team_jobs: Any  # team \0 job_id → nothing
     quarantine: Any  # job_id → nothing
     teams: Any  # team → Team

@@ -100,17 +100,6 @@ def apply(
         raise SystemExit(CommandFailed.exit_code)
 
 
-def apply_documents(server: str, documents: Sequence[Document], read_errors: Sequence[str], output: str | None) -> None:
-    """Apply imported documents and report them with the import's errors. Exits with 1 on any error."""
-    outcomes: list[ApplyResult] = []
-    try:
-        _apply_all(server, documents, outcomes, team=None, is_dry_run=False)
-    finally:
-        _report(outcomes, read_errors, output, is_dry_run=False, total=len(documents))
-    if read_errors or any(item.result == "refused" for item in outcomes):
-        raise SystemExit(CommandFailed.exit_code)
-
-
 def _check_options(
     prune: bool, labels: Mapping[str, str], team: str | None, *, yes: bool, files: Sequence[str]
 ) -> None:
@@ -239,7 +228,7 @@ def _error_lines(item: ApplyResult) -> Iterator[str]:
 
 
 def _as_json(item: ApplyResult) -> Json:
-    from horae.cli.apply.diff import MISSING
+    from horae.cli.apply.diff import changes_as_json
 
     result: dict[str, Any] = {
         "result": item.result,
@@ -251,10 +240,6 @@ def _as_json(item: ApplyResult) -> Json:
     }
     if item.document is not None:
         result |= {"file": item.document.file, "document": item.document.place}
-    result["changes"] = [
-        {"path": change.path}
-        | {name: value for name, value in (("old", change.old), ("new", change.new)) if value is not MISSING}
-        for change in item.changes
-    ]
+    result["changes"] = changes_as_json(item.changes)
     result["errors"] = [{"path": error.path, "message": error.message} for error in item.errors]
     return result

@@ -12,9 +12,10 @@ import msgspec
 from horae.cli.support.output import CELL_LENGTH_MAX, sanitize
 from httpapi.wire.decode import build
 from httpapi.wire.render import job_definition
+from node.cron.schedule import ScheduleSpec
 from node.interface import FieldError, Invalid, JobRequest
 from node.interface.signing import SECRET_MASK
-from node.policy.validation import admit
+from node.policy.validation import admit, spec_of
 
 Json = Mapping[str, Any]
 
@@ -46,6 +47,7 @@ class DesiredJob:
 
     request: dict[str, Any]
     definition: dict[str, Any]
+    schedule: ScheduleSpec
     state: str | None
     pause_reason: str | None
     masked: tuple[str, ...]
@@ -111,7 +113,14 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
     definition = job_definition(job)
     for part in masked:
         definition[part]["signing_secret"] = SECRET_MASK
-    return DesiredJob(request=request, definition=definition, state=state, pause_reason=reason, masked=tuple(masked))
+    return DesiredJob(
+        request=request,
+        definition=definition,
+        schedule=spec_of(job),
+        state=state,
+        pause_reason=reason,
+        masked=tuple(masked),
+    )
 
 
 def _is_masked(part: Any) -> bool:
@@ -138,6 +147,8 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
         found = list(_differences("", {}, given))
     else:
         old = {name: current[name] for name in desired.definition if name in current}
+        if desired.definition["source"] is None:
+            old.pop("source", None)  # The server keeps it.
         new = {name: value for name, value in desired.definition.items() if name in old}
         found = list(_differences("", old, new))
     before = "active" if current is None else current["state"]
@@ -193,6 +204,15 @@ def _has_null(value: Any) -> bool:
     """Return True if a null is nested inside `value`. A top-level null is the default and does not count."""
     members = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
     return any(member is None or _has_null(member) for member in members)
+
+
+def changes_as_json(changes: Sequence[Change]) -> list[Json]:
+    """Return `path`, `old` and `new` for each change, without the values that are absent."""
+    return [
+        {"path": change.path}
+        | {name: value for name, value in (("old", change.old), ("new", change.new)) if value is not MISSING}
+        for change in changes
+    ]
 
 
 def format_diff(changes: Sequence[Change]) -> Iterator[str]:

@@ -82,7 +82,7 @@ class Applier:
                 if isinstance(rejected, NoQuorum):
                     self.failure = rejected
                     return
-                self.outcomes[number] = _rejected(document, self.team, _errors_of(rejected))
+                self.outcomes[number] = _rejected(document, self.team, errors_of(rejected))
             except ClientError as failure:
                 self.failure = failure
                 return
@@ -95,6 +95,7 @@ class Applier:
             # An existing job may have times in the past; a new one must not.
             now_ms = self.now_ms if current is None else 0
             desired = read_desired(document.body, team=self.team, now_ms=now_ms)
+            _check_source(desired, current)
             changes = diff_job(desired, current)
             if self.is_dry_run:
                 return _planned(document, desired, current, changes)
@@ -122,24 +123,8 @@ class Applier:
             raise Invalid(
                 errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in desired.masked]
             )
-        if desired.state == "paused":
-            created = await self._create_paused(desired)
-        else:
-            created = await self.client.create_job(desired.request)
+        created = await create_job(self.client, desired)
         return _applied(document, desired, "created", created, changes)
-
-    async def _create_paused(self, desired: DesiredJob) -> Mapping[str, Any]:
-        """Create a job and pause it. A temporary far-future start time keeps it from firing between the two steps."""
-        initial = (
-            desired.request
-            if "run_at" in desired.request
-            else desired.request | {"starts_at": FAR_FUTURE, "ends_at": None}
-        )
-        created = await self.client.create_job(initial)
-        paused = await self.client.pause_job(created["job_id"], reason=desired.pause_reason)
-        if initial is desired.request:
-            return paused
-        return await self.client.update_job(created["job_id"], _without_key(desired.request), version=paused["version"])
 
     async def _update(
         self, document: Document, desired: DesiredJob, current: Mapping[str, Any], changes: Sequence[Change]
@@ -161,6 +146,28 @@ class Applier:
         if desired.keeps_secret:
             return await self.client.patch_job(job_id, build_patch(desired, current), version=version)
         return await self.client.update_job(job_id, _without_key(desired.request), version=version)
+
+
+async def create_job(client: Client, desired: DesiredJob) -> Mapping[str, Any]:
+    """Create a job. If it must be paused, a temporary far-future start time keeps it from firing until it is."""
+    if desired.state != "paused":
+        return await client.create_job(desired.request)
+    is_one_off = "run_at" in desired.request
+    created = await client.create_job(
+        desired.request | ({} if is_one_off else {"starts_at": FAR_FUTURE, "ends_at": None})
+    )
+    paused = await client.pause_job(created["job_id"], reason=desired.pause_reason)
+    if is_one_off:
+        return paused
+    return await client.update_job(created["job_id"], _without_key(desired.request), version=paused["version"])
+
+
+def _check_source(desired: DesiredJob, current: Mapping[str, Any] | None) -> None:
+    """Raise Invalid if a manifest that an import wrote would replace an unrelated job."""
+    source = desired.definition["source"]
+    if source and current and source["name"] != (current.get("source") or {}).get("name"):
+        message = f"is taken by a job that does not come from {source['name']}; change the name, or remove `source`"
+        raise Invalid(errors=[FieldError(path="name", message=message)])
 
 
 async def jobs_to_prune(
@@ -186,7 +193,7 @@ async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[Apply
         except NoQuorum:
             raise
         except Refused as rejected:
-            errors = () if rejected.status == 404 else _errors_of(rejected)
+            errors = () if rejected.status == 404 else errors_of(rejected)
         done.append(pruned(job, errors=errors, effective=effective))
     return done
 
@@ -258,6 +265,6 @@ def _rejected(document: Document, team: str | None, errors: Sequence[FieldError]
     return ApplyResult(document=document, team=owner, name=name, result="refused", errors=errors)
 
 
-def _errors_of(rejected: Refused) -> list[FieldError]:
+def errors_of(rejected: Refused) -> list[FieldError]:
     found = [FieldError(path=str(item.get("path")), message=str(item.get("message"))) for item in rejected.errors]
     return found or [FieldError(path="", message=str(rejected))]

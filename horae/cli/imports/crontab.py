@@ -1,32 +1,28 @@
-"""The `horae crontab` commands, and the conversion of crontab entries to jobs."""
+"""The `horae crontab` commands."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+import re
+import socket
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.imports.crontab_parser import Entry, job_name, read_crontab, unique_names
-from horae.cli.imports.entry import Imported
-from horae.cli.imports.importer import run_import
+from horae.cli.imports.entry import Scope
 from horae.cli.imports.options import ImportOptions, import_options
-from statemachine.model.job_spec import TIMEOUT_S_MAX
+from horae.cli.support.options import parse_tags
+from horae.cli.support.output import sanitize
 
-SYSTEM_FILE = "/etc/crontab"
-SYSTEM_FOLDER = "/etc/cron.d"
-SHELL_DEFAULT = "/bin/sh"
-CRON_ONLY_VARIABLES = frozenset({"CRON_TZ", "MAILTO", "MAILFROM", "SHELL", "RANDOM_DELAY", "CONTENT_TYPE"})
-"""Variables that configure cron itself and are not passed to the command."""
-VARIABLE_NOTES = {
-    "MAILTO": "no mail is sent; output goes to the run log, and --notify-url reports failures",
-    "TZ": "affects only the command; the schedule uses --tz or CRON_TZ",
-    "CONTENT_TYPE": "ignored because no mail is sent",
-    "MAILFROM": "ignored because no mail is sent",
-    "START_HOURS_RANGE": "ignored because it is an anacron setting",
-}
-"""Notes for variables that behave differently than they do in cron."""
+if TYPE_CHECKING:
+    from horae.cli.imports.crontab_convert import Crontab
+
+STANDARD_INPUT = "-"
+SYSTEM_FILE = re.compile(r".*/etc/crontab|.*/cron\.d/[^/]+")
+USER_FILE = re.compile(r".*/spool/cron/(?:crontabs/|tabs/)?(?P<user>[^/]+)")
+FILE_NAME = re.compile(r"[A-Za-z0-9_-]+")
+"""The files of a directory that Debian's cron reads. This excludes backups such as `shop.dpkg-old`."""
 
 
 @click.group()
@@ -40,51 +36,65 @@ def crontab() -> None:
 
 
 @crontab.command("import")
-@click.argument("files", nargs=-1, required=True, metavar="FILE|-...")
+@click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
 @click.option("--tz", help="Time zone of the schedules, such as Europe/Berlin. CRON_TZ overrides it.")
-@click.option("--team", help="Team that will own the jobs. [default: default]")
-@click.option("--user", help="Owner of the crontab, recorded in the job label 'user'.")
-@click.option(
-    "--system", is_flag=True, help="Expect a user field before each command, as in /etc/crontab and /etc/cron.d."
-)
-@click.option("--notify-url", help="Webhook to notify of dead runs and recoveries, replacing cron's mail.")
+@click.option("--team", default="default", show_default=True, help="Team that will own the jobs.")
+@click.option("--user", help="User that runs the commands of a crontab without a user column.")
+@click.option("--system", is_flag=True, help="Expect a user column. This is the default for /etc/crontab and cron.d.")
+@click.option("--run-on", multiple=True, metavar="NAME=VALUE", help="Run only on nodes with this tag. Repeatable.")
+@click.option("--all-nodes", is_flag=True, help="Run each tick on every node that matches --run-on.")
+@click.option("--notify-url", help="Webhook to notify of dead runs and recoveries.")
 @import_options
 def import_crontab(
     options: ImportOptions,
     files: tuple[str, ...],
     tz: str | None,
-    team: str | None,
+    team: str,
     user: str | None,
     system: bool,
+    run_on: tuple[str, ...],
+    all_nodes: bool,
     notify_url: str | None,
 ) -> None:
-    """Create a job for each entry of a crontab.
+    """Create or update a job for each entry of a crontab.
 
-    Use - to read standard input. Jobs are named after the program they run, so importing again updates them. With
-    -o yaml, the command prints manifests for `horae job apply` and creates nothing. Unsupported entries are rejected
-    with exit code 1; the others are still imported.
+    Use - to read standard input. Each job records the host and path of its crontab; --source replaces the host name.
+    Importing a crontab again applies its changes and keeps edits to the jobs. Standard input can only add jobs unless
+    --source is set. With -o yaml, the command prints manifests for `horae job apply` and changes nothing. If an entry
+    is rejected or has a conflict, the others are still imported and the exit code is 1.
 
-    Nodes need --allow-commands. If tokens are required, the team needs permission (`horae team set --target-types`).
-    Remove imported entries from the crontab afterwards, or they will run twice.
+    Nodes need --allow-commands, and --allow-users for the users. If tokens are required, the team needs permission
+    (`horae team set --target-types`). Disable the crontab afterwards, or its entries will run twice.
 
     \b
     Examples:
       crontab -l | horae crontab import - --tz Europe/Berlin --dry-run
-      horae crontab import /etc/crontab --system --tz UTC --team ops
-      crontab -l | horae crontab import - --tz UTC -o yaml > jobs.yaml
+      horae crontab import /etc/crontab /etc/cron.d --tz UTC --run-on host=web1
+      ssh web2 crontab -l | horae crontab import - --source web2 --user deploy --tz UTC --run-on host=web2
     """
-    entries = []
-    for file in files:
-        is_system = system or file == SYSTEM_FILE or str(Path(file).parent) == SYSTEM_FOLDER
-        entries += [(file, entry) for entry in read_crontab(_text(file), is_system=is_system)]
-    if tz is None and any("CRON_TZ" not in entry.environment for _, entry in entries if entry.error is None):
+    from horae.cli.imports.crontab_convert import convert_crontab
+    from horae.cli.imports.importer import run_import
+
+    tags = parse_tags("--run-on", run_on)
+    given = {
+        "team": team,
+        "tz": tz,
+        "run_on": tags,
+        "all_nodes": all_nodes,
+        "notify": notify_url and {"url": notify_url},
+    }
+    settings = {name: value for name, value in given.items() if value}
+    crontabs = [_read(path, options, user, system) for file in files for path in _files_in(file)]
+    imported = [entry for one in crontabs for entry in convert_crontab(one, settings)]
+    if any("tz" not in entry.body for entry in imported if entry.body and not entry.errors):
         local = local_zone()
         raise click.UsageError(
             f"A time zone is required. Pass --tz, for example --tz {local or 'Europe/Berlin'}"
             + (" (this machine's zone)." if local else ".")
         )
-    imported = convert_entries(entries, tz=tz, team=team, user=user, notify_url=notify_url)
-    run_import(imported, options, noun="crontab entries")
+    sources = [one.source for one in crontabs if one.update_error is None]
+    sources += [f"{_source(os.path.abspath(file), options)}/" for file in files if Path(file).is_dir()]  # noqa: PTH100
+    run_import(imported, options, noun="crontab entries", scope=Scope(sources=sources, team=team, run_on=tags))
 
 
 def local_zone() -> str | None:
@@ -97,65 +107,54 @@ def local_zone() -> str | None:
     return name if found else None
 
 
-def _text(file: str) -> str:
+def _source(path: str, options: ImportOptions) -> str:
+    return f"crontab:{options.source or socket.gethostname()}:{path}"
+
+
+def _files_in(file: str) -> list[str]:
+    """Return the files of a directory that cron would read, or the file itself."""
+    if file == STANDARD_INPUT or not Path(file).is_dir():
+        return [file]
+    try:
+        paths = sorted(Path(file).iterdir())
+    except OSError as error:
+        raise click.UsageError(f"{file}: {error.strerror}") from None
+    files = []
+    for path in paths:
+        if path.name.startswith("."):
+            continue
+        if path.is_file() and (FILE_NAME.fullmatch(path.name) or USER_FILE.fullmatch(str(path.absolute()))):
+            files.append(str(path))
+        else:
+            click.echo(f"skipped {sanitize(str(path))}: cron does not read it; name it to import it", err=True)
+    return files
+
+
+def _read(file: str, options: ImportOptions, user: str | None, is_system: bool) -> Crontab:
+    from horae.cli.imports.crontab_convert import Crontab
     from horae.cli.support.manifests import ManifestError, read_text
 
     try:
-        return read_text(file)
+        text = read_text(file)
     except ManifestError as error:
         raise click.UsageError(str(error)) from None
-
-
-def convert_entries(
-    entries: Sequence[tuple[str, Entry]], *, tz: str | None, team: str | None, user: str | None, notify_url: str | None
-) -> list[Imported]:
-    """Convert (file, entry) pairs to jobs, in order. `tz` applies to entries without CRON_TZ."""
-    names = unique_names([job_name(entry.command) for _, entry in entries])
-    return [
-        _imported(file, entry, name, tz=tz, team=team, user=entry.user or user, notify_url=notify_url)
-        for (file, entry), name in zip(entries, names, strict=True)
-    ]
-
-
-def _imported(
-    file: str, entry: Entry, name: str, *, tz: str | None, team: str | None, user: str | None, notify_url: str | None
-) -> Imported:
-    if entry.error is not None:
-        return Imported(file=file, line=entry.line, text=entry.text, source=file, key=name, errors=[entry.error])
-    notes = [f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if entry.environment.get(name)]
-    errors = []
-    zone = entry.environment.get("CRON_TZ") or tz
-    body: dict[str, Any] = {"name": name}
-    if team is not None:
-        body["team"] = team
-    body |= {"schedule": entry.schedule, "tz": zone, "target": _target(entry), "timeout_s": TIMEOUT_S_MAX}
-    # Match cron, which neither times out nor retries.
-    body["max_retries"] = 0
-    delay = entry.environment.get("RANDOM_DELAY", "")
-    if delay:
-        if delay.isascii() and delay.isdigit():
-            body["jitter_s"] = int(delay) * 60
-            notes.append(f"RANDOM_DELAY becomes jitter_s {int(delay) * 60}, a fixed random delay per job")
-        else:
-            errors.append(f"RANDOM_DELAY {delay!r} is not a number of minutes")
-    body["labels"] = {"source": "crontab"} | ({} if user is None else {"user": user})
-    if user is not None:
-        notes.append(f"runs as the node's user, not as {user}")
-    if "HOME" not in entry.environment:
-        notes.append("runs in /, not in a home directory; set HOME in the crontab to change that")
-    if notify_url is not None:
-        body["notify"] = {"url": notify_url}
-    return Imported(
-        file=file, line=entry.line, text=entry.text, source=file, key=name, body=body, notes=notes, errors=errors
+    # Links are not resolved, so that a link to the current release keeps its identity.
+    path, update_error = os.path.abspath(file), None  # noqa: PTH100
+    if file == STANDARD_INPUT or path.startswith(("/dev/stdin", "/dev/fd/", "/proc/")) or not Path(file).is_file():
+        path = STANDARD_INPUT + (user or "")
+        if options.source is None:
+            if options.prune:
+                raise click.UsageError("--prune requires --source to identify a crontab that is read from a pipe.")
+            update_error = (
+                "a crontab from a pipe has no identity. "
+                f"Pass --source {socket.gethostname()} to update that job, or another --source to add a second one"
+            )
+    owned = USER_FILE.fullmatch(path)
+    return Crontab(
+        file=file,
+        text=text,
+        source=_source(path, options),
+        is_system=is_system or SYSTEM_FILE.fullmatch(path) is not None,
+        user=user or (owned["user"] if owned else None),
+        update_error=update_error,
     )
-
-
-def _target(entry: Entry) -> dict[str, Any]:
-    shell = entry.environment.get("SHELL") or SHELL_DEFAULT
-    target: dict[str, Any] = {"type": "command", "argv": [shell, "-c", entry.command]}
-    environment = {name: value for name, value in entry.environment.items() if name not in CRON_ONLY_VARIABLES}
-    if environment:
-        target["env"] = environment
-    if "HOME" in environment:
-        target["cwd"] = environment["HOME"]
-    return target

@@ -1,13 +1,18 @@
-"""The result of converting one entry of another scheduler."""
+"""What a converter passes to `run_import`, and the result of importing it."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal
+
+if TYPE_CHECKING:
+    from horae.cli.apply.diff import Change
+
+Result = Literal["created", "updated", "unchanged", "conflict", "disappeared", "pruned", "refused", "not_tried"]
 
 
-@dataclass(kw_only=True)
+@dataclass(kw_only=True, eq=False)
 class Imported:
     """A converted entry: a job, or the reasons for rejecting it."""
 
@@ -18,15 +23,51 @@ class Imported:
     source: str
     """Identifies the collection that the entry belongs to, such as `crontab:web1:/etc/cron.d/shop`."""
     key: str
-    """Identifies the entry within its source, whatever its position. It is stored, so it must not hold a secret."""
+    """Identifies the entry within its source, whatever its position. It is stored, so it must not hold a secret.
+
+    It is empty if the entry is unreadable. Nothing is then pruned, because any job could belong to it.
+    """
+    aliases: Sequence[str] = ()
+    """Less specific keys, in order, that recognise the entry after a change to its key."""
     body: dict[str, Any] | None = None
     """A manifest for `horae job apply`. Its name is the preferred one, and gets a suffix if it is taken."""
     notes: list[str] = field(default_factory=list)
     """Differences in behaviour that the user should know about."""
     errors: list[str] = field(default_factory=list)
+    update_error: str | None = None
+    """Set if unrelated inputs can share the source. The entry is rejected with it instead of updating a job."""
     description: str = ""
     ticks: Sequence[str] = ()
 
     @property
     def where(self) -> str:
         return f"{self.file}:{self.line}"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Scope:
+    """The jobs that the input replaces, besides those of its entries' sources and teams."""
+
+    sources: Sequence[str] = ()
+    """Sources that were read completely, even if they are empty. A final slash selects the sources in a folder."""
+    team: str = "default"
+    run_on: Mapping[str, str] = field(default_factory=dict)
+    """The machine that the input came from. Jobs that were imported with other node tags belong to another input."""
+
+
+@dataclass(kw_only=True)
+class Outcome:
+    """What an import did or would do with an entry, or with a job whose entry has disappeared."""
+
+    entry: Imported | None
+    team: str
+    name: str | None
+    result: Result = "not_tried"
+    job: Mapping[str, Any] | None = None
+    """The job as the API last returned it."""
+    changes: Sequence[Change] = ()
+    kept: Sequence[str] = ()
+    """Fields that keep a value that was edited after the previous import."""
+    conflicts: Sequence[Change] = ()
+    """Fields that changed both in the job (`old`) and in the source (`new`)."""
+    errors: list[str] = field(default_factory=list)

@@ -1,135 +1,104 @@
-"""Validate, preview and create the jobs imported from crontabs and Kubernetes."""
+"""The steps that all import commands share: validate the entries, apply them, prune, and report."""
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+import sys
+from collections.abc import Sequence
 
 import click
 
-from horae.cli.apply.command import apply_documents
-from horae.cli.imports.entry import Imported
+from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
+from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.options import ImportOptions
-from horae.cli.support.output import Json, cell, sanitize, show, table, wants_table
-
-if TYPE_CHECKING:
-    from node.cron.schedule import Schedule
+from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates
+from horae.cli.imports.report import report
+from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
+from horae.cli.support.output import sanitize
+from node.base.clock import SystemClock
+from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
+from node.cron.zones import LAST_S
+from node.interface import Invalid
 
 TICKS_SHOWN = 2
-COMMAND_LENGTH_MAX = 48
-"""Maximum characters of a command in the preview table."""
 
 
-def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: str) -> None:
-    """Preview the import and create the jobs, except for a dry run or YAML output. Exits with 1 on any rejection."""
-    from horae.cli.support.manifests import Document
+def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: str, scope: Scope | None = None) -> None:
+    """Import the entries, which `noun` names in messages. Exits with 1 if one is rejected or has a conflict.
 
-    server, output, dry_run = options.server, options.output, options.dry_run
-    for item in imported:
-        _validate(item)
-    valid = [item for item in imported if not item.errors]
-    rejected = [f"{item.where}: {sanitize(item.text)}: {rejection}" for item in imported for rejection in item.errors]
-    if output == "yaml":
-        click.echo(_yaml(valid), nl=False)
-    elif wants_table(output):
-        click.echo("\n".join(_lines(imported)))
-    elif dry_run:
-        show({"items": [_as_json(item) for item in imported]}, output, str)
-    if output != "yaml" and not dry_run:
-        documents = [Document(file=item.file, place=str(item.line), body=item.body) for item in valid]
-        apply_documents(server, documents, rejected, output)
-    elif rejected:
-        for message in rejected:
-            click.echo(f"{click.style('rejected', fg='red')} {message}", err=True)
-        raise SystemExit(1)
+    YAML output does not use the cluster. A dry run only previews the entries if the cluster is unavailable.
+    """
+    if options.prune and options.output == "yaml":
+        raise click.UsageError("--prune cannot be used with -o yaml, which changes nothing.")
+    if options.prune and not (options.yes or options.dry_run or sys.stdin.isatty()):
+        raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
+    pin_tzdata()
+    scope, now_ms = scope or Scope(), SystemClock().wall_ms()
+    outcomes = _validate(imported, scope, now_ms)
+    try:
+        if options.output == "yaml":
+            name_duplicates(outcomes)
+        else:
+            _apply(outcomes, options, scope, now_ms)
+    finally:
+        report(outcomes, options)
     if not imported:
         click.echo(f"Nothing to import: no {noun} found.", err=True)
+    if any(item.result in ("refused", "conflict") for item in outcomes):
+        raise SystemExit(CommandFailed.exit_code)
 
 
-def _validate(item: Imported) -> None:
-    """Validate the job as the server would, and fill in its schedule description and next ticks."""
-    from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
-    from node.base.clock import SystemClock
-    from node.cron.schedule import ScheduleSpec, compile_schedule, instant_text, pin_tzdata
-    from node.cron.zones import LAST_S
-    from node.interface import Invalid
+def _validate(imported: Sequence[Imported], scope: Scope, now_ms: int) -> list[Outcome]:
+    """Validate the jobs as the server would, and describe their schedules."""
+    outcomes = []
+    first: dict[tuple[str, str, str], Imported] = {}
+    for entry in imported:
+        body = entry.body or {}
+        team = str(body.get("team", scope.team))
+        earlier = first.setdefault((team, entry.source, entry.key), entry)
+        if entry.key and earlier is not entry:
+            entry.errors.append(f"duplicate entry, already defined in {earlier.where}")
+        if not entry.errors:
+            try:
+                _describe(entry, now_ms)
+            except Invalid as invalid:
+                entry.errors += error_lines(invalid)
+        outcomes.append(Outcome(entry=entry, team=team, name=body.get("name"), errors=list(entry.errors)))
+        if entry.errors:
+            outcomes[-1].result = "refused"
+    return outcomes
 
-    if item.body is None or item.errors:
-        return
-    pin_tzdata()
-    now_ms = SystemClock().wall_ms()
+
+def _describe(entry: Imported, now_ms: int) -> None:
+    assert entry.body is not None
+    # An existing job may have times in the past. Those of a new job are checked when it is created.
+    desired = read_desired(manifest_of(entry, entry.body.get("name")), team=None, now_ms=0)
+    schedule = compile_schedule(desired.schedule, PLACEHOLDER_ID)
+    entry.description = schedule.describe()
+    entry.ticks = [instant_text(tick_ms) for tick_ms in schedule.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]
+
+
+def _apply(outcomes: list[Outcome], options: ImportOptions, scope: Scope, now_ms: int) -> None:
     try:
-        desired = read_desired(item.body, team=None, now_ms=now_ms)
-    except Invalid as invalid:
-        item.errors += [f"{error.path}: {error.message}" for error in invalid.errors]
-        return
-    definition = desired.definition
-    compiled: Schedule = compile_schedule(
-        ScheduleSpec(expressions=(definition["schedule"],), tz=definition["tz"]), PLACEHOLDER_ID
-    )
-    item.description = compiled.describe()
-    item.ticks = [instant_text(tick_ms) for tick_ms in compiled.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]
+        call(
+            options.server,
+            lambda client: Reconciler(client=client, options=options, now_ms=now_ms).apply(outcomes, scope),
+        )
+    except ClusterUnavailable:
+        if not options.dry_run:
+            raise
+        name_duplicates(outcomes)
+        click.echo("The cluster is unavailable, so the entries were not compared with existing jobs.", err=True)
+    gone = [item for item in outcomes if item.result == "disappeared"]
+    if options.prune and gone and _may_prune(outcomes, gone, options):
+        call(options.server, lambda client: Reconciler(client=client, options=options, now_ms=now_ms).prune(gone))
 
 
-def _lines(imported: Sequence[Imported]) -> Iterator[str]:
-    valid = [item for item in imported if item.body is not None and not item.errors]
-    if valid:
-        columns = ("LINE", "NAME", "SCHEDULE", "DESCRIPTION", "NEXT RUN", "THEN", "COMMAND")
-        yield table(columns, [_row(item) for item in valid])
-    notes: dict[str, list[int]] = {}
-    for item in valid:
-        for note in item.notes:
-            notes.setdefault(note, []).append(item.line)
-    if notes:
-        yield ""
-    for note, lines in notes.items():
-        shown = ", ".join(map(str, lines[:8])) + (", …" if len(lines) > 8 else "")
-        yield f"{click.style('note', fg='yellow')} (line {shown}): {sanitize(note)}"
-
-
-def _row(item: Imported) -> Sequence[Any]:
-    assert item.body is not None
-    first, second = [*item.ticks, None, None][:2]
-    return (
-        item.line,
-        item.body["name"],
-        item.body["schedule"],
-        item.description,
-        first,
-        second,
-        _command_text(item.body["target"]),
-    )
-
-
-def _command_text(target: Json) -> str:
-    description = target.get("argv") or [target.get("image"), *target.get("entrypoint", ()), *target.get("command", ())]
-    is_script = description[1:-1] == ["-c"]
-    text = cell(description[-1] if is_script else shlex.join(map(str, description)))
-    return text if len(text) <= COMMAND_LENGTH_MAX else text[: COMMAND_LENGTH_MAX - 1] + "…"
-
-
-def _yaml(valid: Sequence[Imported]) -> str:
-    from horae.cli.support.manifests import dump_yaml
-
-    parts = []
-    for item in valid:
-        comments = [
-            f"# {sanitize(item.where)}: {sanitize(item.text)}",
-            *(f"# note: {sanitize(note)}" for note in item.notes),
-        ]
-        parts.append("\n".join(comments) + "\n" + dump_yaml(item.body))
-    return "---\n".join(parts)
-
-
-def _as_json(item: Imported) -> Json:
-    return {
-        "file": item.file,
-        "line": item.line,
-        "source": item.text,
-        "job": item.body,
-        "description": item.description,
-        "next": list(item.ticks),
-        "notes": item.notes,
-        "refusals": item.errors,
-    }
+def _may_prune(outcomes: Sequence[Outcome], gone: Sequence[Outcome], options: ImportOptions) -> bool:
+    if any(item.entry is not None and not item.entry.key for item in outcomes):
+        click.echo("Nothing was pruned: some entries could not be read, and the jobs may belong to them.", err=True)
+        return False
+    if options.yes or options.dry_run:
+        return True
+    for item in gone:
+        click.echo(f"  - {sanitize(item.team)}/{sanitize(str(item.name))}", err=True)
+    return click.confirm(f"Delete {len(gone)} jobs whose entries have disappeared?", err=True)

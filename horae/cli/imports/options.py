@@ -21,11 +21,23 @@ class ImportOptions:
     output: str | None
     source: str | None
     dry_run: bool
+    on_conflict: str
+    prune: bool
+    yes: bool
 
 
 _OPTIONS = (
     click.option("--source", metavar="NAME", help="Name that identifies the input when you import it again."),
-    click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without changing anything."),
+    click.option("--dry-run", is_flag=True, help="Show the jobs, changes and errors without changing anything."),
+    click.option(
+        "--on-conflict",
+        type=click.Choice(["fail", "keep", "overwrite"]),
+        default="fail",
+        show_default=True,
+        help="If a field changed both in the job and in the source: skip the job, keep the edit, or overwrite it.",
+    ),
+    click.option("--prune", is_flag=True, help="Delete the jobs whose entries have disappeared from the source."),
+    click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation."),
     server_option,
     output_option,
 )

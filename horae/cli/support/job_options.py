@@ -142,7 +142,7 @@ def job_flags() -> Flags:
             targets[tag].insert(0, Flag(tag, {"type": "boolean", "description": schema["description"]}))
     fields = schemas["JobRequest"]["properties"]
     return Flags(
-        job=[Flag(name, fields[name]) for name in DEFINITION_FIELDS if name not in ("target", "notify")],
+        job=[Flag(name, fields[name]) for name in DEFINITION_FIELDS if name not in ("target", "notify", "source")],
         notify=[Flag(f"notify.{name}", field) for name, field in schemas["Notify"]["properties"].items()],
         targets=targets,
     )

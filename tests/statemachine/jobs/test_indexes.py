@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from statemachine.jobs import indexes
+from statemachine.model.job_spec import JobSource
 from statemachine.protocol.commands import DeleteJob, PauseJob, RaiseVersion, ResumeJob
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session
 
@@ -93,3 +94,16 @@ def test_name_order_in_both_directions(driver: Driver, team: str | None) -> None
         assert list(index.by_name(team, b"a", descending=True)) == entries[2::-1]
         assert list(index.by_name(team, b"", entries[1][0], descending=True)) == entries[:1]
         assert list(index.by_name("re")) == list(index.by_name("x" * 1000, descending=True)) == []
+
+
+def test_source_index_follows_updates_and_deletes(driver: Driver) -> None:
+    def listed(source: str) -> list[str]:
+        with driver.read_view() as view:
+            return list(view.job_index().by_source(source))
+
+    for job_id, name in (("A", "cron.d/a"), ("B", "cron.d/b"), ("C", "dkron")):
+        assert driver.put(job_id, source=JobSource(name=name, keys=("k",))).code == "ok"
+    assert (listed("cron.d/a"), listed("cron.d/"), listed("dkron"), listed("cron.d")) == (["A"], ["A", "B"], ["C"], [])
+    driver.put("A", version=2, source=JobSource(name="dkron", keys=("k",)))
+    driver.apply(DeleteJob(now_ms=NOW_MS, job_id="B"))
+    assert (listed("dkron"), len(driver.table("source_jobs"))) == (["A", "C"], 2)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -14,7 +15,7 @@ from horae.cli.main import main
 from tests.support.horae.cli import Horae
 
 CRONTAB = r"""
-MAILTO=ops@example.org
+MAILTO=root
 SHELL=/bin/bash
 HOME=/srv
 0 2 * * *  /opt/backup.sh --full
@@ -39,10 +40,11 @@ def test_imported_jobs_preserve_cron_behaviour(horae: Horae, file: Path) -> None
     assert json.loads(result.stdout)["summary"]["created"] == 2
     backup = json.loads(horae("job", "show", "backup").stdout)
     assert backup["target"]["argv"] == ["/bin/bash", "-c", "/opt/backup.sh --full"]
-    assert (backup["target"]["env"], backup["target"]["cwd"]) == ({"HOME": "/srv"}, "/srv")
+    assert backup["target"]["env"] == {"PATH": "/usr/bin:/bin", "MAILTO": "root", "SHELL": "/bin/bash", "HOME": "/srv"}
+    assert (backup["target"]["user"], backup["delivery"]) == ("root", "at_most_once")
+    assert "no mail is sent to root" in result.stderr
     assert (backup["schedule"], backup["tz"], backup["team"]) == ("0 2 * * *", "Europe/Berlin", "ops")
     assert (backup["timeout_s"], backup["max_retries"], backup["overlap_policy"]) == (366 * 86_400, 0, "allow")
-    assert backup["labels"] == {"source": "crontab", "user": "root"}
     date = json.loads(horae("job", "show", "date").stdout)
     assert (date["tz"], date["jitter_s"], date["target"]["argv"][2]) == ("Asia/Tokyo", 600, "date +%F | tee x")
     rejected = [line for line in result.stderr.splitlines() if line.startswith("rejected")]
@@ -66,15 +68,17 @@ def test_dry_run_previews_entries_without_a_cluster(file: Path) -> None:
     [backup, reboot, date, never] = json.loads(CliRunner().invoke(main, [*arguments, "-o", "json"]).stdout)["items"]
     assert (backup["line"], backup["description"]) == (5, "at 02:00 every day, Europe/Berlin")
     assert len(backup["next"]) == 2
-    assert (reboot["job"], never["next"], date["refusals"]) == (None, [], [])
+    assert (reboot["result"], never["next"], date["refusals"]) == ("refused", [], [])
 
 
 def test_yaml_output_can_be_applied(horae: Horae, file: Path) -> None:
     text = horae("crontab", "import", str(file), "--tz", "UTC", "-o", "yaml", exit_code=1).stdout
     assert [document["name"] for document in yaml.safe_load_all(text)] == ["backup", "date"]
-    assert f"# {file}:5: 0 2 * * *  /opt/backup.sh --full\n# note: MAILTO" in text
+    assert f"# {file}:5: 0 2 * * *  /opt/backup.sh --full\n# note: " in text
     assert json.loads(horae("job", "list").stdout)["items"] == []
     assert json.loads(horae("job", "apply", "-f", "-", input=text).stdout)["summary"]["created"] == 2
+    again = horae("crontab", "import", str(file), "--tz", "UTC", exit_code=1)
+    assert json.loads(again.stdout)["summary"]["unchanged"] == 2
 
 
 def test_time_zone_is_required_without_cron_tz(
@@ -89,10 +93,72 @@ def test_time_zone_is_required_without_cron_tz(
     assert "no such file" in horae("crontab", "import", str(tmp_path / "none"), exit_code=2).stderr
 
 
-def test_system_crontab_user_becomes_a_label(horae: Horae) -> None:
-    result = horae("crontab", "import", "-", "--system", "--tz", "UTC", "-o", "table", input="5 4 * * * www-data /x\n")
-    assert "not as www-data" in result.stdout
-    assert json.loads(horae("job", "show", "x").stdout)["labels"]["user"] == "www-data"
+def preview(text: str, *options: str) -> list[dict[str, Any]]:
+    """Return the JSON items of a dry run without a cluster."""
+    arguments = ["crontab", "import", "-", "--tz", "UTC", "--dry-run", "--server", "http://127.0.0.1:1", *options]
+    return list(json.loads(CliRunner().invoke(main, arguments, input=text).stdout)["items"])
+
+
+def test_user_column_takes_precedence_over_the_option() -> None:
+    [item] = preview("5 4 * * * www-data /x\n", "--system", "--user", "root")
+    assert item["job"]["target"]["user"] == "www-data"
+
+
+def test_missing_placement_is_reported() -> None:
+    [anywhere], [everywhere] = preview("@daily x\n"), preview("@daily x\n", "--run-on", "role=web", "--all-nodes")
+    assert any("--run-on" in note for note in anywhere["notes"])
+    assert not any("--run-on" in note for note in everywhere["notes"])
+    assert (everywhere["job"]["run_on"], everywhere["job"]["all_nodes"]) == ({"role": "web"}, True)
+
+
+def test_mailto_sends_output_to_its_addresses() -> None:
+    mailed, silent = preview('MAILTO=a@example.org, root,b@example.org\n@daily x\nMAILTO=""\n@daily y\n')
+    assert mailed["job"]["notify"] == {"to": ["a@example.org", "b@example.org"], "on": ["output"]}
+    assert (mailed["refusals"], "notify" in silent["job"]) == ([], False)
+    [both] = preview("MAILTO=a@example.org\n@daily x\n", "--notify-url", "https://example.org/hook")
+    assert both["job"]["notify"]["on"] == ["dead", "recovered", "output"]
+
+
+def test_oversized_step_keeps_its_meaning() -> None:
+    hourly, wildcard = (item["job"] for item in preview("*/60 * * * * x\n*/60 2 * * * y\n"))
+    assert (hourly["schedule"], "dst_gap" in hourly) == ("0 * * * *", False)
+    assert (wildcard["schedule"], wildcard["dst_gap"], wildcard["dst_fold"]) == ("0 2 * * *", "skip", "both")
+
+
+@pytest.mark.parametrize(
+    ("line", "options", "remedy"),
+    [
+        ("@REBOOT x", (), "systemd"),
+        ("0 0 * * * -q x", (), "options"),
+        ("0 0 0 * * * x", (), "five fields"),
+        ("0 0 * * * root /x", (), "--system"),
+        ("0 0 * * * /usr/bin/x now", ("--system",), "needs a user"),
+    ],
+)
+def test_entry_that_would_run_something_else_is_rejected(line: str, options: tuple[str, ...], remedy: str) -> None:
+    [item] = preview(line + "\n", *options)
+    assert remedy in item["refusals"][0]
+
+
+def test_directory_is_read_as_cron_reads_it(horae: Horae, tmp_path: Path) -> None:
+    folder = tmp_path / "cron.d"
+    folder.mkdir()
+    for name in ("shop", "blog", "shop.dpkg-old"):
+        (folder / name).write_text(f"@daily www-data /srv/{name}/clean\n")
+    assert "shop.dpkg-old" in horae("crontab", "import", str(folder), "--tz", "UTC").stderr
+    assert json.loads(horae("job", "show", "shop-clean").stdout)["target"]["user"] == "www-data"
+    alone = json.loads(horae("crontab", "import", str(folder / "shop"), "--tz", "UTC").stdout)
+    assert [(item["name"], item["result"]) for item in alone["items"]] == [("shop-clean", "unchanged")]
+    (folder / "blog").unlink()
+    horae("crontab", "import", f"{folder}/", "--tz", "UTC", "--prune", "--yes")
+    assert [job["name"] for job in json.loads(horae("job", "list").stdout)["items"]] == ["shop-clean"]
+
+
+def test_spool_file_runs_as_its_owner(horae: Horae, tmp_path: Path) -> None:
+    (folder := tmp_path / "spool/cron/crontabs").mkdir(parents=True)
+    (folder / "ada.l").write_text("@daily x\n")
+    horae("crontab", "import", str(folder), "--tz", "UTC")
+    assert json.loads(horae("job", "show", "x").stdout)["target"]["user"] == "ada.l"
 
 
 def test_notify_url_is_set_on_imported_jobs(horae: Horae) -> None:

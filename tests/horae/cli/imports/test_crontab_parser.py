@@ -1,4 +1,4 @@
-"""Tests for crontab parsing and job naming."""
+"""Tests for crontab parsing."""
 
 from __future__ import annotations
 
@@ -6,14 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.imports.crontab_parser import (
-    LINE_LENGTH_MAX,
-    NAME_LENGTH_MAX,
-    Entry,
-    job_name,
-    read_crontab,
-    unique_names,
-)
+from horae.cli.imports.crontab_parser import LINE_LENGTH_MAX, Entry, read_crontab
 
 
 def one(text: str, *, is_system: bool = False) -> Entry:
@@ -47,7 +40,8 @@ def test_system_crontab_has_a_user_field() -> None:
 
 def test_only_unescaped_percent_starts_standard_input() -> None:
     assert one(r"0 0 * * * date +\%F \% x").command == "date +%F % x"
-    assert "standard input" in (one("0 0 * * * mail x%hello%you").error or "")
+    entry = one(r"0 0 * * * mail x\\%hello%%100\%")
+    assert (entry.command, entry.stdin) == ("mail x\\", "hello\n\n100%\n")
 
 
 def test_leading_dash_is_ignored() -> None:
@@ -57,19 +51,15 @@ def test_leading_dash_is_ignored() -> None:
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("@reboot /x", "@reboot"),
-        ("@REBOOT /x", "@reboot"),
-        ("0 0 * * * run-parts /etc/cron.daily", "run-parts"),
-        ("0 0 * * * cd / && run-parts --report /etc/cron.daily", "run-parts"),
-        ("0 0 * * * -q x", "OpenBSD"),
         ("0 0 * * *", "expected a schedule and a command"),
         ("@daily", "expected a schedule and a command"),
         ("hello", "expected a schedule and a command"),
-        ("0 0 * * * %x", "standard input"),
+        ("0 0 * * * %x", "expected a schedule and a command"),
+        ('A="x" # comment', "closing quote"),
         ("0 0 * * * " + "x" * LINE_LENGTH_MAX, "is longer than"),
     ],
 )
-def test_unsupported_entry_has_an_error(text: str, expected: str) -> None:
+def test_unreadable_line_has_an_error(text: str, expected: str) -> None:
     assert expected in (one(text).error or "")
 
 
@@ -98,46 +88,3 @@ def test_leading_dash_is_allowed_before_a_macro() -> None:
 def test_crlf_line_endings_are_accepted() -> None:
     entries = list(read_crontab("A=1\r\n\r\n0 2 * * * run it\r\n", is_system=False))
     assert [(entry.command, entry.environment) for entry in entries] == [("run it", {"A": "1"})]
-
-
-@pytest.mark.parametrize(
-    ("command", "name"),
-    [
-        ("/opt/backup/backup.sh --full > /var/log/x 2>&1", "backup"),
-        ("cd /srv/app && /usr/bin/php artisan schedule:run", "artisan"),
-        ("cd /srv && nice -n 5 /usr/bin/python3 -u /opt/jobs/report.py --full", "report"),
-        ("test -x /usr/sbin/anacron || ( cd / && /usr/sbin/anacron -s )", "anacron"),
-        ("[ -x /a ] && if_x", "if_x"),
-        ("flock -n /tmp/l timeout -k 5 60 python3.11 -m reports.daily", "reports.daily"),
-        ("LANG=C TZ=UTC env -u X A=1 sudo -u www-data certbot renew", "certbot"),
-        ("mysqldump db | gzip > x", "mysqldump"),
-        ("bash -c 'echo hi'", "bash"),
-        ("true", "true"),
-        ("nice", "nice"),
-        ("sleep 5; curl -s http://x", "curl"),
-        ("echo 'unbalanced", "echo"),
-        ("", "job"),
-        ("'  '", "job"),
-        ("/a/" + "b" * 200, "b" * NAME_LENGTH_MAX),
-    ],
-)
-def test_job_is_named_after_the_main_program(command: str, name: str) -> None:
-    assert job_name(command) == name
-
-
-@given(st.text())
-def test_every_command_has_a_name(command: str) -> None:
-    assert 1 <= len(job_name(command)) <= NAME_LENGTH_MAX
-
-
-@given(st.lists(st.sampled_from(["a", "a-2", "a-3", "b"])))
-def test_unique_names_keeps_first_occurrences(names: list[str]) -> None:
-    unique = unique_names(names)
-    assert len(set(unique)) == len(unique) == len(names)
-    for index, name in enumerate(names):
-        if name not in names[:index]:
-            assert unique[index] == name
-
-
-def test_duplicate_names_are_numbered() -> None:
-    assert unique_names(["a", "b", "a", "a-2", "a"]) == ["a", "b", "a-3", "a-2", "a-4"]

@@ -1,0 +1,170 @@
+"""Conversion of crontab entries to jobs that behave as under Debian's cron."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from executor.base.secret_refs import escape_references, has_reference
+from horae.cli.imports.crontab_names import job_names, main_program
+from horae.cli.imports.crontab_parser import Entry, read_crontab
+from horae.cli.imports.entry import Imported
+from horae.cli.imports.merge import digest
+from node.cron.syntax.steps import is_wildcard, replace_oversized_steps
+from statemachine.model.job_spec import TIMEOUT_S_MAX, Notify
+
+SHELL_DEFAULT = "/bin/sh"
+PATH_DEFAULT = "/usr/bin:/bin"
+COMMAND_VARIABLE = "CRON_COMMAND"
+LIKE_CRON = {"timeout_s": TIMEOUT_S_MAX, "max_retries": 0, "delivery": "at_most_once"}
+"""Cron has no timeout, and never runs a tick twice."""
+VARIABLE_NOTES = {
+    "TZ": "affects only the command; the schedule uses --tz or CRON_TZ",
+    "CRON_TZ": "sets the time zone of the schedule, as in cronie; Debian's cron ignores it",
+    "RANDOM_DELAY": "becomes jitter_s, a fixed random delay per job; Debian's cron ignores it",
+    "MAILFROM": "does not set the sender; the nodes' --smtp-url does",
+    "CONTENT_TYPE": "does not apply to Horae's mail",
+    "LOGNAME": "ignored, as in cron",
+}
+LINE_NOTES = {
+    r"\brun-parts\b": "run-parts runs the scripts that are in the directory on the node at the time of the run",
+    r"-[xe] /usr/sbin/anacron\b": "does nothing on a node that has anacron, as in cron; anacron is not imported",
+    r"\\\\": r"\\ is read as one backslash before the first %, as in Debian's cron; cronie keeps both",
+}
+"""Notes for lines that match a pattern."""
+SCHEDULE_NOTES = {
+    r"#": "# selects the nth weekday of the month; cron ignores it and runs every week",
+    r"(?i)-(?:sun|0)\b": "a range that ends on Sunday includes it; Debian's cron reads such a range as empty",
+}
+_USUAL_USERS = frozenset({"root", "www-data", "nobody", "daemon", "apache", "nginx", "postgres", "ubuntu"})
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Crontab:
+    """A crontab and its origin. `user` owns it, unless `is_system` says that each entry names its user."""
+
+    file: str
+    text: str
+    source: str
+    is_system: bool = False
+    user: str | None = None
+    update_error: str | None = None
+
+
+def convert_crontab(crontab: Crontab, settings: Mapping[str, Any]) -> list[Imported]:
+    """Convert each entry of a crontab. `settings` are the job fields that the command's options set."""
+    entries = list(read_crontab(crontab.text, is_system=crontab.is_system))
+    seen: Counter[str] = Counter()
+    converted = []
+    for entry, name in zip(entries, job_names([entry.command for entry in entries]), strict=True):
+        item = Imported(file=crontab.file, line=entry.line, text=entry.text, source=crontab.source, key="")
+        converted.append(item)
+        if entry.error is not None:
+            item.errors.append(entry.error)
+            continue
+        key, *aliases = _keys(entry, name)
+        seen[key] += 1  # Cron runs identical lines once each.
+        item.key = key if seen[key] == 1 else f"{key}-{seen[key]}"
+        # If the source is shared, only the same command suggests that two entries are related.
+        item.aliases, item.update_error = aliases[:2] if crontab.update_error else aliases, crontab.update_error
+        item.errors += _errors(entry)
+        item.body = _job(entry, name, entry.user or crontab.user, settings)
+        item.notes += _notes(entry, crontab, item.body)
+    return converted
+
+
+def _keys(entry: Entry, name: str) -> list[str]:
+    """Return keys that recognise an entry: unchanged, or with other variables, schedule, arguments, or all of these."""
+    program, work = main_program(entry.command), [entry.user, entry.command, entry.stdin]
+    same_program = [entry.schedule, program.directory, program.path, program.subject]
+    same_name = [name, program.directory, program.path]
+    parts = ([entry.schedule, work, entry.environment], [entry.schedule, work], work, same_program, same_name)
+    return [digest(part) for part in parts]
+
+
+def _errors(entry: Entry) -> Iterator[str]:
+    first, *rest = entry.command.split()
+    if entry.schedule.lower() == "@reboot":
+        yield "@reboot is not supported, because a cluster does not boot; keep the line in cron, or use a systemd unit"
+    if first.startswith("-"):
+        yield "options before the command are not supported; remove them"
+    if re.fullmatch(r"[\d*?][\d*/,-]*", first):
+        yield "the schedule has more than five fields; remove the seconds or the year"
+    if entry.user is None and first in _USUAL_USERS and rest:
+        yield f"{first} looks like a user and not like a command; pass --system for a crontab with a user column"
+    if entry.user is not None and "/" in entry.user:
+        yield f"{entry.user} is not a user; a system crontab needs a user before the command"
+    if not re.fullmatch(r"[0-9]{0,9}", entry.environment.get("RANDOM_DELAY", "")):
+        yield "RANDOM_DELAY must be a number of minutes"
+
+
+def _job(entry: Entry, name: str, user: str | None, settings: Mapping[str, Any]) -> dict[str, Any]:
+    variables = entry.environment
+    job = {"name": name, **_schedule(entry.schedule), **settings, "target": _target(entry, user), **LIKE_CRON}
+    job["labels"] = {"source": "crontab"}
+    if variables.get("CRON_TZ"):
+        job["tz"] = variables["CRON_TZ"]
+    if re.fullmatch(r"[0-9]{1,9}", variables.get("RANDOM_DELAY", "")):
+        job["jitter_s"] = int(variables["RANDOM_DELAY"]) * 60
+    if addresses := [address for address in _recipients(entry) if "@" in address]:
+        events = [*(Notify().on if "notify" in job else ()), "output"]
+        job["notify"] = job.get("notify", {}) | {"to": addresses, "on": events}
+    return job
+
+
+def _schedule(text: str) -> dict[str, str]:
+    """Return the job fields for a schedule. Steps such as `*/60`, which Horae rejects, are replaced."""
+    exact = text if text.startswith("@") else replace_oversized_steps(text.split(" ")) or text
+    was_wildcard = is_wildcard(text) and not is_wildcard(exact)
+    return {"schedule": exact} | ({"dst_gap": "skip", "dst_fold": "both"} if was_wildcard else {})
+
+
+def _recipients(entry: Entry) -> list[str]:
+    return list(dict.fromkeys(entry.environment.get("MAILTO", "").replace(",", " ").split()))
+
+
+def _target(entry: Entry, user: str | None) -> dict[str, Any]:
+    variables = {"PATH": PATH_DEFAULT} | {name: text for name, text in entry.environment.items() if name != "LOGNAME"}
+    command = entry.command
+    if has_reference(command):  # It is a shell expansion here, but `argv` rejects it and has no escape.
+        variables[COMMAND_VARIABLE], command = command, f'eval "${COMMAND_VARIABLE}"'
+    target = {
+        "type": "command",
+        "argv": [variables.get("SHELL") or SHELL_DEFAULT, "-c", command],
+        "env": {name: escape_references(text) for name, text in variables.items()},
+        "stdin": escape_references(entry.stdin),
+        "user": user,
+    }
+    return {name: value for name, value in target.items() if value}
+
+
+def _notes(entry: Entry, crontab: Crontab, job: Mapping[str, Any]) -> Iterator[str]:
+    variables = entry.environment
+    if not job.get("run_on") and not job.get("all_nodes"):
+        yield "runs on any one node that allows commands; pass --run-on NAME=VALUE to choose the machine"
+    user = job["target"].get("user")
+    yield f"needs a node with --allow-users {user}" if user else "runs as the node's user; pass --user to change that"
+    yield from (f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if variables.get(name))
+    yield from _matching(LINE_NOTES, entry.text)
+    yield from _matching(SCHEDULE_NOTES, entry.schedule)
+    if job["schedule"] != entry.schedule:
+        yield f"{entry.schedule} has a step that exceeds its range, so it means {job['schedule']}"
+    if "MAILTO" not in variables:
+        yield "output goes to the run log and is not mailed; set MAILTO to an e-mail address to receive it"
+    if local := [address for address in _recipients(entry) if "@" not in address]:
+        yield f"MAILTO: no mail is sent to {', '.join(local)}; use an address with a domain"
+    if entry.stdin:
+        yield r"the text after % is standard input, as in cron; write \% for a percent sign"
+    if any(map(has_reference, (entry.command, entry.stdin, *variables.values()))):
+        yield "${secret:…} stays literal text, as in cron; edit the job to use a secret"
+    if "\r\n" in crontab.text:
+        yield "carriage returns were removed from the ends of the lines; cron passes them to the shell"
+    if not crontab.text.endswith("\n"):
+        yield "the last line has no line break, which can make cron ignore it or the whole file"
+
+
+def _matching(notes: Mapping[str, str], text: str) -> Sequence[str]:
+    return [note for pattern, note in notes.items() if re.search(pattern, text)]

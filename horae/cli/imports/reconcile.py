@@ -1,0 +1,199 @@
+"""Match entries to the jobs of earlier imports, and create, update or delete jobs through the API."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
+from horae.cli.apply.execute import CONCURRENT_REQUESTS, create_job, errors_of
+from horae.cli.imports.entry import Imported, Outcome, Scope
+from horae.cli.imports.merge import digest, digests_of, merge
+from horae.cli.imports.options import ImportOptions
+from httpapi.client.client import Client, ClientError, NoQuorum, Refused
+from node.interface import NAME_LENGTH_MAX, Invalid
+
+Json = Mapping[str, Any]
+
+SUFFIX_LENGTH = 6
+PRECONDITION_FAILED = 412
+
+
+def manifest_of(entry: Imported, name: str | None) -> dict[str, Any]:
+    """Return the manifest of a valid entry, with its source. Raises Invalid."""
+    assert entry.body is not None
+    digests = digests_of(read_desired(entry.body, team=None, now_ms=0))
+    source = {"name": entry.source, "keys": [entry.key, *entry.aliases], "digests": digests}
+    return entry.body | {"name": name, "source": source}
+
+
+def name_duplicates(outcomes: Sequence[Outcome]) -> None:
+    """Add a suffix to all new jobs that want the same name, so that their order does not matter."""
+    new = [item for item in outcomes if item.job is None and item.result != "refused"]
+    counts = Counter((item.team, item.name) for item in new)
+    for item in new:
+        if counts[item.team, item.name] > 1:
+            item.name = _with_suffix(item, 0)
+
+
+def _with_suffix(item: Outcome, number: int) -> str:
+    entry = item.entry
+    assert entry is not None and entry.body is not None
+    suffix = digest([entry.source, entry.key, number])[:SUFFIX_LENGTH]
+    return f"{entry.body['name'][: NAME_LENGTH_MAX - SUFFIX_LENGTH - 1]}-{suffix}"
+
+
+def match(outcomes: Sequence[Outcome], jobs: Iterable[Json]) -> list[Json]:
+    """Give each entry the job of its team and source that has its key, and return the jobs without an entry.
+
+    The remaining entries are matched by one alias after the other, but only if a single entry and job share it.
+    """
+    left = {job["job_id"]: job for job in jobs}
+    entries = [(item, item.entry, (item.entry.key, *item.entry.aliases)) for item in outcomes if item.entry]
+    for level in range(max((len(keys) for _, _, keys in entries), default=0)):
+        groups: dict[tuple[str, ...], tuple[list[Outcome], list[Json]]] = defaultdict(lambda: ([], []))
+        for item, entry, keys in entries:
+            if item.job is None and level < len(keys):
+                groups[item.team, entry.source, keys[level]][0].append(item)
+        for job in left.values():
+            if level < len(job["source"]["keys"]):
+                groups[job["team"], job["source"]["name"], job["source"]["keys"][level]][1].append(job)
+        for items, candidates in groups.values():
+            # Several jobs have the same key if one was exported and copied. The oldest is the original.
+            if items and candidates and (level == 0 or len(items) == len(candidates) == 1):
+                items[0].job, items[0].name = candidates[0], candidates[0]["name"]
+                for job in candidates:
+                    del left[job["job_id"]]
+    return list(left.values())
+
+
+@dataclass(kw_only=True)
+class Reconciler:
+    """The requests of one import. The methods record results in the outcomes, and raise ClientError."""
+
+    client: Client
+    options: ImportOptions
+    now_ms: int
+
+    async def apply(self, outcomes: list[Outcome], scope: Scope) -> None:
+        """Create or update the job of each valid entry, and append an outcome for each job that has no entry."""
+        entries = [item.entry for item in outcomes if item.entry is not None]
+        complete = {*scope.sources, *(entry.source for entry in entries if entry.update_error is None)}
+        jobs = {}
+        for source in sorted({*scope.sources, *(entry.source for entry in entries)}):
+            jobs |= {job["job_id"]: job async for job in self.client.all_jobs(source=source)}
+        left = match(outcomes, [job for job in jobs.values() if not _is_of_other_machine(job, scope)])
+        name_duplicates(outcomes)
+        self._warn_about_other_teams(outcomes, left)
+        valid = [item for item in outcomes if item.result != "refused"]
+        teams = {item.team for item in outcomes} | ({scope.team} if scope.sources else set())
+        keys = {(entry.source, entry.key) for entry in entries}
+        shared = {entry.source for entry in entries} - complete
+        outcomes += [
+            Outcome(entry=None, team=job["team"], name=job["name"], result="disappeared", job=job)
+            for job in left
+            if job["team"] in teams
+            and job["source"]["name"] not in shared
+            and (job["source"]["name"], job["source"]["keys"][0]) not in keys
+        ]
+        await _for_each(valid, lambda item: self._create(item) if item.job is None else self._update(item))
+
+    async def prune(self, outcomes: Sequence[Outcome]) -> None:
+        """Delete the jobs, unless they have changed since they were read."""
+
+        async def delete(item: Outcome) -> None:
+            assert item.job is not None
+            if not self.options.dry_run:
+                await self.client.delete_job(item.job["job_id"], version=item.job["version"])
+            item.result = "pruned"
+
+        await _for_each(outcomes, delete)
+
+    def _warn_about_other_teams(self, outcomes: Sequence[Outcome], jobs: Sequence[Json]) -> None:
+        by_key = {(job["source"]["name"], job["source"]["keys"][0]): job for job in jobs}
+        for item in outcomes:
+            if item.entry and item.job is None and (job := by_key.get((item.entry.source, item.entry.key))):
+                item.entry.notes.append(f"also imported as {job['team']}/{job['name']}; both jobs will run")
+
+    async def _create(self, item: Outcome) -> None:
+        entry, number = item.entry, 0
+        assert entry is not None
+        desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=self.now_ms)
+        while taken := (await self.client.jobs(team=item.team, name=item.name))["items"]:
+            entry.notes.append(_name_note(taken[0], desired))
+            item.name, number = _with_suffix(item, number), number + 1
+            desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=self.now_ms)
+        if not self.options.dry_run:
+            item.job = await create_job(self.client, desired)
+        item.changes = [change for change in diff_job(desired, None) if not change.path.startswith("source.")]
+        item.result = "created"
+
+    async def _update(self, item: Outcome) -> None:
+        entry, job = item.entry, item.job
+        assert entry is not None and job is not None
+        desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
+        source = desired.request["source"]
+        if entry.update_error is not None and source["digests"] != job["source"]["digests"]:
+            item.result, item.errors = "refused", [f"differs from job {item.name}; {entry.update_error}"]
+            return
+        if desired.has_secret:
+            entry.notes.append("a literal secret cannot be compared with the stored one, and was not updated")
+        merged = merge(desired, job, on_conflict=self.options.on_conflict)
+        item.kept, item.conflicts = merged.kept, merged.conflicts
+        if merged.conflicts:
+            item.result = "conflict"
+            return
+        if not self.options.dry_run:
+            if merged.state == "paused":
+                job = await self.client.pause_job(job["job_id"], reason=desired.pause_reason, version=job["version"])
+            if merged.patch or source["digests"] != job["source"]["digests"] or entry.key != job["source"]["keys"][0]:
+                removed = dict.fromkeys(job["source"]["digests"])
+                patch = merged.patch | {"source": source | {"digests": removed | source["digests"]}}
+                job = await self.client.patch_job(job["job_id"], patch, version=job["version"])
+            if merged.state == "active":
+                job = await self.client.resume_job(job["job_id"], version=job["version"])
+        item.job, item.changes, item.result = job, merged.changes, "updated" if merged.changes else "unchanged"
+
+
+def _is_of_other_machine(job: Json, scope: Scope) -> bool:
+    imported = {path: value for path, value in job["source"]["digests"].items() if path.startswith("run_on.")}
+    wanted = {f"run_on.{name}": digest(value) for name, value in scope.run_on.items()}
+    return bool(imported and wanted) and imported != wanted
+
+
+def _name_note(job: Json, desired: DesiredJob) -> str:
+    origin = "was not imported" if job["source"] is None else f"comes from {job['source']['name']}"
+    note = f"the name {job['name']} is taken by a job that {origin}, which stays as it is"
+    ours, theirs = (one["target"].get("argv", one["target"]) for one in (desired.definition, job))
+    return f"{note}. It does the same work, and both jobs will run" if digest(ours) == digest(theirs) else note
+
+
+async def _for_each(outcomes: Sequence[Outcome], work: Callable[[Outcome], Awaitable[None]]) -> None:
+    """Process the outcomes concurrently. A rejected request affects only its outcome; other errors stop the rest."""
+    pending = list(reversed(outcomes))
+
+    async def worker() -> None:
+        while pending:
+            item = pending.pop()
+            try:
+                await work(item)
+            except (Invalid, ClientError) as error:
+                if isinstance(error, NoQuorum) or not isinstance(error, Invalid | Refused):
+                    pending.clear()
+                    raise
+                item.result, item.errors = "refused", error_lines(error)
+
+    for error in await asyncio.gather(*(worker() for _ in range(CONCURRENT_REQUESTS)), return_exceptions=True):
+        if error is not None:
+            raise error
+
+
+def error_lines(rejected: Invalid | Refused) -> list[str]:
+    """Return one message for each field that the client or the server rejected."""
+    if isinstance(rejected, Refused) and rejected.status == PRECONDITION_FAILED:
+        return ["the job was modified during the import; run the import again"]
+    errors = rejected.errors if isinstance(rejected, Invalid) else errors_of(rejected)
+    return [f"{error.path}: {error.message}" if error.path else error.message for error in errors]
