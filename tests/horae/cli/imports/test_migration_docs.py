@@ -47,7 +47,7 @@ def test_crontab_guide_examples_import_a_job(horae: Horae) -> None:
         words = shlex.split(re.sub(r"\s+#.*|>.*", "", after))
         if "-" in words:
             horae(*words, input="0 2 * * * /opt/backup.sh\n")
-    assert list(jobs(horae)) == ["backup"]
+    assert jobs(horae)["backup"]["run_on"] == {"host": "web1"}
 
 
 def test_kubernetes_guide_examples_import_a_job(horae: Horae) -> None:
