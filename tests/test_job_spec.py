@@ -93,7 +93,7 @@ def test_every_field_is_in_the_reference_page() -> None:
 
 def test_every_field_has_its_own_flag() -> None:
     flags = job_flags()
-    assert {flag.path for flag in flags.job} == set(DEFINITION_FIELDS) - {"target", "notify"}
+    assert {flag.path for flag in flags.job} == set(DEFINITION_FIELDS) - {"target", "notify", "source"}
     assert [flag.path for flag in flags.notify] == [f"notify.{name}" for name in Notify.__struct_fields__]
     for tag, paths in TARGET_PATHS.items():
         assert [flag.path for flag in flags.targets[tag] if flag.path != tag] == paths
@@ -109,7 +109,7 @@ def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
     sections = json.loads(result.stdout)
     targets = sections.pop("targets")
     inputs = [item for section in sections.values() for item in (section if isinstance(section, list) else [section])]
-    assert sorted(item["path"].removesuffix(".type") for item in inputs) == sorted(DEFINITION_FIELDS)
+    assert sorted(item["path"].removesuffix(".type") for item in inputs) == sorted({*DEFINITION_FIELDS} - {"source"})
     assert {tag: [item["path"] for item in own] for tag, own in targets.items()} == TARGET_PATHS
     assert [item for own in (inputs, *targets.values()) for item in own if item["label"] == item["path"]] == []
 
