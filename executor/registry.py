@@ -53,6 +53,8 @@ def build_executors(
     allow_commands: bool = False,
     docker_socket: str | None = None,
     allow_host_network: bool = False,
+    kubernetes: bool = False,
+    kubeconfig: Path | None = None,
     owner: Owner | None = None,
 ) -> dict[str, Executor]:
     """Return an executor for each target type that this node runs.
@@ -72,6 +74,10 @@ def build_executors(
             owner=owner, docker_socket=str(Path(docker_socket).absolute()), allow_host_network=allow_host_network
         )
         executors["container"] = SupervisedExecutor(settings)
+    if kubernetes or kubeconfig is not None:
+        from executor.kubernetes.executor import KubernetesExecutor  # an extra, which takes 0.3 s and 40 MB to import
+
+        executors["kubernetes"] = KubernetesExecutor(kubeconfig)
     return executors
 
 

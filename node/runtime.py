@@ -56,6 +56,7 @@ from statemachine.protocol.events import (
     StopRequested,
     WithdrawRequested,
 )
+from statemachine.store.keys import kind_of_lane
 
 PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5
@@ -339,10 +340,19 @@ class Runtime:
             )
 
     async def _prune_forever(self) -> None:
-        await self._logs.start(continued=await self.worker.leases.wait_attached())
+        attached = await self.worker.leases.wait_attached()
+        await self._logs.start(lambda *attempt: attempt in attached or self._is_taken_over(*attempt))
         while True:
             await supervise("run_logs", self._prune)
             await asyncio.sleep(PRUNE_EVERY_S)
+
+    def _is_taken_over(self, run_id: str, attempt: int) -> bool:
+        """Return whether a remote attempt went on after this node stopped. A partial log must not replace its log."""
+        with self._source.view() as view:
+            run = view.run(run_id)
+        if run is None or not run.lane or kind_of_lane(run.lane) != "kubernetes":
+            return False
+        return not any((ended.attempt, ended.node) == (attempt, self._config.node) for ended in run.attempts)
 
     async def _prune(self) -> None:
         """Delete expired run logs. Use the cluster clock, because a local clock far ahead would expire every log."""

@@ -22,6 +22,20 @@ class OutcomeKind(StrEnum):
     """The attempt was killed because its lease expired or its supervisor exited. This is not the target's failure."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Remote:
+    """The part of an assignment that only a RemoteExecutor gets."""
+
+    handle: str
+    """The result of `RemoteExecutor.new_handle`, which the cluster has committed."""
+    is_takeover: bool = False
+    """True if an earlier claim has started the attempt. The assignment's `timeout_s` is then the time that is left."""
+    may_create: bool = True
+    """False if an attempt that cannot be found must not be started. Its outcome is then `lost`."""
+    stop: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set to stop the attempt. Its outcome is `cancelled` once it has exited."""
+
+
 class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The input of one attempt."""
 
@@ -54,6 +68,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The secrets in `target`. A DurableExecutor masks them itself, because they may change before `attach`."""
     prepared: Any = None
     """The result of `PreparingExecutor.prepare` for `target` and `args`, if it was called."""
+    remote: Remote | None = None
 
     def __repr__(self) -> str:
         return f"<Assignment {self.run_id} attempt {self.attempt}>"  # Several fields may hold a secret.
@@ -198,6 +213,23 @@ class DurableExecutor(ReapingExecutor, Protocol):
 
     def forget(self, run_id: str, token: int) -> None:
         """Drop an attempt's result and output, and send SIGKILL if it still runs. Unknown attempts are ignored."""
+        ...
+
+
+@runtime_checkable
+class RemoteExecutor(Executor, Protocol):
+    """An executor whose attempts run in another system, where any node can follow them.
+
+    `run` needs `Assignment.remote`. It starts the attempt only if it does not exist yet, and writes the output from its
+    first byte. Cancelling it leaves the attempt running.
+    """
+
+    def new_handle(self, target: Mapping[str, Any], job_name: str) -> str:
+        """Return a unique name for an attempt that is about to start. Does no I/O."""
+        ...
+
+    def release(self, run_id: str, handle: str) -> None:
+        """Allow the remains of an attempt to be removed, once its result is committed. Never blocks."""
         ...
 
 

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from importlib.metadata import version
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -76,6 +77,8 @@ class ExecutionSettings:
     allow_commands: bool = False
     docker_socket: str | None = None
     allow_host_network: bool = False
+    kubernetes: bool = False
+    kubeconfig: Path | None = None
     shutdown_timeout: float = SHUTDOWN_TIMEOUT_S_DEFAULT
     stop_attempts_on_exit: bool = False
     log_level: str = "info"
@@ -101,10 +104,12 @@ class ExecutionSettings:
         )
 
     def check_execution(self) -> None:
-        """Raise ConfigError for an invalid Docker socket or tracing endpoint."""
+        """Raise ConfigError for an invalid Docker socket, Kubernetes access or tracing endpoint."""
         if self.docker_socket is not None:
             socket_path(self.docker_socket)
         check_otel_endpoint(self.otel_endpoint)
+        if self.kubernetes or self.kubeconfig is not None:
+            _check_kubernetes(self.kubeconfig)
 
     def outbound_proxy(self) -> Proxy | None:
         """Return the proxy for targets and notifications, if there is one. Raises ConfigError."""
@@ -134,6 +139,8 @@ async def open_executors(
         allow_commands=settings.allow_commands,
         docker_socket=None if settings.docker_socket is None else socket_path(settings.docker_socket),
         allow_host_network=settings.allow_host_network,
+        kubernetes=settings.kubernetes,
+        kubeconfig=settings.kubeconfig,
         owner=owner,
     )
     try:
@@ -193,3 +200,12 @@ def socket_path(address: str) -> str:
     if not path.startswith("/"):
         raise ConfigError(f"docker_socket {address!r}: must be a Unix socket, such as unix:///var/run/docker.sock")
     return path
+
+
+def _check_kubernetes(kubeconfig: Path | None) -> None:
+    if find_spec("kubernetes_asyncio") is None:
+        raise ConfigError("kubernetes: requires an extra package; run `pip install 'horae[kubernetes]'`")
+    if kubeconfig is None and "KUBERNETES_SERVICE_HOST" not in os.environ:
+        raise ConfigError("kubernetes: this process is not in a pod and has no service account; use --kubeconfig FILE")
+    if kubeconfig is not None and not os.access(kubeconfig, os.R_OK):
+        raise ConfigError(f"kubeconfig: cannot read {kubeconfig}; check the path and its permissions")

@@ -42,6 +42,11 @@ class AttemptOutput(OutputBuffer):
         if send:
             self._send()
 
+    def discard(self) -> None:
+        """Send no more output."""
+        self.end(send=False)
+        self._enqueue = lambda output: None
+
     def rewind(self) -> bool:
         """Start again for a new connection. Return whether there is something to send, which the caller queues."""
         self._is_repeat |= self._sent > 0
@@ -104,6 +109,11 @@ class OutputQueue:
         elif is_kept:
             del self._kept[live.run_id]
         return size or None
+
+    def discard(self, run_id: str, attempt: int) -> None:
+        if (output := self._kept.get(run_id)) is not None:
+            output.discard()
+        self.release(run_id)
 
     def on_reported(self, run_id: str) -> None:
         """Forget a finished log, once the cluster has responded to its attempt's result."""

@@ -25,11 +25,15 @@ class LogReceiver:
         """Append a piece. Output of an attempt that the worker does not hold is ignored. Raises ProtocolError."""
         key = output.run_id, output.attempt
         log = self._open.get(key)
+        if log is not None and not output.offset and (run := self._held_run(*key)) is not None and run.is_remote:
+            log = None  # The worker has taken over its own attempt, and starts the log again.
         if log is None:
             run = None if output.offset else self._held_run(*key)
             if run is None:
                 return
-            if output.is_repeat or run.attempt_lease is not None:  # A restarted worker sends the output again too.
+            if run.is_remote:  # The worker that it was taken from may still be connected.
+                self._logs.discard(*key)
+            elif output.is_repeat or run.attempt_lease is not None:  # A restarted worker sends the output again too.
                 await self._logs.discard_unfinished(*key)
             log = self._open[key] = self._logs.open(*key, run.team)
         if output.offset != log.total_bytes:
@@ -43,7 +47,9 @@ class LogReceiver:
     def close_revoked(self) -> None:
         """Store the logs of attempts whose claims have ended, so that a worker cannot keep them open."""
         for key in [key for key in self._open if self._held_run(*key) is None]:
-            self._logs.close(self._open.pop(key))
+            with self._source.view() as view:
+                run = view.run(key[0])
+            self._logs.close(self._open.pop(key), upload=run is None or not run.is_remote)  # It was taken over.
 
     def close(self) -> None:
         """Store the unfinished logs. They are not uploaded, because another member may receive them in full."""

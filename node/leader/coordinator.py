@@ -242,10 +242,13 @@ class Coordinator:
     def _expire_leases(self, now_s: float, now_ms: int, session: Session, view: CoordinatorView) -> list[Action]:
         """Revoke the claims of a node without a session whose attempt leases have run out."""
         node, seen_s = session.node, self._first_seen[session.node].seen_s
-        runs = (view.run(run_id) for run_id, _ in view.claims_of(node, DISCONNECTED))
-        ends_s = {run.run_id: seen_s + run.attempt_lease.length_ms / 1000 for run in runs if run and run.attempt_lease}
+        runs = [run for run_id, _ in view.claims_of(node, DISCONNECTED) if (run := view.run(run_id))]
+        leases = {run.run_id: run.attempt_lease for run in runs if run.attempt_lease and not run.is_remote}
+        ends_s = {run_id: seen_s + lease.length_ms / 1000 for run_id, lease in leases.items()}
         self._lease_check_s[node] = min([now_s + LEASE_CHECK_EVERY_S, *ends_s.values()])
-        run_ids = tuple(run_id for run_id, end_s in ends_s.items() if end_s <= now_s)[:REAP_SLICE_MAX]
+        expired = [run_id for run_id, end_s in ends_s.items() if end_s <= now_s]
+        # A remote attempt need not be killed first, so each check looks for a node to take it over.
+        run_ids = (*expired, *(run.run_id for run in runs if run.is_remote))[:REAP_SLICE_MAX]
         if not run_ids:
             return []
         command = ExpireLeases(

@@ -35,6 +35,7 @@ class LiveLog:
         self.total_bytes = 0
         """Bytes written, including truncated ones."""
         self.ended = False
+        self.is_discarded = False
         self._flushed = 0
         """Bytes of the head that have moved from memory to the file."""
         self._head = bytearray()
@@ -79,6 +80,14 @@ class LiveLog:
             self._changed.set()
         if self._timer is not None:
             self._timer.cancel()
+
+    def discard(self) -> None:
+        """End the log and delete its files. Later output is not written to them."""
+        self.end()
+        self.is_discarded = self._is_suspended = True
+        self.files.remove()
+        if self._writing is not None:
+            self._writing.add_done_callback(lambda _: self.files.remove())
 
     async def suspend(self) -> None:
         """Stop writing in the background, because the process is exiting. From now on, only `save` writes."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence, Set
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -75,7 +75,7 @@ class RunLogs:
         raised, so that a full disk cannot lose the run's result.
         """
         live.end()
-        if not live.total_bytes:
+        if not live.total_bytes or live.is_discarded:
             self._discard_live(live)
             return None
         if self._is_stopped:
@@ -88,6 +88,12 @@ class RunLogs:
         elif self._batcher.claim_writer():
             self._do_in_background(self._batcher.write_all())
         return live.retained_bytes
+
+    def discard(self, run_id: str, attempt: int) -> None:
+        """Delete the incomplete log of a remote attempt, which the node that takes it over writes again."""
+        if (live := self._live.pop((run_id, attempt), None)) is not None:
+            live.discard()
+        self._folder.remove_file(run_id, attempt)
 
     async def discard_unfinished(self, run_id: str, attempt: int) -> None:
         """Delete a log that was closed without `upload`, because it is about to be written again from the start."""
@@ -211,20 +217,20 @@ class RunLogs:
 
     # --- maintenance
 
-    async def start(self, continued: Set[tuple[str, int]] = frozenset()) -> None:
+    async def start(self, is_replayed: Callable[[str, int], bool] = lambda run_id, attempt: False) -> None:
         """Recover the live logs of the previous process and measure the disk usage.
 
-        `continued` holds (run ID, attempt) of re-attached attempts. Their executor replays their whole output.
+        `is_replayed` tells, by run ID and attempt, whether an executor writes the whole output again. It may block.
         """
-        for run_id, attempt in await asyncio.to_thread(self._recover, continued):
+        for run_id, attempt in await asyncio.to_thread(self._recover, is_replayed):
             self._on_stored(run_id, attempt)
 
-    def _recover(self, continued: Set[tuple[str, int]]) -> list[tuple[str, int]]:
+    def _recover(self, is_replayed: Callable[[str, int], bool]) -> list[tuple[str, int]]:
         recovered = []
         for run_id, attempt, files in self._folder.recoverable():
             try:
                 log = files.recover()
-                if log.total_bytes and (run_id, attempt) not in continued:
+                if log.total_bytes and not is_replayed(run_id, attempt):
                     self._folder.write(run_id, attempt, log)
                     recovered.append((run_id, attempt))
                 files.remove()

@@ -24,6 +24,7 @@ from statemachine.model.records import (
     RunState,
 )
 from statemachine.model.workers import WorkerSession
+from statemachine.store.keys import kind_of_lane
 
 
 class Logs(BaseService):
@@ -77,7 +78,7 @@ class Logs(BaseService):
                 log = self._checked_worker_log(
                     log, run.run_id, attempt, None if ended is None else ended.log_bytes, local=local
                 )
-            elif log is None:
+            elif log is None or _may_have_moved(run):
                 self._check_is_local(run, attempt)
             if log is not None:
                 return log
@@ -139,3 +140,8 @@ class Logs(BaseService):
 def _log_node(run: Run, attempt: int) -> str | None:
     finished_on = next((item.log_node or item.node for item in run.attempts if item.attempt == attempt), None)
     return finished_on or (run.node if attempt == run.attempt else None)
+
+
+def _may_have_moved(run: Run) -> bool:
+    """Return whether another node may have taken over an attempt, so that a log on this node is only its start."""
+    return bool(run.lane) and kind_of_lane(run.lane) == "kubernetes"

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from executor.base.interface import Assignment, Executor, PreparingExecutor
+from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
 from executor.base.secret_refs import needs_expansion
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
@@ -70,6 +70,8 @@ class ClaimedAttempt:
     """True if the claim was not made ahead of time."""
     drift_fraction: float = 0.0
     """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
+    remote: Remote | None = None
+    """Set before the start of an attempt that a RemoteExecutor runs."""
     key: ClaimKey = field(init=False)
     team: str = field(init=False)
     kind: str = field(init=False)
@@ -116,6 +118,7 @@ class ClaimedAttempt:
             lease_s=job.lease_s * (1 - self.drift_fraction),
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,
+            remote=self.remote,
         )
 
 

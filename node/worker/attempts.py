@@ -9,6 +9,8 @@ even after a pause, so that the state machine can reject and count stale results
 
 A claim with `commit_start` takes its slot and stays pending until its start is committed. A pending attempt has not
 started and can be withdrawn like any waiting one.
+
+Killing a remote attempt (RemoteExecutor) only stops following it. The cluster then has a node take it over.
 """
 
 from __future__ import annotations
@@ -32,6 +34,8 @@ from executor.base.interface import (
     Outcome,
     OutcomeKind,
     OutputSink,
+    Remote,
+    RemoteExecutor,
 )
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
@@ -127,6 +131,7 @@ class Attempts:
         self._durable = {
             kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)
         }
+        self._remote = {kind: executor for kind, executor in executors.items() if isinstance(executor, RemoteExecutor)}
         self._direct = {kind: executor for kind, executor in executors.items() if isinstance(executor, DirectExecutor)}
         self._sink = sink
         self._logs = logs
@@ -220,6 +225,9 @@ class Attempts:
                 return
             self._isolated = attempt.key
         if attempt.claim.commit_start:
+            if attempt.kind in self._remote:
+                handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
+                attempt.remote = Remote(handle=handle)
             self._pending[attempt.key] = attempt
             self._slots.count(attempt, 1)
             self._sink.commit_start(attempt)
@@ -282,6 +290,9 @@ class Attempts:
         Running attempts are reported as cancelled once they exit. A repeated call does not interrupt their cleanup.
         """
         for key in keys & self._running.keys():
+            if (remote := self._running[key].attempt.remote) is not None:
+                remote.stop.set()
+                continue
             self._cancel(key)
             self._stopping.add(key)
         return self.remove_waiting(lambda attempt: attempt.key in keys)
@@ -291,6 +302,8 @@ class Attempts:
         if key in self._stopping or key in self._killed:
             return False
         running = self._running[key]
+        if running.attempt.remote is not None:
+            running.log.discard()  # The node that takes over writes it again, and that may be this one.
         if running.attempt.claim.attempt_lease is None:
             running.task.cancel()
         else:  # A task that was just created must reach its executor first, or nothing would signal the attempt.
@@ -318,6 +331,21 @@ class Attempts:
         previous_team = CURRENT_TEAM.set(attempt.team)  # The new task copies it.
         self._follow(attempt, outcome, log, started_ms, span)
         CURRENT_TEAM.reset(previous_team)
+
+    def take_over(self, attempt: ClaimedAttempt, started_ms: int, left_s: float) -> None:
+        """Follow a remote attempt that an earlier claim has started. It takes a slot even if none is free."""
+        run_id = attempt.claim.run_id
+        self.kill("session_replaced", lambda other: other.remote is not None and other.claim.run_id == run_id)
+        log, span = BufferedLog(self._logs, attempt.claim), self._start_span(attempt, started_ms)
+        self._logs.discard(run_id, attempt.claim.attempt)
+        log.open()
+        assignment = replace(attempt.assignment(started_ms), timeout_s=left_s)
+        self._follow(attempt, self._outcome(attempt, None, assignment, log), log, started_ms, span)
+
+    def release(self, attempt: ClaimedAttempt) -> None:
+        """Let the executor clean up after a remote attempt whose result is committed."""
+        assert attempt.remote is not None
+        self._remote[attempt.kind].release(attempt.claim.run_id, attempt.remote.handle)
 
     def _guarded(self, step: Callable[..., None], attempt: ClaimedAttempt, *arguments: object) -> None:
         """Run one step of an attempt. An unexpected error fails only that attempt, not the node."""
@@ -414,6 +442,13 @@ class Attempts:
             if outcome.kind in (OutcomeKind.LOST, OutcomeKind.CANCELLED):  # An earlier start may have stopped it.
                 cause = "lease_expired" if outcome.kind is OutcomeKind.LOST else "node_shutdown"
                 outcome = None
+        if attempt.remote is not None and outcome is None and cause is None:
+            log.discard()  # The process is exiting.
+        elif attempt.remote is not None and outcome is not None:
+            if cause is not None:  # It ended just as this node let go of it, and its log is gone.
+                outcome = None
+            elif outcome.kind is OutcomeKind.LOST:
+                outcome, cause = None, "job_missing"
         if was_stopped and outcome is None:
             outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
         if span is not None:

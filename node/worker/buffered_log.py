@@ -22,6 +22,10 @@ class AttemptLogs(Protocol):
         """Finish a log that `open` returned. Return its retained size in bytes, or None if it is empty."""
         ...
 
+    def discard(self, run_id: str, attempt: int) -> None:
+        """Drop what exists of an attempt's log, because it will be written again from its start."""
+        ...
+
 
 class BufferedLog(msgspec.Struct, gc=False):
     """The OutputSink of the attempt of `claim`."""
@@ -48,6 +52,11 @@ class BufferedLog(msgspec.Struct, gc=False):
             if self._buffer:
                 self._log.write(self._buffer)
         return self._log
+
+    def discard(self) -> None:
+        """Drop the output. Nothing that is written afterwards is stored."""
+        self.open()
+        self.logs.discard(self.claim.run_id, self.claim.attempt)
 
     @property
     def is_open(self) -> bool:

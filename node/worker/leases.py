@@ -54,8 +54,11 @@ class AttemptLeases:
 
     def request(self, attempt: ClaimedAttempt) -> AttemptLease:
         """Return the lease to put in an attempt's Start."""
+        length_ms = round(attempt.definition.job.lease_s * 1000)
+        if attempt.remote is not None:  # Not tracked: this node lets go of it when the session ends.
+            return AttemptLease(length_ms=length_ms, remote=attempt.remote.handle)
         self._tracked.add(attempt.key)
-        return AttemptLease(length_ms=round(attempt.definition.job.lease_s * 1000), host=self._config.host)
+        return AttemptLease(length_ms=length_ms, host=self._config.host)
 
     def grant(self, key: ClaimKey, lease: AttemptLease) -> None:
         """Record that the cluster has acknowledged a lease. Ignored if the attempt has already been reported."""

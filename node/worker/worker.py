@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
-from executor.base.interface import Executor, Outcome, OutcomeKind
+from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
@@ -57,6 +57,7 @@ from node.worker.timers import (
 )
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Proposer
+from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.records import Job, Session, SkipReason
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
@@ -333,6 +334,9 @@ class Worker:
             self.lost(claim, "session_replaced")
 
     def _adopt_one(self, claim: RunClaimed, now_s: float) -> None:
+        if claim.attempt_lease is not None and claim.attempt_lease.remote is not None:
+            self._take_over(claim, claim.attempt_lease.remote)
+            return
         with self._source.view() as view:
             run = view.run(claim.run_id)
             survivor = self.leases.adopt(claim, None if run is None else kind_of_lane(run.lane), now_s)
@@ -341,6 +345,25 @@ class Worker:
             attempt = self._builder.build_started(view, claim, survivor.kind)
         logger.info("re-attached to attempt %d of run %s", claim.attempt, claim.run_id, extra=attempt.log_fields)
         self.attempts.attach(attempt, survivor.attempt.started_ms)
+
+    def _take_over(self, claim: RunClaimed, handle: str) -> None:
+        with self._source.view() as view:
+            run = view.run(claim.run_id)
+            if run is None or run.token != claim.token or run.started_ms is None:
+                self._timer_events.append(Finished(key=ClaimKey(claim.run_id, claim.token)))
+                return
+            defined = self._builder.build(view, claim)
+            attempt = defined or self._builder.build_started(view, claim, "kubernetes")
+            is_barred = view.scheduling().pause is not None or view.missing_grant(attempt.definition.job) is not None
+        # A Job that cannot be found may have run and been deleted.
+        may_create = defined is not None and not is_barred and run.delivery == "at_least_once"
+        attempt.remote = Remote(handle=handle, is_takeover=True, may_create=may_create)
+        if run.stop is not None:
+            attempt.remote.stop.set()
+        # Without the definition, the Job's own deadline still applies.
+        timeout_s = TIMEOUT_S_MAX if defined is None else attempt.assignment(run.started_ms).timeout_s
+        logger.info("took over attempt %d of run %s", claim.attempt, claim.run_id, extra=attempt.log_fields)
+        self.attempts.take_over(attempt, run.started_ms, timeout_s - (self._clock.wall_ms() - run.started_ms) / 1000)
 
     def _follow_session(self) -> None:
         """Reconcile when a session opens, because it may have received claims before this node saw the response."""
@@ -413,7 +436,7 @@ class Worker:
     def commit_start(self, attempt: ClaimedAttempt) -> None:
         now_ms, claim = self._clock.wall_ms(), attempt.claim
         # An HTTP call gets its lease only if it turns out to be long, so that short ones fail over with the session.
-        lease = self.leases.request(attempt) if self.attempts.is_durable(attempt) else None
+        lease = self.leases.request(attempt) if attempt.remote or self.attempts.is_durable(attempt) else None
         intent = Start(
             now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True, lease=lease
         )
@@ -475,7 +498,8 @@ class Worker:
                 log_bytes=log.close(),
                 random=self._random,
             )
-            self._reporter.report(report, self._on_response, claim.team)
+            on_response = self._on_response if attempt.remote is None else partial(self._on_remote_result, attempt)
+            self._reporter.report(report, on_response, claim.team)
         self._wakeup.wake()
 
     def _may_hold_result(self, attempt: ClaimedAttempt, started_ms: int, finished_ms: int) -> bool:
@@ -491,6 +515,11 @@ class Worker:
             return not attempt.arrived_due  # The rest of the burst may be waiting for its session slot.
         # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
         return started_ms - claim.release_ms <= PROMPT_MS
+
+    def _on_remote_result(self, attempt: ClaimedAttempt, report: Report, reply: AnyReply) -> None:
+        self._on_response(report, reply)
+        if reply.code == "ok":  # Otherwise the node that took over still needs the result.
+            self.attempts.release(attempt)
 
     def _on_response(self, report: Report, reply: AnyReply) -> None:
         if reply.code != "ok":
@@ -520,6 +549,7 @@ class Worker:
         self._withdraw_unstarted()
         # Step now, so that the withdrawals are proposed before the session ends.
         self.step()
+        self.attempts.kill("node_shutdown", lambda attempt: attempt.remote is not None)  # They keep running.
         timeout_s = self._config.shutdown_timeout_s
         if not await self.attempts.wait_idle(min(timeout_s, HAND_OVER_AFTER_S)):
             await self.attempts.wait_idle(max(timeout_s - HAND_OVER_AFTER_S, 0), self._ends_with_node)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import islice, takewhile
 
+from statemachine.cluster.takeover import take_over
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import DISCONNECTED, Run
 from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireLeases, PlainReply, Reply
@@ -23,6 +24,9 @@ from statemachine.store.keys import session_prefix
 def keep_with_node(ctx: ApplyContext, run: Run) -> None:
     """Move a leased claim to its node's live session, or file it as disconnected if there is none."""
     assert run.node is not None
+    if run.is_remote:
+        take_over(ctx, run)
+        return
     session = ctx.session(run.node)
     moved = move_claim(ctx, run, session.incarnation if session.live else DISCONNECTED)
     if session.live:
@@ -52,7 +56,10 @@ def expire_leases(ctx: ApplyContext, command: ExpireLeases) -> Reply:
         if ctx.transaction.get(prefix + run_id.encode(), db=ctx.tables.claims) is not None
     ]
     for run in claimed_runs(ctx, prefix, run_ids):
-        revoke_claim(ctx, run)
+        if run.is_remote:
+            take_over(ctx, run)
+        else:
+            revoke_claim(ctx, run)
     return PlainReply()
 
 

@@ -7,6 +7,7 @@ a node id that its token owns, and only on the runs that this node holds. See "W
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
 from functools import partial
 
@@ -24,7 +25,7 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import DISCONNECTED, Run, Token
 from statemachine.model.shared_limits import within_share
-from statemachine.model.targets import target_types_at
+from statemachine.model.targets import KubernetesTarget, target_types_at
 from statemachine.model.workers import WorkerPool, WorkerSession
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, command_version, decode_command
@@ -61,11 +62,22 @@ def worker_request(
         if run is not None and run.node != request.node:
             ctx.count("fenced_writes")
             return c.PlainReply(code="fenced")
-        if run is not None and _exceeds_job_limits(ctx, run, command):
+        if run is not None and (_exceeds_job_limits(ctx, run, command) or _names_foreign_job(ctx, run, command)):
             return _MALFORMED
     elif not (isinstance(command, c.ExpireSession) and command.node == request.node):
         return _MALFORMED
     return handle(ctx, command)
+
+
+def _names_foreign_job(ctx: ApplyContext, run: Run, report: _Report) -> bool:
+    """Return whether a Start would make the node that takes over look outside the namespace of the run's job."""
+    remote = report.lease.remote if isinstance(report, c.Start) and report.lease is not None else None
+    if remote is None or run.attempt_lease is not None:  # A later Start cannot change the lease.
+        return False
+    job = definition_at(ctx, run.job_id, run.job_version)
+    namespace, _, name = remote.partition("/")
+    is_own = job is not None and isinstance(job.target, KubernetesTarget) and job.target.namespace == namespace
+    return not (is_own and re.fullmatch(r"[a-z0-9-]{1,63}", name))
 
 
 def _exceeds_job_limits(ctx: ApplyContext, run: Run, report: _Report) -> bool:

@@ -24,7 +24,7 @@ from statemachine.protocol.events import RunClaimed
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import end_by_ms, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
-from statemachine.runs.lifecycle import change, move_lane, skip
+from statemachine.runs.lifecycle import change, move_lane, next_token, skip
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -306,7 +306,7 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
         Transition.CLAIM,
         node=session.node,
         session=session.incarnation,
-        token=max(run.token, ctx.scheduling.token_floor) + 1,
+        token=next_token(ctx, run),
         ahead=run.release_ms > ctx.now_ms,
         claimed_ms=ctx.now_ms,
         end_by_ms=end_by_ms(ctx, run),

@@ -161,6 +161,8 @@ class AttemptLease(Record, frozen=True, kw_only=True):
     """The job's `lease_s`, counted from the node's last session renewal."""
     host: str = ""
     """Identifies the machine that runs the attempt, in case another machine takes over the node id."""
+    remote: Annotated[str | None, since(3)] = None
+    """NAMESPACE/NAME of the attempt's Kubernetes Job. Any node can follow such an attempt (cluster/takeover.py)."""
 
 
 class Run(Record, frozen=True, kw_only=True):
@@ -242,6 +244,11 @@ class Run(Record, frozen=True, kw_only=True):
     """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
     attempt_lease: AttemptLease | None = None
     """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
+
+    @property
+    def is_remote(self) -> bool:
+        """Return whether the current attempt keeps running without its node."""
+        return self.attempt_lease is not None and self.attempt_lease.remote is not None
 
     @property
     def has_started(self) -> bool:

@@ -439,7 +439,10 @@ class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
     reason: Reason | None = None
 
 
-AbandonCause = Literal["lease_expired", "session_replaced", "node_shutdown", "node_drained"]
+AbandonCause = Annotated[
+    Literal["lease_expired", "session_replaced", "node_shutdown", "node_drained", "job_missing"],
+    since(3, "job_missing"),
+]
 
 
 class Abandon(Command, frozen=True, kw_only=True, tag="abandon"):

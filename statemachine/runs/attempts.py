@@ -20,13 +20,13 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
     TIMED_OUT_POINTS,
 )
-from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState, SkipReason
+from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Run, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import Abandon, Complete, Detach, Finish, PlainReply, Reply, Start, Withdraw
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
-from statemachine.runs.lifecycle import allows, change, reason_code, requeue, skip, with_attempt
+from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
 from statemachine.runs.losses import LossCause, lose_attempt
 from statemachine.runs.skips import SKIP_REASONS
 from statemachine.runs.supersede import definition_at, is_superseded, supersede
@@ -161,7 +161,10 @@ def abandon(ctx: ApplyContext, command: Abandon) -> Reply:
         return run
     if run.lease is not None:
         return PlainReply(code="leased")
-    lose_attempt(ctx, run, LossCause(command.cause))
+    if run.is_remote and command.cause != "job_missing":
+        move_claim(ctx, run, DISCONNECTED, token=next_token(ctx, run))  # It still runs; see cluster/takeover.py.
+    else:
+        lose_attempt(ctx, run, LossCause(command.cause))
     return OK
 
 

@@ -146,15 +146,20 @@ def move_lane(ctx: ApplyContext, run: Run, lane: bytes) -> None:
     ctx.put_run(moved)
 
 
-def move_claim(ctx: ApplyContext, run: Run, incarnation: int) -> Run:
-    """Move a claim to another session of the same node, with its fencing token and any stop request."""
-    moved = msgspec.structs.replace(run, session=incarnation)
+def move_claim(ctx: ApplyContext, run: Run, incarnation: int, **fields: Any) -> Run:
+    """Move a claim to another session, with any stop request. Its node and token stay unless `fields` sets them."""
+    moved = msgspec.structs.replace(run, session=incarnation, **fields)
     _leave(ctx, run)
     _enter(ctx, moved)
     if moved.stop is not None:
         ctx.transaction.put(claim_key(moved), U64.pack(moved.token), db=ctx.tables.stops)
     ctx.put_run(moved)
     return moved
+
+
+def next_token(ctx: ApplyContext, run: Run) -> int:
+    """Return a fencing token that the run has never had."""
+    return max(run.token, ctx.scheduling.token_floor) + 1
 
 
 def skip(ctx: ApplyContext, run: Run, reason: str) -> Run:

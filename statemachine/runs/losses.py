@@ -25,6 +25,7 @@ class LossCause(StrEnum):
     NODE_DRAINED = "node_drained"
     LEASE_EXPIRED = "lease_expired"
     CLAIM_OVERDUE = "claim_overdue"
+    JOB_MISSING = "job_missing"
 
 
 _EXPLANATIONS = {
@@ -34,6 +35,7 @@ _EXPLANATIONS = {
     LossCause.NODE_DRAINED: "reached its drain deadline before the attempt finished",
     LossCause.LEASE_EXPIRED: "was down or out of contact for longer than lease_s, or lost track of the attempt",
     LossCause.CLAIM_OVERDUE: "never reported a result, so its claim was revoked",
+    LossCause.JOB_MISSING: "took over the attempt, but its Kubernetes Job was never created or has been deleted",
 }
 _PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED)
 """Causes that do not count towards LOSSES_MAX."""

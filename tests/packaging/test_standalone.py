@@ -219,6 +219,7 @@ def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
     binary.horae(
         "-c", "import obstore.store, node.worker.otel_traces as traces; traces.sender_to('http://127.0.0.1:1')"
     )
+    binary.horae("-c", "import executor.kubernetes.executor")
     assert re.match(r"horae, version \d", binary.horae("--version"))
     assert "passed: 1 of 1 seeds" in binary.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
 

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import subprocess
+from typing import Any
 
 BUSYBOX_IMAGE = "horae.test/busybox:1"
+
+Json = dict[str, Any]
 
 
 def run(*command: str, stdin: str | None = None) -> str:
@@ -17,3 +22,16 @@ def run(*command: str, stdin: str | None = None) -> str:
 def kubectl(*arguments: str, stdin: str | None = None) -> str:
     """Run kubectl as the cluster's administrator and return its standard output."""
     return run("kubectl", *arguments, stdin=stdin)
+
+
+def job_template(script: str, *, container: Json | None = None, pod: Json | None = None, **job: Any) -> Json:
+    """Return a Job template whose container `main` runs a shell script once. The arguments add fields to each spec."""
+    main = {"name": "main", "image": BUSYBOX_IMAGE, "command": ["sh", "-c", script]} | (container or {})
+    pod_spec = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 1, "containers": [main]} | (pod or {})
+    return {"spec": {"backoffLimit": 0, "template": {"spec": pod_spec}} | job}
+
+
+async def objects(kind: str, selector: str, namespace: str = "default") -> list[Json]:
+    """Return the objects that match a label selector."""
+    found = await asyncio.to_thread(kubectl, "get", kind, "-n", namespace, "-l", selector, "-o", "json")
+    return json.loads(found)["items"]

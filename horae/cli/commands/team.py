@@ -204,7 +204,7 @@ def _team_table(page: Json) -> str:
 
 
 def _label_default_types(team: Json) -> Json:
-    return team | {name: "default" for name in ("target_types", "namespaces") if team.get(name) is None}
+    return dict(team) | {name: "default" for name in ("target_types", "namespaces") if team.get(name) is None}
 
 
 def _team_fields(team: Json) -> str:

@@ -222,6 +222,8 @@ for _tag, _pattern, _first in (
 
 
 _NAME_TAGS = ("tag:yaml.org,2002:str", "tag:yaml.org,2002:merge")
+_FILE_MODE = re.compile(r"\.spec\.volumes\[.*\.(defaultMode|mode)\Z")
+"""The path of a file mode in a pod template. As for kubectl, `0400` is octal there."""
 
 
 def _decimal(loader: _Loader, node: yaml.ScalarNode) -> int:
@@ -280,6 +282,8 @@ def _index_lines(file: str, node: yaml.Node, path: str, lines: dict[str, int], c
             seen[name] = line
             below = f"{path}.{name}" if path else name
             lines.setdefault(below, line)
+            if _FILE_MODE.search(below) and member.tag.endswith(":int") and re.fullmatch("0[0-7]+", member.value):
+                member.value = str(int(member.value, 8))
             _index_lines(file, member, below, lines, count)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -65,6 +66,17 @@ _OPTIONS = (
     ),
     setting("--allow-host-network", is_flag=True, help="Allow containers to use the host network."),
     setting(
+        "--kubernetes",
+        is_flag=True,
+        help="Enable kubernetes targets using this pod's service account. If tokens are required, each team also needs "
+        "permission (`horae team set --target-types --namespaces`).",
+    ),
+    setting(
+        "--kubeconfig",
+        type=click.Path(dir_okay=False, path_type=Path),
+        help="Enable kubernetes targets using the current context of this kubeconfig file.",
+    ),
+    setting(
         "--allow-commands",
         is_flag=True,
         help="Enable command targets. They run as this node's user, so job authors get all of that user's privileges. "
@@ -74,7 +86,7 @@ _OPTIONS = (
 
 
 def target_options(command: Command) -> Command:
-    """Add the options that enable container and command targets."""
+    """Add the options that enable container, command and kubernetes targets."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command

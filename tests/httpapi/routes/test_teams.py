@@ -8,6 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Refused
+from tests.support.kubectl import job_template
 
 NOOP: dict[str, Any] = {"name": "beat", "team": "billing", "schedule": "@every 5s", "target": {"type": "noop"}}
 
@@ -22,7 +23,7 @@ async def test_team_settings_are_stored_and_returned(api: TestClient) -> None:
     body = await response.json()
     assert list(body) == [
         *("team", "max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types"),
-        *("version", "jobs", "claims", "updated_at"),
+        *("namespaces", "version", "jobs", "claims", "updated_at"),
     ]
     assert body == {
         "team": "billing",
@@ -30,6 +31,7 @@ async def test_team_settings_are_stored_and_returned(api: TestClient) -> None:
         "weight": 3,
         "max_jobs": 500,
         "target_types": None,
+        "namespaces": None,
         "notify": None,
         "keep_runs": None,
         "keep_days": None,
@@ -134,3 +136,13 @@ async def test_client_manages_teams(api: TestClient) -> None:
         with pytest.raises(Refused) as rejected:
             await client.team("red")
         assert rejected.value.status == 404
+
+
+async def test_namespaces_are_validated_and_enforced(api: TestClient) -> None:
+    response = await put(api, {"namespaces": ["shop", "Not valid"]})
+    assert [error["path"] for error in (await response.json())["errors"]] == ["namespaces[1]"]
+    assert (await put(api, {"namespaces": ["shop"]})).status == 200
+    for namespace, status in (("kube-system", 403), ("shop", 201)):
+        target = {"type": "kubernetes", "namespace": namespace, "job_template": job_template("true")}
+        job = {"name": "a", "team": "billing", "schedule": "@every 1h", "target": target}
+        assert (await api.post("/v1/jobs", json=job)).status == status

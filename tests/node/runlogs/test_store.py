@@ -255,3 +255,15 @@ async def test_runs_pruned_event_deletes_their_logs(idle: LiveNode) -> None:
     await logs.flush()
     assert await logs.read(RUN_ID, 2) is None
     assert await logs.read(retained.run_id, 1) == TruncatedLog(head=b"still")
+
+
+async def test_discarded_log_does_not_replace_the_one_written_after_a_takeover(logs: RunLogs) -> None:
+    write_log(logs, RUN_ID, LONG)
+    await logs.flush()
+    old = logs.open(RUN_ID, 1)
+    logs.discard(RUN_ID, 1)
+    write_log(logs, RUN_ID, b"new")
+    old.write(LONG)
+    assert logs.close(old) is None
+    await logs.flush()
+    assert await followed(logs) == b"new"

@@ -6,7 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from statemachine.model.records import ANONYMOUS, AttemptOutcome, Team
-from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, TargetType
+from statemachine.model.targets import (
+    CommandTarget,
+    ContainerTarget,
+    HttpTarget,
+    KubernetesTarget,
+    NoopTarget,
+    TargetType,
+)
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, open_session, put_job
@@ -84,3 +91,18 @@ def test_every_write_needs_the_grant(owned: Driver, operation: str) -> None:
     assert owned.apply(command).reply.code == "target_not_granted"
     grant(owned, "command")
     assert owned.apply(command).reply.code == "ok"
+
+
+def test_kubernetes_needs_a_grant_for_the_namespace(driver: Driver) -> None:
+    def namespaces(*granted: str, is_set: bool = True) -> set[str]:
+        team = Team(team="t", target_types=("kubernetes",), namespaces=granted if is_set else None)
+        assert driver.apply(c.PutTeam(now_ms=NOW_MS, team=team)).reply.code == "ok"
+        jobs = {name: a_job(team="t", target=KubernetesTarget(namespace=name, job_template={})) for name in "ab"}
+        with driver.read_view() as view:
+            return {name for name, job in jobs.items() if not view.missing_grant(job)}
+
+    assert namespaces(is_set=False) == {"a", "b"}
+    assert namespaces("a") == {"a"}
+    require_tokens(driver)
+    assert namespaces(is_set=False) == set()
+    assert namespaces("*") == {"a", "b"}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any, get_args
+from typing import Any
 
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
@@ -26,6 +26,7 @@ NODES = ("n1", "n2", "n3")
 SECOND = 1000
 HOUR = 3600 * SECOND
 SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+ABANDON_CAUSES = ("lease_expired", "session_replaced", "node_shutdown", "node_drained")
 
 
 class Numbers:
@@ -284,7 +285,7 @@ def start(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 def abandon(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     run_id, token = _target(model, numbers, *HELD)
-    return c.Abandon(now_ms=now_ms, run_id=run_id, token=token, cause=numbers.pick(get_args(c.AbandonCause)))
+    return c.Abandon(now_ms=now_ms, run_id=run_id, token=token, cause=numbers.pick(ABANDON_CAUSES))
 
 
 def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:

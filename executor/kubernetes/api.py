@@ -1,0 +1,141 @@
+"""Requests to the Kubernetes API server. kubernetes_asyncio provides the credentials and the connections.
+
+Objects are plain JSON instead of the library's models, which would drop the fields that they do not know.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import msgspec
+from kubernetes_asyncio.client import Configuration
+from kubernetes_asyncio.client.rest import RESTClientObject
+from kubernetes_asyncio.config import load_incluster_config, load_kube_config
+
+from executor.base.interface import Unavailable
+from executor.base.text import one_line
+
+REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=35, sock_connect=5)
+"""Longer than an admission webhook may take."""
+STREAM_TIMEOUT = aiohttp.ClientTimeout(sock_connect=5, sock_read=300)
+"""A stream that stays silent is opened again, because its connection may be dead."""
+CREDENTIALS_TIMEOUT_S = 60.0
+
+Json = dict[str, Any]
+
+
+class Rejected(Exception):
+    """The API server refused a request, and would refuse it again."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class NotDelivered(Unavailable):
+    """The request certainly had no effect. After any other Unavailable, it may have had one."""
+
+
+class KubernetesApi:
+    """A client that uses a kubeconfig file's current context or, without one, the pod's service account.
+
+    The credentials are loaded again when the server rejects them, so tokens and certificates can rotate. Every method
+    raises Rejected or Unavailable.
+    """
+
+    def __init__(self, kubeconfig: Path | None) -> None:
+        self._kubeconfig = kubeconfig
+        self._loading: asyncio.Task[tuple[Configuration, RESTClientObject]] | None = None
+
+    async def call(self, method: str, path: str, body: Json | None = None, **query: str) -> Json:
+        """Return the object in the response. The body of a PATCH is a merge patch."""
+        with _as_unavailable():
+            async with await self._send(method, path, query, body, REQUEST_TIMEOUT) as response:
+                return msgspec.json.decode(await response.read(), type=Json)
+
+    @contextlib.asynccontextmanager
+    async def stream(self, path: str, **query: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield the chunks of a response."""
+        with _as_unavailable():
+            async with await self._send("GET", path, query, None, STREAM_TIMEOUT) as response:
+                yield response.content.iter_any()
+
+    async def close(self) -> None:
+        """Close the connections. The next request loads the credentials again."""
+        loading, self._loading = self._loading, None
+        if loading is not None and not loading.cancel() and not loading.cancelled() and loading.exception() is None:
+            await loading.result()[1].close()
+
+    async def _send(
+        self, method: str, path: str, query: dict[str, str], body: Json | None, timeout: aiohttp.ClientTimeout
+    ) -> aiohttp.ClientResponse:
+        for _ in range(2):  # The second try has fresh credentials.
+            loading = self._loading = self._loading or asyncio.create_task(self._load())
+            try:
+                config, client = await asyncio.shield(loading)
+                headers = {"Content-Type": "application/merge-patch+json" if method == "PATCH" else "application/json"}
+                if token := await config.get_api_key_with_prefix("BearerToken"):
+                    headers["Authorization"] = token.strip()
+                url = f"{config.host}{path}"
+                response: aiohttp.ClientResponse = await client.request(
+                    method, url, query, headers, body, _preload_content=False, _request_timeout=timeout
+                )
+                if response.status < 300:
+                    return response
+                async with response:
+                    error = _error_of(response.status, await response.read())
+                if response.status != 401:
+                    raise error
+            except (_BadCredentials, aiohttp.ClientSSLError) as cause:
+                error = NotDelivered(one_line(str(cause)))
+            if self._loading is loading:
+                await self.close()
+        raise error
+
+    async def _load(self) -> tuple[Configuration, RESTClientObject]:
+        config = Configuration()
+        config.connection_pool_maxsize = 0  # Each running container has a log stream, so slots are the limit.
+        config.disable_strict_ssl_verification = True  # Many clusters have a CA that Python 3.13 would reject.
+        try:
+            if self._kubeconfig is None:
+                load_incluster_config(config)
+            else:
+                async with asyncio.timeout(CREDENTIALS_TIMEOUT_S):
+                    await load_kube_config(str(self._kubeconfig), client_configuration=config, persist_config=False)
+            return config, RESTClientObject(config)
+        except Exception as error:  # The library passes on the errors of YAML, files, TLS and exec plugins.
+            # A YAML error quotes the file, which may hold a token.
+            reason = "invalid YAML" if type(error).__module__.startswith("yaml") else str(error) or "timed out"
+            source = self._kubeconfig or "the pod's service account (outside a pod, use --kubeconfig)"
+            raise _BadCredentials(f"cannot load Kubernetes credentials from {source}: {reason}") from None
+
+
+class _BadCredentials(Exception):
+    """The credentials cannot be loaded."""
+
+
+def _error_of(status: int, body: bytes) -> Exception:
+    try:
+        message = str(msgspec.json.decode(body, type=Json)["message"])
+    except (msgspec.DecodeError, KeyError):
+        message = f"HTTP {status}"
+    if status in (401, 429):
+        return NotDelivered(one_line(f"the Kubernetes API server refused the request: {message}"))
+    if 400 <= status < 500 and status != 408:
+        return Rejected(status, message)
+    return Unavailable(one_line(f"the Kubernetes API server failed: {message}"))
+
+
+@contextlib.contextmanager
+def _as_unavailable() -> Iterator[None]:
+    try:
+        yield
+    except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
+        unsent = isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
+        message = one_line(f"cannot reach the Kubernetes API server: {str(error) or 'timed out'}")
+        raise (NotDelivered if unsent else Unavailable)(message) from None

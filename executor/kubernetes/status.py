@@ -1,0 +1,129 @@
+"""Interpret the status of a Job and its pods. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from executor.base.interface import Outcome, OutcomeKind
+from executor.base.text import one_line
+
+Json = dict[str, Any]
+
+_STARTING = ("ContainerCreating", "PodInitializing", "CrashLoopBackOff")
+"""Reasons for a waiting container that are no error of their own."""
+_PERMANENT = ("InvalidImageName", "ErrImageNeverPull")
+
+
+class Failure(NamedTuple):
+    """The reason why a pod or container failed."""
+
+    detail: str
+    exit_code: int | None = None
+
+
+class Obstacle(NamedTuple):
+    """The reason why a pod has not started."""
+
+    reason: str
+    message: str
+
+    @property
+    def is_permanent(self) -> bool:
+        return self.reason in _PERMANENT
+
+    @property
+    def awaits_capacity(self) -> bool:
+        """Return whether the pod is only waiting for its turn, or for an autoscaler."""
+        is_quota = self.reason == "FailedCreate" and "exceeded quota" in self.message
+        return is_quota or self.reason in ("Unschedulable", "SchedulingGated", "FailedScheduling")
+
+    def __str__(self) -> str:
+        return f"{self.reason}: {self.message}"
+
+
+def container_statuses(pod: Json) -> list[Json]:
+    """Return the statuses of a pod's containers, init containers first."""
+    status = pod.get("status", {})
+    return [*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())]
+
+
+def is_active(pod: Json) -> bool:
+    """Return whether the pod is running or could still start."""
+    return pod.get("status", {}).get("phase") not in ("Succeeded", "Failed")
+
+
+def job_outcome(job: Json, failure: Failure | None, obstacle: Obstacle | None) -> Outcome | None:
+    """Return the outcome of a finished Job, or None. The other arguments are the last that its pods showed."""
+    conditions = {
+        item["type"]: item for item in job.get("status", {}).get("conditions", ()) if item["status"] == "True"
+    }
+    if "Complete" in conditions:
+        return Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
+    if "Failed" not in conditions:
+        return None
+    reason = conditions["Failed"].get("reason", "Failed")
+    if reason == "DeadlineExceeded":
+        detail = f"{reason}: the Job was active for more than {job['spec'].get('activeDeadlineSeconds')} s"
+        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=with_cause(detail, failure, obstacle))
+    if failure is None:
+        return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"{reason}: {conditions['Failed'].get('message', '')}"))
+    return Outcome(kind=OutcomeKind.FAILED, status=failure.exit_code, detail=one_line(f"{reason}: {failure.detail}"))
+
+
+def with_cause(detail: str, failure: Failure | None, obstacle: Obstacle | None) -> str:
+    """Append the probable cause to the detail of a timeout."""
+    if obstacle is not None:
+        return one_line(f"{detail}; {obstacle}")
+    return one_line(detail if failure is None else f"{detail}; earlier, {failure.detail}")
+
+
+def last_failure(pods: Sequence[Json]) -> Failure | None:
+    """Return the failure of the newest pod that has one. `pods` are oldest first."""
+    return next((failure for pod in reversed(pods) for failure in _failures(pod)), None)
+
+
+def _failures(pod: Json) -> Iterator[Failure]:
+    status = pod.get("status", {})
+    if status.get("phase") == "Failed" and "reason" in status:  # such as Evicted
+        yield Failure(f"pod {status['reason']}: {status.get('message', '')}")
+    for condition in status.get("conditions", ()):
+        if condition["type"] == "DisruptionTarget" and condition["status"] == "True":
+            yield Failure(f"pod {condition.get('reason')}: {condition.get('message', '')}")
+    sidecars = {item["name"] for item in pod["spec"].get("initContainers", ()) if item.get("restartPolicy") == "Always"}
+    # The exit code of a sidecar, or of a container in a deleted pod, only shows that Kubernetes stopped it.
+    states = ("lastState",) if "deletionTimestamp" in pod["metadata"] else ("state", "lastState")
+    for container in container_statuses(pod):
+        ended = next((found for name in states if (found := container.get(name, {}).get("terminated"))), None)
+        if ended is not None and ended["exitCode"] and container["name"] not in sidecars:
+            detail = f"container {container['name']} exited with code {ended['exitCode']}"
+            if ended.get("reason", "Error") != "Error":
+                detail += f" ({ended['reason']})"
+            yield Failure(f"{detail}: {ended['message']}" if ended.get("message") else detail, ended["exitCode"])
+
+
+def pod_obstacle(pod: Json) -> Obstacle | None:
+    """Return why a pod cannot start, if its status says so."""
+    for condition in pod.get("status", {}).get("conditions", ()):
+        if condition["type"] == "PodScheduled" and condition["status"] == "False":
+            return Obstacle(condition.get("reason", "Unschedulable"), condition.get("message", ""))
+    for container in container_statuses(pod):
+        waiting = container.get("state", {}).get("waiting")
+        if waiting is not None and waiting.get("reason", _STARTING[0]) not in _STARTING:
+            return Obstacle(waiting["reason"], f"container {container['name']}: {waiting.get('message', '')}")
+    return None
+
+
+def has_no_sandbox(pod: Json) -> bool:
+    """Return whether the pod is waiting for its volumes or network. Only its events say why."""
+    status = pod.get("status", {})
+    conditions = {item["type"]: item["status"] for item in status.get("conditions", ())}
+    return status.get("phase") == "Pending" and conditions.get("PodReadyToStartContainers") == "False"
+
+
+def event_obstacle(events: Sequence[Json]) -> Obstacle | None:
+    """Return the newest warning about the creation of a pod, its volumes or its network."""
+    reasons = ("FailedCreate", "FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox")
+    warnings = [event for event in events if event.get("reason") in reasons]
+    newest = max(warnings, key=lambda event: event.get("lastTimestamp") or "", default=None)
+    return None if newest is None else Obstacle(newest["reason"], newest.get("message", ""))
