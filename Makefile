@@ -99,7 +99,7 @@ dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python
 dist/horae: $(DIST) $(SOURCES) scripts/pyinstaller/hook-pyarrow.py
 	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist \
 		--workpath build/dist --specpath build/dist --paths . $(addprefix --collect-submodules ,$(PACKAGES) opentelemetry) \
-		--collect-data httpapi --collect-data tzdata --additional-hooks-dir scripts/pyinstaller \
+		--collect-all apprise --collect-data httpapi --collect-data tzdata --additional-hooks-dir scripts/pyinstaller \
 		$(addprefix --copy-metadata ,horae opentelemetry-api opentelemetry-sdk) horae/standalone.py
 
 lock: $(RUNTIME)  ## Update requirements.lock after a change to pyproject.toml; UPGRADE=--upgrade takes new versions

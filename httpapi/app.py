@@ -24,6 +24,7 @@ from httpapi.routes import (
     events,
     jobs,
     logs,
+    notifications,
     pause,
     probes,
     runs,
@@ -40,6 +41,7 @@ from httpapi.web.forwarding import PEERS, Peers
 from httpapi.web.proxy import PROXY, ReverseProxy
 from httpapi.web.routing import SCHEDULER
 from httpapi.web.time_slices import SLICES, TimeSlices
+from httpapi.web.token_bucket import RateLimit, loop_time_s
 from httpapi.wire.problem import problem_response
 from node.base.config import REQUESTS_PER_S_DEFAULT
 from node.interface import Rebuilding, Scheduler, SharedLimit
@@ -50,6 +52,7 @@ ROUTE_MODULES = (
     calendars,
     runs,
     teams,
+    notifications,
     tokens,
     secrets,
     audit,
@@ -129,6 +132,7 @@ def build_app(
     app[jobs.BATCHES] = SharedLimit("concurrent batches", jobs.BATCHES_MAX)
     app[logs.LOCAL_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[logs.REMOTE_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
+    app[notifications.TEST_RATE] = RateLimit(notifications.TESTS_PER_S, loop_time_s, notifications.TESTS_BURST)
     app[probes.MORE_METRICS] = more_metrics
     app[diagnostics.CERTIFICATES] = certificates
     app[docs.DOCS] = docs.Docs(app, version)

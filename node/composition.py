@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from executor.base.interface import Executor
+from node.alerts.sender import AlertSender
 from node.archive.bucket import ArchiveBucket
 from node.archive.folder import ArchiveFolder
 from node.archive.peers import ArchivePeers, Transport
@@ -16,7 +17,8 @@ from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.ulid import UlidSource
 from node.interface import Scheduler
-from node.leader.notifier import Sender
+from node.leader.delivery import Delivery, Sender
+from node.leader.log_tails import LogTails
 from node.policy.validation import make_plan
 from node.runlogs.store import RunLogs
 from node.runtime import Runtime
@@ -32,6 +34,7 @@ from node.service.core.reads import Reads
 from node.service.events import RunEvents
 from node.service.jobs import Jobs
 from node.service.logs import Logs
+from node.service.notifications import Notifications
 from node.service.pause import Pause
 from node.service.runs import Runs
 from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
@@ -64,7 +67,8 @@ class NodeDependencies:
     reader: StateReader
     executors: Mapping[str, Executor]
     sender: Sender
-    """Sends notifications."""
+    """Sends webhooks."""
+    alerts: AlertSender = field(default_factory=AlertSender)
     logs: RunLogs
     archive_folder: ArchiveFolder
     archive_bucket: ArchiveBucket | None = None
@@ -106,12 +110,21 @@ def compose(
         run_log_stats=lambda: deps.logs.stats,
         archive_status=lambda: archive.status(),
     )
+    peers = ArchivePeers(deps.archive_transport, config.keys, deps.reader)
+    delivery = Delivery(
+        config=config,
+        source=ReaderSource(deps.reader),
+        clock=clock,
+        sender=deps.sender,
+        alerts=deps.alerts,
+        tails=LogTails(config.node, deps.logs, peers),
+    )
     runtime = Runtime(
         config=config,
         log=deps.log,
         source=ReaderSource(deps.reader),
         executors=deps.executors,
-        sender=deps.sender,
+        delivery=delivery,
         logs=deps.logs,
         clock=clock,
         machine_clock=deps.clock,
@@ -124,10 +137,10 @@ def compose(
         tzdata=identity.tzdata,
         tracer=deps.tracer,
     )
-    peers = ArchivePeers(deps.archive_transport, config.keys, deps.reader)
     shared = Dependencies(
         archive=ArchiveStore(config.node, deps.archive_folder, deps.archive_bucket, peers),
         identity=identity,
+        alerts=deps.alerts,
         keys=config.keys,
         log=deps.log,
         reads=Reads(reader=deps.reader, probe=runtime.probe),
@@ -145,11 +158,17 @@ def compose(
     history = RunHistory(shared, keep_days=config.runs_keep_days)
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
-    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive, history))
+    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive, history, delivery))
 
 
 def _services(
-    deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics, archive: Archive, history: RunHistory
+    deps: Dependencies,
+    logs: RunLogs,
+    runtime: Runtime,
+    metrics: Metrics,
+    archive: Archive,
+    history: RunHistory,
+    delivery: Delivery,
 ) -> Scheduler:
     cipher = SecretCipher(deps.keys)
     return Scheduler(
@@ -160,6 +179,7 @@ def _services(
         backfills=Backfills(deps),
         calendars=Calendars(deps),
         pause=Pause(deps),
+        notifications=Notifications(deps, delivery),
         teams=Teams(deps),
         secrets=Secrets(deps, cipher=cipher),
         tokens=Tokens(deps),

@@ -13,8 +13,9 @@ from node.base.encryption import SecretCipher
 from node.base.isolation import Component, run_with_cleanup, supervise
 from node.base.views import StateSource
 from node.gateway.gateway import Gateway
+from node.leader.delivery import Delivery
 from node.leader.loop import LeaderLoop
-from node.leader.notifier import Notifier, Sender
+from node.leader.notifier import Notifier
 from node.leader.reencryption import ReencryptionLoop
 from node.leader.retention import RetentionLoop
 from node.policy.plans import Plan, PlanCache
@@ -84,7 +85,7 @@ class Runtime:
         log: Log,
         source: StateSource,
         executors: Mapping[str, Executor],
-        sender: Sender,
+        delivery: Delivery,
         logs: RunLogs,
         clock: Clock,
         machine_clock: Clock,
@@ -154,7 +155,7 @@ class Runtime:
         self._reencryption = ReencryptionLoop(
             config=config, log=log, source=source, clock=clock, random_bytes=random_bytes
         )
-        self._notifier = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
+        self._notifier = Notifier(config=config, log=log, source=source, clock=clock, delivery=delivery)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
         self._shutdown_steps: list[Callable[[], Awaitable[None]]] = [self.worker.drain]

@@ -109,7 +109,8 @@ def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
     sections = json.loads(result.stdout)
     targets = sections.pop("targets")
     inputs = [item for section in sections.values() for item in (section if isinstance(section, list) else [section])]
-    assert sorted(item["path"].removesuffix(".type") for item in inputs) == sorted({*DEFINITION_FIELDS} - {"source"})
+    paths = {*DEFINITION_FIELDS, *(f"notify.{name}" for name in Notify.__struct_fields__)} - {"source", "notify"}
+    assert sorted(item["path"].removesuffix(".type") for item in inputs) == sorted(paths)
     assert {tag: [item["path"] for item in own] for tag, own in targets.items()} == TARGET_PATHS
     assert [item for own in (inputs, *targets.values()) for item in own if item["label"] == item["path"]] == []
 

@@ -41,6 +41,7 @@ COMMANDS = {
     "team": LazyCommand("horae.cli.commands.team", "Manage team quotas and settings."),
     "token": LazyCommand("horae.cli.commands.token", "Manage API tokens."),
     "secret": LazyCommand("horae.cli.commands.secret", "Manage secrets that jobs can reference."),
+    "notify": LazyCommand("horae.cli.commands.notify", "Test notification destinations."),
     "audit": LazyCommand("horae.cli.commands.audit", "Show the audit log, newest entries first."),
     "crontab": LazyCommand("horae.cli.imports.crontab", "Import jobs from crontab files."),
     "k8s": LazyCommand("horae.cli.imports.k8s", "Import jobs from Kubernetes CronJobs."),

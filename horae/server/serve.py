@@ -27,6 +27,7 @@ import uvloop
 
 from executor import WebhookSender
 from executor.base.interface import Executor
+from executor.http.dialer import Dialer
 from horae.server.bind_policy import open_probes
 from horae.server.execution import (
     GC_THRESHOLDS,
@@ -48,6 +49,7 @@ from httpapi.middleware.authorization import Access
 from httpapi.server.listener import BACKLOG
 from httpapi.server.server import serving
 from httpapi.web.forwarding import Peers
+from node.alerts.sender import AlertSender
 from node.archive.bucket import ArchiveBucket
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import SystemClock
@@ -151,9 +153,11 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         )
         sender = WebhookSender(rules=settings.egress_rules())
         stack.push_async_callback(sender.close)
+        alerts = AlertSender(Dialer(settings.egress_rules()), settings.smtp_url)
+        stack.callback(alerts.close)
         if tracer is not None:
             stack.push_async_callback(asyncio.to_thread, tracer.close)
-        node = _compose(settings, keys, log, reader, executors, sender, tracer, tls)
+        node = _compose(settings, keys, log, reader, executors, sender, alerts, tracer, tls)
         local_workers = LocalWorkers(settings, node.service.tokens)
         node.runtime.add_loop("gateway", local_workers.run)
         node.runtime.add_shutdown_step(local_workers.stop)
@@ -269,6 +273,7 @@ def _compose(
     reader: StateReader,
     executors: dict[str, Executor],
     sender: WebhookSender,
+    alerts: AlertSender,
     tracer: AttemptTracer | None,
     tls: NodeTls,
 ) -> Node:
@@ -281,6 +286,7 @@ def _compose(
         archive_bucket=_archive_bucket(settings),
         archive_transport=Peers(settings.node_id, tls.peers).archive_request,
         sender=sender,
+        alerts=alerts,
         clock=SystemClock(),
         random=random.SystemRandom(),
         tracer=tracer,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -24,6 +24,7 @@ from horae.server.bind_policy import (
 )
 from horae.server.execution import ExecutionSettings
 from httpapi.web.proxy import LOOPBACK, ReverseProxy
+from node.alerts.sender import check_smtp_url
 from node.base.config import (
     ARCHIVE_AFTER_S_DEFAULT,
     ARCHIVE_WAIT_S_DEFAULT,
@@ -74,6 +75,7 @@ class ServeSettings(ExecutionSettings):
     advertise_http: str | None = None
     advertise_raft: str | None = None
     public_url: str | None = None
+    smtp_url: str | None = field(default=None, repr=False)
     trusted_proxies: str | None = None
     bootstrap: bool = False
     """Allow this node to found a new cluster, if all members turn out to have empty data directories."""
@@ -178,6 +180,7 @@ class ServeSettings(ExecutionSettings):
         check_s3_store(self.backup_store if in_s3 else None, self.backup_store_endpoint, "backup-store")
         if not all(map(NODE_ID.match, self.local_worker_ids)):
             raise ConfigError("local-workers: the node ID is too long to append -wNUMBER; use a shorter one")
+        self._check_smtp()
         self._check_tls()
         self._check_listeners()
         self._check_membership()
@@ -242,6 +245,13 @@ class ServeSettings(ExecutionSettings):
             check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
         except ListenerError as error:
             raise ConfigError(str(error)) from None
+
+    def _check_smtp(self) -> None:
+        try:
+            if self.smtp_url is not None:
+                check_smtp_url(self.smtp_url)
+        except ValueError as error:
+            raise ConfigError(f"smtp-url: {error}") from None
 
     def _check_tls(self) -> None:
         if (self.tls_cert is None) != (self.tls_key is None):

@@ -403,6 +403,12 @@ class Client:
         """Reset a team's settings to the defaults."""
         await self._transport.send("DELETE", path_of("teams", team), headers=if_match(version))
 
+    async def test_notifications(
+        self, *, job_id: str | None = None, team: str | None = None, to: Sequence[str] = ()
+    ) -> Json:
+        """Send a test message to a job's destinations, a team's defaults, or `to`. Return the `results`."""
+        return await self._json("POST", "/v1/notifications:test", body={"job_id": job_id, "team": team, "to": list(to)})
+
     # Tokens and the audit log
 
     async def create_token(

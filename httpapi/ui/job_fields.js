@@ -10,6 +10,8 @@ const OVERRIDES = {
   run_at: { required: true },
   tz: { list: "zones" },
   priority: { kind: "number", hint: "Priority within the team. 9 is the highest." },
+  "notify.on": { hint: "One per line: dead, failed, recovered, late, skipped or output. The default is dead and recovered." },
+  "notify.to": { hint: "One per line: an e-mail address, an Apprise URL or ${secret:NAME}. Leave this section empty to use the team's settings." },
   "target.url": { mode: "url" },
   "target.job_template": { kind: "json", rows: 16 },
 };
@@ -21,7 +23,7 @@ const FORMAT_HINTS = { lines: "One per line.", pairs: "One NAME=VALUE per line."
 
 /** Return the field specs by section, given the OpenAPI document's `components.schemas`. */
 export function jobFields(schemas) {
-  const job = specsOf(schemas.JobRequest, "", ["target", "source", "idempotency_key"]);
+  const job = specsOf(schemas.JobRequest, "", ["target", "notify", "source", "idempotency_key"]);
   const take = (path) => job.splice(job.findIndex((spec) => spec.path === path), 1)[0];
   const targets = schemas.JobRequest.properties.target.anyOf.map((option) => resolve(option, schemas));
   const typeOf = (target) => target.properties.type.enum[0];
@@ -35,6 +37,7 @@ export function jobFields(schemas) {
     targets: Object.fromEntries(targets.map((target) => [typeOf(target), specsOf(target, "target.", ["type"], schemas)])),
     args: take("args"),
     execution: EXECUTION.map(take),
+    notify: specsOf(schemas.Notify, "notify.", []),
     more: job,
   };
 }

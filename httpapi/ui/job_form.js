@@ -18,6 +18,7 @@ export class JobForm {
     this.targets = Object.fromEntries(Object.entries(specs.targets).map(([type, own]) => [type, own.map((spec) => new FormField(spec, job.target?.type === type ? at(job, spec.path) : undefined))]));
     this.args = field(specs.args);
     this.execution = specs.execution.map(field);
+    this.notify = specs.notify.map(field);
     this.more = specs.more.map(field);
     this.isOnce = Boolean(job.run_at);
     this.type = field(specs.type);
@@ -33,7 +34,7 @@ export class JobForm {
   /** The fields that apply to the selected schedule mode and target type. */
   get fields() {
     const when = this.isOnce ? this.runAt : this.schedule;
-    return [...this.general, when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.execution, ...this.more];
+    return [...this.general, when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.execution, ...this.notify, ...this.more];
   }
 
   /** The request body, or null if a field is invalid. */
@@ -54,6 +55,7 @@ export class JobForm {
       this.preview.root,
       card("Target", this.#targets()),
       card("Execution", grid(this.execution)),
+      card("Notifications", grid(this.notify)),
       more,
       this.summary,
       element("div", { class: "actions" }, this.submitButton, element("a", { class: "button", href: cancelUrl }, "Cancel")),

@@ -101,6 +101,10 @@ function factsCard(job, settings) {
     ["Skipped", count(stats.ticks_skipped, "tick")],
     ["Last success", timeElement(stats.last_success?.at, { missing: "never" })],
     ["Last failure", timeElement(stats.last_failure?.at, { missing: "never" })],
+    ...(job.notification_failures ?? []).map((failure) => [
+      "Notification failed",
+      element("span", { class: "text-bad" }, `${failure.destination}: ${failure.error} (${failure.retry_at ? "retrying" : "dropped"})`),
+    ]),
   ];
   return element(
     "section",
@@ -112,7 +116,7 @@ function factsCard(job, settings) {
 
 /** Create the settings panel. It is created once per job version, so that it stays open across redraws. */
 function settingsOf(job, open) {
-  const { stats: _, next_run_at: __, ...definition } = job;
+  const { stats: _, next_run_at: __, notification_failures: ___, ...definition } = job;
   const text = element("pre", { class: "json", tabindex: "0" }, JSON.stringify(definition, null, 2));
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }

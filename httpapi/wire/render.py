@@ -39,7 +39,7 @@ from node.interface import (
     WorkerSession,
     job_state,
 )
-from node.interface.signing import SECRET_MASK, is_reference
+from node.interface.signing import SECRET_MASK, is_reference, masked_destination
 
 Json = dict[str, Any]
 
@@ -70,13 +70,15 @@ def _fields(kind: type[msgspec.Struct]) -> list[tuple[str, str | None]]:
 
 
 def _masked(part: Target | Notify | None) -> Json | None:
-    """Return a target or notification settings with `signing_secret` masked, unless it is a secret reference."""
+    """Return a target or notification settings with literal signing secrets and Apprise URLs masked."""
     if part is None:
         return None
     shown: Json = msgspec.to_builtins(part)
     secret = shown.get("signing_secret")
     if secret is not None and not is_reference(secret):
         shown["signing_secret"] = SECRET_MASK
+    if isinstance(part, Notify):
+        shown["to"] = [masked_destination(destination) for destination in part.to]
     return shown
 
 
@@ -99,6 +101,10 @@ def job(view: JobView) -> Json:
         "created_at": rfc3339(record.created_ms),
         "updated_at": rfc3339(record.updated_ms),
         "stats": _stats(view.stats),
+        "notification_failures": [
+            _fill(responses.NotificationFailureResponse, failure, at=rfc3339(failure.at_ms))
+            for failure in view.notification_failures
+        ],
     }
 
 

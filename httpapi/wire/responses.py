@@ -13,6 +13,7 @@ from node.interface import (
     JobRequest,
     JobSpec,
     JobState,
+    NotifyEvent,
     OverlapPolicy,
     RunKind,
     RunState,
@@ -121,6 +122,30 @@ class JobStatsResponse(ResponseBody, frozen=True, kw_only=True):
     last_failure: Annotated[EndedRun | None, doc("Last dead run.")]
 
 
+class DeliveryResultResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of a test notification."""
+
+    destination: Annotated[str, doc("Webhook URL or entry of `notify.to`. Apprise URLs are masked.")]
+    error: Annotated[str | None, doc("Reason for the failure, or null if the message was delivered.")]
+
+
+class NotificationTestResponse(ResponseBody, frozen=True, kw_only=True):
+    """The results of a test notification."""
+
+    results: Annotated[list[DeliveryResultResponse], doc("The result for each destination.")]
+
+
+class NotificationFailureResponse(ResponseBody, frozen=True, kw_only=True):
+    """The last failed delivery to a destination."""
+
+    destination: Annotated[str, field_doc(DeliveryResultResponse, "destination")]
+    event: Annotated[NotifyEvent, doc("Event of the notification.")]
+    run_id: Annotated[str, doc("Run that the notification is about.")]
+    at: Annotated[Instant, doc("Time of the failure.")]
+    error: Annotated[str, doc("Reason for the failure.")]
+    retry_at: Annotated[Instant | None, doc("Time of the next try, or null if the notification was dropped.")]
+
+
 class JobResponse(JobSpec, frozen=True, kw_only=True):
     """A job: its definition, with every default filled in, and its status."""
 
@@ -142,6 +167,9 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     created_at: CreatedAt
     updated_at: UpdatedAt
     stats: Annotated[JobStatsResponse, doc("Run statistics.")]
+    notification_failures: Annotated[
+        list[NotificationFailureResponse], doc("Destinations whose last notification failed, newest first.")
+    ]
 
 
 class JobChangedResponse(JobResponse, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""The requests that nodes send each other about archive files.
+"""The requests that nodes send each other about archive files and log tails.
 
 A request is signed with a key derived from the cluster secret. The signature grants nothing but this request, and every
 request is harmless to repeat, so it needs no expiry time and works with wrong clocks.
@@ -40,7 +40,14 @@ class Inventory(msgspec.Struct, frozen=True, tag="inventory"):
     """A request for the path and size of each intact file, one file per line."""
 
 
-Request = Download | Copy | Inventory
+class ReadLogTail(msgspec.Struct, frozen=True, tag="log_tail"):
+    """A request for the end of an attempt's log (node/leader/log_tails.py)."""
+
+    run_id: str
+    attempt: int
+
+
+Request = Download | Copy | Inventory | ReadLogTail
 COPIED = b"copied"
 
 

@@ -167,10 +167,10 @@ class ArchiveStore:
     async def _encoded_inventory(self) -> bytes:
         return "".join(f"{path} {size}\n" for path, size in (await self.inventory()).items()).encode()
 
-    async def serve(self, signed: bytes) -> AsyncGenerator[bytes]:
-        """Yield the response to another node's request. Raise Unauthorized or Unavailable."""
+    async def serve(self, request: Download | Copy | Inventory) -> AsyncGenerator[bytes]:
+        """Yield the response to another node's request. Raise Unavailable."""
         try:
-            match self.peers.verify(signed):
+            match request:
                 case Download(file):
                     # The replica repairs a corrupt copy. Fetching here could make two nodes wait for each other.
                     await self.verify(file)

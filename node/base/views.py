@@ -14,6 +14,7 @@ from statemachine.model.records import (
     Counters,
     DigestReport,
     Job,
+    JobStats,
     Notification,
     ReplicaCheck,
     Run,
@@ -248,6 +249,8 @@ class OutboxView(Protocol):
     def notifications_until(self, horizon_ms: int) -> Iterable[Notification]:
         """Return the notifications due by `horizon_ms`, earliest first."""
         ...
+
+    def job_stats(self, job_id: str) -> JobStats: ...
 
 
 class WorkerView(ClaimsView, DefinitionView, Protocol):

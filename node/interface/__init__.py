@@ -54,6 +54,7 @@ from node.interface.errors import (
 from node.interface.jobs import (
     ANY_JOB,
     LABEL_FILTERS_MAX,
+    DeliveryResult,
     JobChanged,
     JobCreated,
     JobFilter,
@@ -105,6 +106,7 @@ from statemachine.model.job_spec import (
     JobSpec,
     MisfirePolicy,
     Notify,
+    NotifyEvent,
     OverlapPolicy,
 )
 from statemachine.model.limits import (

@@ -72,7 +72,15 @@ class TokenCreated:
 
 
 AuditAction = Literal[
-    "backup", "drain", "undrain", "purge", "transfer_leadership", "add_member", "remove_member", "forget_history"
+    "backup",
+    "drain",
+    "undrain",
+    "purge",
+    "transfer_leadership",
+    "add_member",
+    "remove_member",
+    "forget_history",
+    "test_notification",
 ]
 """Audited operations that are not state machine commands."""
 AUDIT_VERBS: tuple[str, ...] = (

@@ -10,7 +10,7 @@ import msgspec
 
 from node.interface.errors import Invalid
 from node.interface.paging import Page
-from statemachine.model.records import Job, JobStats, Run
+from statemachine.model.records import Job, JobStats, NotificationFailure, Run
 from statemachine.model.targets import TargetType
 
 ResumeFrom = Literal["now", "paused_at"]
@@ -68,6 +68,16 @@ class JobView:
     job: Job
     next_run_ms: int | None
     stats: JobStats = field(default_factory=JobStats)
+    notification_failures: Sequence[NotificationFailure] = ()
+    """The destinations that its notifications do not reach, masked."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DeliveryResult:
+    """The result of a test notification. `destination` is masked, and `error` is None on success."""
+
+    destination: str
+    error: str | None
 
 
 class JobPage(Page[JobView]):

@@ -19,6 +19,7 @@ from node.interface.cluster import ClusterView, NodeView, ResumePreview, Unrunna
 from node.interface.errors import HoraeError
 from node.interface.jobs import (
     ANY_JOB,
+    DeliveryResult,
     JobChanged,
     JobCreated,
     JobFilter,
@@ -243,6 +244,18 @@ class CalendarService(Protocol):
         """Delete a calendar. Raise Conflict if a job uses it."""
 
 
+class NotificationService(Protocol):
+    """Test notifications. This node sends them once, without the outbox."""
+
+    async def test_job(self, job_id: str) -> Sequence[DeliveryResult]:
+        """Send a test message to each of the job's destinations. Raises NotFound, or Conflict if it has none."""
+        ...
+
+    async def test_team(self, team: str, to: Sequence[str] = ()) -> Sequence[DeliveryResult]:
+        """Send a test message to `to`, or else to the team's default destinations. Raises Invalid or Conflict."""
+        ...
+
+
 class TeamService(Protocol):
     """Team settings and usage."""
 
@@ -414,6 +427,7 @@ class Scheduler:
     events: EventService
     backfills: BackfillService
     calendars: CalendarService
+    notifications: NotificationService
     teams: TeamService
     pause: PauseService
     secrets: SecretService

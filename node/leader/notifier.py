@@ -9,20 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
-from collections.abc import Mapping
-from typing import Any, Protocol
-
-import msgspec
+from collections import Counter
+from collections.abc import Iterable
+from typing import NamedTuple
 
 from executor.base.pacing import CURRENT_TEAM
-from executor.http.signing import signature_headers, signing_key
-from node.base.clock import Clock, rfc3339
+from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.encryption import SecretCipher
 from node.base.isolation import contain
 from node.base.views import StateSource
-from node.worker.target_secrets import SecretMissing, TargetSecrets
+from node.leader.delivery import Delivery, message_id
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
 from statemachine.model.limits import DETAIL_LENGTH_MAX
@@ -31,15 +27,15 @@ from statemachine.model.shared_limits import within_share
 from statemachine.model.targets import host_of
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReportNotification
-from statemachine.store.keys import parse_run_id
 
-USER_AGENT = "Horae"
 DELIVER_EVERY_S = 0.5
 """Interval at which the outbox is polled."""
 DELIVERIES_MAX = 64
-"""Concurrent deliveries."""
+"""Concurrent webhook deliveries."""
+ALERTS_MAX = 24
+"""Concurrent deliveries to `notify.to`. Each is a process of about 40 MiB."""
 RECEIVER_MAX = 4
-"""Concurrent deliveries from one team to one host."""
+"""Concurrent deliveries from one team to one host or destination."""
 REPORTED_MAX = 4_096
 """Number of finished deliveries to remember, so that they are not resent while the local outbox still lists them."""
 
@@ -47,72 +43,29 @@ logger = logging.getLogger(__name__)
 
 OutboxKey = tuple[int, int]
 """(due time, number) of an outbox entry. A retry has a new key."""
+Usage = Counter[tuple[object, ...]]
+"""The number of deliveries in progress for each prefix of a Slot."""
 
 
-def message_id(notification: Notification) -> str:
-    """Return an id that is stable across retries and nodes, so that receivers can deduplicate."""
-    return f"{notification.run_id}.{notification.event}.{notification.number}"
+class Slot(NamedTuple):
+    """What a delivery in progress counts against."""
 
-
-def headers_of(notification: Notification, body: bytes, now_ms: int) -> Mapping[str, str]:
-    """Return the request headers, signed if there is a signing secret. Raise ValueError if the secret is invalid."""
-    number, timestamp_s = message_id(notification), now_ms // 1000
-    headers = {
-        "Content-Type": "application/json",
-        "User-Agent": USER_AGENT,
-        "webhook-id": number,
-        "webhook-timestamp": str(timestamp_s),
-    }
-    if notification.signing_secret is None:
-        return headers
-    try:
-        key = signing_key(notification.signing_secret)
-    except ValueError as error:
-        raise ValueError(f"the signing_secret {error}") from None
-    return headers | signature_headers(key, message_id=number, timestamp_s=timestamp_s, body=body)
-
-
-def body_of(notification: Notification, public_url: str | None = None) -> bytes:
-    """Return the JSON payload (docs/notifications.md). Every field is always present."""
-    key = parse_run_id(notification.run_id)
-    assert key is not None, "a notification always refers to a run"
-    data: dict[str, Any] = {
-        "job_id": notification.job_id,
-        "job_name": notification.job_name,
-        "team": notification.team,
-        "run_id": notification.run_id,
-        "run_url": public_url and f"{public_url}/ui/runs/{notification.run_id}",
-        "due_at": rfc3339(key.due_ms),
-        "attempt": notification.attempt,
-        "reason": notification.reason,
-        "detail": notification.detail,
-        "consecutive_failures": notification.failures,
-        "late_s": None if notification.late_ms is None else notification.late_ms / 1000,
-    }
-    message = {"type": f"run.{notification.event}", "timestamp": rfc3339(notification.at_ms), "data": data}
-    return msgspec.json.encode(message)
-
-
-class Sender(Protocol):
-    """Transport for notifications, implemented by executor.http.webhook."""
-
-    async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
-        """Send a request. Return None on success or an error message on failure; never raise."""
-        ...
+    is_alert: bool
+    team: str
+    receiver: str
+    job_id: str
 
 
 class Notifier:
     """Loop that sends due notifications and reports the results. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, sender: Sender) -> None:
+    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, delivery: Delivery) -> None:
         self._config = config
-        self._secrets = TargetSecrets(source, SecretCipher(config.keys))
         self._log = log
         self._source = source
         self._clock = clock
-        self._sender = sender
-        self._in_progress: dict[OutboxKey, tuple[str, str]] = {}
-        """Team and receiver of each delivery in progress."""
+        self._delivery = delivery
+        self._in_progress: dict[OutboxKey, Slot] = {}
         self._reported: dict[OutboxKey, None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -135,29 +88,20 @@ class Notifier:
         """Start the due deliveries, within the concurrency limits."""
         if self._log.status.role is not Role.LEADER:
             return
-        busy: defaultdict[str, list[str]] = defaultdict(list)
-        for team, receiver in self._in_progress.values():
-            busy[team].append(receiver)
         with self._source.view() as view:
             if view.scheduling().is_restored:
                 return
+            busy = _usage(self._in_progress.values())
             for notification in view.notifications_until(self._clock.wall_ms()):
-                if len(self._in_progress) >= DELIVERIES_MAX:
-                    return
-                self._maybe_start(notification, busy[notification.team])
+                key = notification.next_ms, notification.number
+                if key in self._in_progress or key in self._reported:
+                    continue
+                if _has_capacity(busy, slot := _slot_of(notification)):
+                    busy += _usage([slot])
+                    self._start(key, slot, notification)
 
-    def _maybe_start(self, notification: Notification, busy: list[str]) -> None:
-        """Start a delivery if the limits allow. `busy` lists the receivers of the team's deliveries in progress."""
-        key, receiver = (notification.next_ms, notification.number), host_of(notification.url)
-        if key in self._in_progress or key in self._reported:
-            return
-        has_capacity = within_share(
-            held=len(busy), used=len(self._in_progress), capacity=DELIVERIES_MAX, use_reserve=True
-        )
-        if not has_capacity or busy.count(receiver) >= RECEIVER_MAX:
-            return
-        busy.append(receiver)
-        self._in_progress[key] = notification.team, receiver
+    def _start(self, key: OutboxKey, slot: Slot, notification: Notification) -> None:
+        self._in_progress[key] = slot
         task = asyncio.get_running_loop().create_task(self._deliver(key, notification))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -165,7 +109,7 @@ class Notifier:
     async def _deliver(self, key: OutboxKey, notification: Notification) -> None:
         CURRENT_TEAM.set(notification.team)
         try:
-            error = await self._send(notification)
+            error = await self._delivery.send(notification)
             if error is not None:
                 fields = {"run_id": notification.run_id, "job_id": notification.job_id}
                 logger.warning("failed to deliver notification %s: %s", message_id(notification), error, extra=fields)
@@ -175,19 +119,6 @@ class Notifier:
             await self._report(key, "internal error; see the node's log")  # Counts as a failed try.
         finally:
             del self._in_progress[key]
-
-    async def _send(self, notification: Notification) -> str | None:
-        """Return None on success, or an error message with secret values masked."""
-        receiver = {"url": notification.url, "signing_secret": notification.signing_secret}
-        try:
-            resolved = self._secrets.resolve(notification.team, receiver)
-            filled = msgspec.structs.replace(notification, **resolved.target)
-            body = body_of(filled, self._config.public_url)
-            headers = headers_of(filled, body, self._clock.wall_ms())
-        except (SecretMissing, ValueError) as invalid:
-            return str(invalid)
-        error = await self._sender.send(filled.url, body, headers)
-        return None if error is None else await resolved.mask(error)
 
     async def _report(self, key: OutboxKey, error: str | None) -> None:
         """Commit the result. If that fails, the notification stays in the outbox and is sent again."""
@@ -203,3 +134,20 @@ class Notifier:
         self._reported[key] = None
         if len(self._reported) > REPORTED_MAX:
             del self._reported[next(iter(self._reported))]
+
+
+def _slot_of(notification: Notification) -> Slot:
+    receiver = notification.to or host_of(notification.url)
+    return Slot(notification.to is not None, notification.team, receiver, notification.job_id)
+
+
+def _usage(slots: Iterable[Slot]) -> Usage:
+    return Counter(slot[:length] for slot in slots for length in range(1, len(slot) + 1))
+
+
+def _has_capacity(busy: Usage, slot: Slot) -> bool:
+    # A job's alerts to one destination are sent one at a time, so that a recovery cannot overtake its failure.
+    if busy[slot[:3]] >= RECEIVER_MAX or (slot.is_alert and busy[slot]):
+        return False
+    capacity = ALERTS_MAX if slot.is_alert else DELIVERIES_MAX
+    return within_share(held=busy[slot[:2]], used=busy[slot[:1]], capacity=capacity, use_reserve=True)

@@ -6,15 +6,17 @@ All errors are reported at once, each with its field path. The functions are pur
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import compress
 from operator import attrgetter, itemgetter, ne
-from typing import Any, NoReturn
+from typing import Any, NoReturn, get_args
 
 import msgspec
 
 from executor import check_target
+from executor.base.secret_refs import is_reference
+from node.alerts.destinations import is_masked, masked, service_of
 from node.base.names import identifier_error, label_error, name_error
 from node.cron.schedule import (
     InvalidSchedule,
@@ -28,7 +30,7 @@ from node.cron.schedule import (
 from node.interface import FieldError, Invalid
 from node.policy.plans import Plan
 from statemachine.model.fields import ErrorAt, limit_errors
-from statemachine.model.job_spec import JobRequest, JobSpec, Notify
+from statemachine.model.job_spec import JobRequest, JobSpec, Notify, NotifyEvent
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
@@ -157,8 +159,30 @@ def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[
             yield path.replace("target", "notify", 1), message
     elif notify.on and not notify.to:
         yield "notify.url", "is required unless notify.to is set, for example https://alerts.example/horae"
+    yield from _destination_errors(notify.to)
+    if len(set(notify.on)) == len(get_args(NotifyEvent)):
+        yield "notify.on", "has more than 5 events; omit `dead`, because `failed` also covers dead runs"
     if len(set(notify.on)) != len(notify.on):
         yield "notify.on", "lists an event twice"
+
+
+def _destination_errors(destinations: Sequence[str]) -> Iterator[ErrorAt]:
+    """Yield the errors in `notify.to`. A mask is valid here, because only the server can replace it."""
+    seen = set()
+    for number, destination in enumerate(destinations):
+        path, shown = f"notify.to[{number}]", masked(destination)
+        if shown in seen:
+            yield path, "is listed twice"
+        seen.add(shown)
+        if is_reference(destination) or is_masked(destination):
+            continue
+        if "${" in destination:
+            yield path, "must be exactly one ${secret:NAME} reference; store the whole URL in the secret"
+            continue
+        try:
+            service_of(destination)
+        except ValueError as error:
+            yield path, str(error)
 
 
 def make_plan(job: Job) -> Plan:

@@ -6,11 +6,15 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 
+import msgspec
+
 from node.archive.archiver import Archiver
 from node.archive.manifest import read_manifest
+from node.archive.peers import ReadLogTail
 from node.archive.replica import Replica
 from node.base.config import NodeConfig
 from node.interface import ArchiveStatus, Conflict, HistoryFile, NotFound, Unavailable
+from node.leader.log_tails import local_tail
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
@@ -25,11 +29,18 @@ class Archive(BaseService):
     def __init__(self, deps: Dependencies, config: NodeConfig, run_logs: RunLogs) -> None:
         super().__init__(deps)
         self._store = deps.archive
+        self._run_logs = run_logs
         self.archiver = Archiver(config, deps.archive, run_logs, deps.log, deps.reads.reader, deps.clock)
         self.replica = Replica(config.archive, deps.archive, deps.log, deps.reads.reader, deps.clock)
 
-    def serve_peer(self, signed: bytes) -> AsyncGenerator[bytes]:
-        return self._store.serve(signed)
+    async def serve_peer(self, signed: bytes) -> AsyncGenerator[bytes]:
+        request = self._store.peers.verify(signed)
+        if isinstance(request, ReadLogTail):
+            yield msgspec.msgpack.encode(await local_tail(self._run_logs, request.run_id, request.attempt))
+            return
+        async with aclosing(self._store.serve(request)) as parts:
+            async for part in parts:
+                yield part
 
     def status(self) -> ArchiveStatus:
         lag_s = self.archiver.lag_s // 60 * 60  # whole minutes, so that a healthy cluster's status does not change

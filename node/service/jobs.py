@@ -56,6 +56,7 @@ from node.service.core.job_listing import find_jobs, listing_of
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
+from node.service.notifications import failures_of, with_destinations
 from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
 from statemachine.model.cluster_version import VERSION_FIRST, version_of
@@ -181,6 +182,9 @@ class Jobs(BaseService):
 
     def _admit(self, request: JobRequest, job_id: str, now_ms: int, before: Before | None = None) -> Job:
         job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before)
+        if job.notify is not None:
+            stored = None if before is None else before.job.notify
+            job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
         # The state machine does not parse schedules, so it cannot reject syntax that an older node could not fire.
         if (version := max(map(cluster_version_for, job.expressions), default=VERSION_FIRST)) > VERSION_FIRST:
             with self._reads.open_at(0) as (view, _):
@@ -441,7 +445,9 @@ def _job_view(view: ReadView, job: Job) -> JobView:
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
         next_ms = None
-    return JobView(job=job, next_run_ms=next_ms, stats=view.job_stats(job.job_id))
+    return JobView(
+        job=job, next_run_ms=next_ms, stats=view.job_stats(job.job_id), notification_failures=failures_of(view, job)
+    )
 
 
 def _is_unstarted(run: Run) -> bool:

@@ -26,8 +26,10 @@ from node.interface import (
 from node.policy.validation import field_errors, notify_errors
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.notifications import with_destinations
 from statemachine.access.grants import ALL_NAMESPACES
 from statemachine.model.fields import limit_errors
+from statemachine.model.job_spec import Notify
 from statemachine.model.limits import TEAMS_MAX
 from statemachine.model.records import (
     Team,
@@ -53,9 +55,11 @@ class Teams(BaseService):
         return await self._reads.page("teams", items_after, lambda item: item.team.team, page)
 
     async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
-        request = await self._with_current_secret(team, request)
+        stored = await self._stored_notify(team) if request.notify is not None else None
+        request = _with_current_secret(request, stored)
         if errors := _validation_errors(team, request, allow_link_local=self._deps.allow_link_local):
             raise Invalid(errors=errors)
+        request = msgspec.structs.replace(request, notify=with_destinations(self._deps, request.notify, stored))
         record = Team(team=team, **msgspec.structs.asdict(request))
         command = PutTeam(now_ms=self._clock.wall_ms(), team=record, expected_version=expected_version)
         reply = await self._proposer.propose(command)
@@ -71,16 +75,19 @@ class Teams(BaseService):
             raise NotFound(f"Team {team} has no saved settings to delete.")
         expect_ok(reply)
 
-    async def _with_current_secret(self, team: str, request: TeamRequest) -> TeamRequest:
-        """Replace a masked signing secret with the stored one, so that settings can be read and written back."""
-        if request.notify is None or request.notify.signing_secret != SECRET_MASK:
-            return request
+    async def _stored_notify(self, team: str) -> Notify | None:
         with await self._reads.open() as (view, _):
-            stored = _team_view(view, team).team.notify
-        if stored is None or stored.signing_secret is None:
-            return request
-        notify = msgspec.structs.replace(request.notify, signing_secret=stored.signing_secret)
-        return msgspec.structs.replace(request, notify=notify)
+            return _team_view(view, team).team.notify
+
+
+def _with_current_secret(request: TeamRequest, stored: Notify | None) -> TeamRequest:
+    """Replace a masked signing secret with the stored one, so that settings can be read and written back."""
+    if request.notify is None or request.notify.signing_secret != SECRET_MASK:
+        return request
+    if stored is None or stored.signing_secret is None:
+        return request
+    notify = msgspec.structs.replace(request.notify, signing_secret=stored.signing_secret)
+    return msgspec.structs.replace(request, notify=notify)
 
 
 def _validation_errors(team: str, request: TeamRequest, *, allow_link_local: bool) -> list[FieldError]:

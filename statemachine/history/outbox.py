@@ -18,15 +18,17 @@ from statemachine.model.limits import (
     OUTBOX_MAX,
     OUTBOX_TEAM_MAX,
 )
-from statemachine.model.records import Notification
+from statemachine.model.records import Notification, NotificationFailure
 from statemachine.model.shared_limits import within_share
-from statemachine.protocol.codec import decode_notification, encode
+from statemachine.protocol.codec import decode_notification, decode_notification_failures, encode
 from statemachine.protocol.commands import PlainReply, ReportNotification
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import outbox_key
 from statemachine.store.tables import OUTBOX_KEY, Tables
 from statemachine.store.team_counts import add_to_count, count_of
 
+FAILURES_MAX = 11
+"""Failures kept per job: one for each destination that it can have."""
 _OUTBOX = Struct(">QQ")
 
 
@@ -36,6 +38,7 @@ def enqueue_notification(ctx: ApplyContext, notification: Notification) -> bool:
     team_pending = count_of(ctx, ctx.tables.outbox_counts, notification.team)
     if team_pending >= OUTBOX_TEAM_MAX or not within_share(held=team_pending, used=pending, capacity=OUTBOX_MAX):
         ctx.count("notifications_failed")
+        _record_result(ctx, notification, "too many notifications are pending", None)
         return False
     _put(ctx, replace(notification, number=number, next_ms=ctx.now_ms))
     _store_counts(ctx, notification.team, number + 1, 1)
@@ -54,9 +57,11 @@ def report_notification(ctx: ApplyContext, command: ReportNotification) -> Plain
     if command.error is None or tries == NOTIFICATION_TRIES_MAX:
         ctx.count("notifications_sent" if command.error is None else "notifications_failed")
         _store_counts(ctx, notification.team, read_outbox(ctx.transaction, ctx.tables)[0], -1)
+        _record_result(ctx, notification, command.error, None)
     else:
         next_ms = ctx.now_ms + backoff_ms(tries)
         _put(ctx, replace(notification, tries=tries, next_ms=next_ms, error=command.error))
+        _record_result(ctx, notification, command.error, next_ms)
     return PlainReply()
 
 
@@ -72,6 +77,34 @@ def read_outbox(transaction: Any, tables: Tables) -> tuple[int, int]:
         return 0, 0
     number, pending = _OUTBOX.unpack(value)
     return int(number), int(pending)
+
+
+def read_failures(transaction: Any, tables: Tables, job_id: str) -> list[NotificationFailure]:
+    """Return the last failure of each destination that the job's notifications do not reach, newest first."""
+    value = transaction.get(job_id.encode(), db=tables.notification_failures)
+    return [] if value is None else decode_notification_failures(value)
+
+
+def _record_result(ctx: ApplyContext, notification: Notification, error: str | None, retry_ms: int | None) -> None:
+    """Store a failure where the job's owner can see it, or remove the destination's failure after a success."""
+    job_id, destination = notification.job_id, notification.destination
+    if ctx.version < 3 or ctx.transaction.get(job_id.encode(), db=ctx.tables.jobs) is None:
+        return
+    failures = [item for item in read_failures(ctx.transaction, ctx.tables, job_id) if item.destination != destination]
+    if error is not None:
+        failure = NotificationFailure(
+            destination=destination,
+            event=notification.event,
+            run_id=notification.run_id,
+            at_ms=ctx.now_ms,
+            error=error,
+            retry_ms=retry_ms,
+        )
+        failures.insert(0, failure)
+    if failures:
+        ctx.transaction.put(job_id.encode(), encode(failures[:FAILURES_MAX]), db=ctx.tables.notification_failures)
+    else:
+        ctx.transaction.delete(job_id.encode(), db=ctx.tables.notification_failures)
 
 
 def _put(ctx: ApplyContext, notification: Notification) -> None:

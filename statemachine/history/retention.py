@@ -320,6 +320,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
         for key, _ in list(_archived(ctx.transaction, ctx.tables, job.job_id)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.job_stats)
+        ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.notification_failures)
     return pruned
 
 

@@ -17,8 +17,8 @@ from statemachine.history.outbox import enqueue_notification
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
-from statemachine.model.notification_rules import events_of, with_notified
-from statemachine.model.records import Job, JobStats, Notification, RollupEntry, RunState
+from statemachine.model.notification_rules import events_of, has_output, with_notified
+from statemachine.model.records import Attempt, Job, JobStats, Notification, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import decode_stats, encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
@@ -89,12 +89,33 @@ def notify_of(ctx: ApplyContext, job: Job) -> Notify | None:
 
 def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:
     """Queue the entry's notifications. Return `stats` with them marked as sent, except any that a full outbox drops."""
-    for event in list(events_of(notify, stats, entry, ctx.now_ms)):
-        if enqueue_notification(ctx, _notification(job, notify, event, stats, entry)):
-            stats = with_notified(stats, event, ctx.now_ms)
+    wrote_output = "output" in notify.on and has_output(entry, _attempt_of(ctx, entry))
+    for event in list(events_of(notify, stats, entry, ctx.now_ms, wrote_output=wrote_output)):
+        for notification in _per_destination(ctx, notify, _notification(job, notify, event, stats, entry), entry):
+            if enqueue_notification(ctx, notification):
+                stats = with_notified(stats, event, ctx.now_ms)
     if entry.kind == "ended" and entry.state is RunState.SUCCEEDED:
         return replace(stats, told_failing=False)
     return stats
+
+
+def _attempt_of(ctx: ApplyContext, entry: RollupEntry) -> Attempt | None:
+    """Return the last attempt that had finished at the time of the entry. Only jobs that need it pay for the read."""
+    run = ctx.run(entry.run_id)
+    attempts = () if run is None else reversed(run.attempts)
+    return next((attempt for attempt in attempts if attempt.attempt <= entry.attempt), None)
+
+
+def _per_destination(
+    ctx: ApplyContext, notify: Notify, webhook: Notification, entry: RollupEntry
+) -> list[Notification]:
+    """Return a notification for each destination, so that each is retried on its own."""
+    if not notify.to:
+        return [webhook]
+    alert = replace(webhook, url="", signing_secret=None, is_whole_log="output" in notify.on)
+    if (attempt := _attempt_of(ctx, entry)) is not None:
+        alert = replace(alert, attempt=attempt.attempt, node=attempt.node, log_bytes=attempt.log_bytes)
+    return [webhook] * bool(notify.url) + [replace(alert, to=destination) for destination in notify.to]
 
 
 def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, entry: RollupEntry) -> Notification:

@@ -62,7 +62,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     """Notification settings."""
 
     on: Annotated[
-        tuple[NotifyEvent, ...], doc("Events to send notifications for.", max_items=5), since(3, "output")
+        tuple[NotifyEvent, ...], doc("Events to send notifications for.", "Events", max_items=5), since(3, "output")
     ] = (
         "dead",
         "recovered",
@@ -71,23 +71,36 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         doc(
             "Destinations: e-mail addresses, Apprise URLs such as `slack://…`, or `${secret:NAME}` references to them.",
+            "Destinations",
             max_items=10,
             item_length=2048,
         ),
         since(3),
     ] = ()
-    url: Annotated[str, doc("Webhook URL that receives notifications by POST.", max_length=2048)] = ""
+    url: Annotated[str, doc("Webhook URL that receives notifications by POST.", "Webhook URL", max_length=2048)] = ""
     threshold: Annotated[
-        int, doc("Consecutive failures before a `dead` or `failed` notification is sent.", ge=1, le=1_000_000)
+        int,
+        doc("Consecutive failures before a `dead` or `failed` notification is sent.", "Threshold", ge=1, le=1_000_000),
     ] = 1
     silence_s: Annotated[
-        float, doc("Minimum seconds between two notifications for the same event.", ge=0, le=30 * DAY_S)
+        float,
+        doc("Minimum seconds between two notifications for the same event.", "Silence period (s)", ge=0, le=30 * DAY_S),
     ] = 0.0
     late_s: Annotated[
         float,
-        doc("A run is late if it has not started this many seconds after its due time plus jitter.", ge=0, le=DAY_S),
+        doc(
+            "A run is late if it has not started this many seconds after its due time plus jitter.",
+            "Late after (s)",
+            ge=0,
+            le=DAY_S,
+        ),
     ] = 60.0
     signing_secret: SigningSecret = None
+
+    @property
+    def destinations(self) -> tuple[str, ...]:
+        """The webhook, if there is one, and the entries of `to`."""
+        return (self.url, *self.to) if self.url else self.to
 
     def __repr__(self) -> str:
         """Omit the secret, the destinations and the URL's credentials and query."""

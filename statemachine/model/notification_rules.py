@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from statemachine.model.job_spec import Notify, NotifyEvent
-from statemachine.model.records import JobStats, RollupEntry, RunState, SkipReason
+from statemachine.model.records import Attempt, JobStats, RollupEntry, RunState, SkipReason
 
 NOTIFIED_SKIP_REASONS = frozenset(
     reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE)
@@ -19,11 +19,22 @@ NOTIFIED_SKIP_REASONS = frozenset(
 """Skip reasons that trigger a notification. Pauses, updates and calendars skip ticks on purpose."""
 
 
-def events_of(notify: Notify, stats: JobStats, entry: RollupEntry, now_ms: int) -> Iterator[NotifyEvent]:
+def events_of(
+    notify: Notify, stats: JobStats, entry: RollupEntry, now_ms: int, *, wrote_output: bool = False
+) -> Iterator[NotifyEvent]:
     """Yield the events to send for an entry. `stats` must already include it."""
     for event in _events(notify, stats, entry):
         if event in notify.on and not _is_silenced(notify, stats, event, now_ms):
+            wrote_output = wrote_output and event == "late"  # The other messages contain the output.
             yield event
+    if wrote_output and not _is_silenced(notify, stats, "output", now_ms):
+        yield "output"
+
+
+def has_output(entry: RollupEntry, attempt: Attempt | None) -> bool:
+    """Return whether the entry is the result of `attempt`, and that wrote output."""
+    is_result = entry.kind.endswith(("ended", "retried"))
+    return is_result and attempt is not None and attempt.finished_ms == entry.at_ms and bool(attempt.log_bytes)
 
 
 def with_notified(stats: JobStats, event: NotifyEvent, now_ms: int) -> JobStats:

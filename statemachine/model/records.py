@@ -617,10 +617,38 @@ class Notification(Record, frozen=True, kw_only=True):
     error: str | None = None
     """Error from the last delivery attempt."""
     signing_secret: str | None = None
+    to: Annotated[str | None, since(3)] = None
+    """An entry of `notify.to`, or None for the webhook `url`. Only such a notification has the fields below."""
+    node: Annotated[str | None, since(3)] = None
+    """The node that ran `attempt`, or None if it did not run."""
+    log_bytes: Annotated[int | None, since(3)] = None
+    is_whole_log: Annotated[bool, since(3)] = False
+    """True if the job subscribes to `output`, so that the message should have as much of the log as possible."""
+
+    @property
+    def destination(self) -> str:
+        return self.to or self.url
 
     def __repr__(self) -> str:
-        """Omit the secret."""
+        """Omit the secret and the destination."""
         return f"Notification({self.number}, {self.event} of {self.run_id}, {self.tries} tries)"
+
+
+@since(3)
+class NotificationFailure(Record, frozen=True, kw_only=True):
+    """A job's last failed delivery to a destination. The next successful one removes it."""
+
+    destination: str
+    event: NotifyEvent
+    run_id: str
+    at_ms: int
+    error: str
+    retry_ms: int | None
+    """Time of the next try, or None if the notification was dropped."""
+
+    def __repr__(self) -> str:
+        """Omit the destination."""
+        return f"NotificationFailure({self.event} of {self.run_id}: {self.error})"
 
 
 BackfillState = Literal["running", "completed", "cancelled"]

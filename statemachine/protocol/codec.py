@@ -33,6 +33,7 @@ from statemachine.model.records import (
     Job,
     JobStats,
     Notification,
+    NotificationFailure,
     Proposer,
     ReplicaCheck,
     RollupEntry,
@@ -131,6 +132,7 @@ decode_idempotency: Callable[[bytes], IdempotencyEntry] = decoder_of(Idempotency
 decode_proposer: Callable[[bytes], Proposer] = decoder_of(Proposer)
 decode_rollup_entry: Callable[[bytes], RollupEntry] = decoder_of(RollupEntry)
 decode_stats: Callable[[bytes], JobStats] = decoder_of(JobStats)
+decode_notification_failures: Callable[[bytes], list[NotificationFailure]] = decoder_of(list[NotificationFailure])
 decode_notification: Callable[[bytes], Notification] = decoder_of(Notification)
 decode_replies: Callable[[bytes], Sequence[bytes]] = decoder_of(tuple[bytes, ...])
 decode_depth: Callable[[bytes], list[int]] = decoder_of(list[int])

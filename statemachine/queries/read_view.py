@@ -13,7 +13,7 @@ from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
-from statemachine.history.outbox import read_outbox
+from statemachine.history.outbox import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
 from statemachine.history.rollup import read_stats
 from statemachine.model.history_files import HistoryFile, HistoryStatus
@@ -46,6 +46,7 @@ from statemachine.model.records import (
     Job,
     JobStats,
     Notification,
+    NotificationFailure,
     ReplicaCheck,
     Run,
     RunState,
@@ -555,6 +556,10 @@ class ReadView:
             if key >= end:
                 return
             yield decode_notification(value)
+
+    def notification_failures(self, job_id: str) -> list[NotificationFailure]:
+        """Return the last failure of each destination that the job's notifications do not reach, newest first."""
+        return read_failures(self._transaction, self._tables, job_id)
 
     def notifications_pending(self) -> int:
         """Return the number of pending notifications."""

@@ -87,6 +87,7 @@ class Tables:
     parked: Any  # job_id \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
     outbox: Any  # next_ms, number → Notification
     outbox_counts: Any  # team \0 → number of its pending notifications
+    notification_failures: Any  # job_id → NotificationFailure of each failing destination, newest first
     sessions: Any  # node → Session
     workers: Any  # node → WorkerSession
     worker_pools: Any  # pool id → WorkerPool

@@ -220,6 +220,13 @@ def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
         "-c", "import obstore.store, node.worker.otel_traces as traces; traces.sender_to('http://127.0.0.1:1')"
     )
     binary.horae("-c", "import executor.kubernetes.executor")
+    send = (
+        "import asyncio; from node.alerts.message import Message; from node.alerts.sender import AlertSender\n"
+        "message = Message(title='t', severity='info', incident='i', facts={}, link='l')\n"
+        "for url in 'mailto://127.0.0.1:1?from=a@example.com', 'gotify://127.0.0.1:1/token':\n"
+        "    print(asyncio.run(AlertSender().send(url, message)))"
+    )
+    assert binary.horae("-c", send).count("Connection refused") == 2
     assert re.match(r"horae, version \d", binary.horae("--version"))
     assert "passed: 1 of 1 seeds" in binary.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
 

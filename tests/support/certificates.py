@@ -19,9 +19,11 @@ class Authority:
         self.file = folder / f"{name}.pem"
         self.file.write_bytes(self._authority.certificate_pem)
 
-    def issue(self, name: str, address: str = "127.0.0.1", *, good_for: timedelta = GOOD_FOR) -> tuple[Path, Path]:
-        """Issue a certificate for `address` and return the certificate and key files."""
+    def issue(
+        self, name: str, address: str = "127.0.0.1", *others: str, good_for: timedelta = GOOD_FOR
+    ) -> tuple[Path, Path]:
+        """Issue a certificate for the addresses and return the certificate and key files."""
         files = self._folder / f"{name}.pem", self._folder / f"{name}.key"
-        for file, pem in zip(files, self._authority.issue(name, [address], good_for), strict=True):
+        for file, pem in zip(files, self._authority.issue(name, [address, *others], good_for), strict=True):
             file.write_bytes(pem)
         return files

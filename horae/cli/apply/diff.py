@@ -30,6 +30,7 @@ SERVER_FIELDS = frozenset(
         "created_at",
         "updated_at",
         "stats",
+        "notification_failures",
         "effective",
     }
 )
@@ -63,8 +64,9 @@ class DesiredJob:
 
     @property
     def has_secret(self) -> bool:
-        """Return True if the job has a signing secret. The API masks secrets, so a diff cannot detect a change."""
-        return any(_is_masked(self.definition.get(part)) for part in SECRET_FIELDS)
+        """Return True if the job has a signing secret or Apprise URL. They are masked, so a diff can miss a change."""
+        has_url = any("://" in destination for destination in (self.definition["notify"] or {}).get("to", ()))
+        return has_url or any(_is_masked(self.definition.get(part)) for part in SECRET_FIELDS)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -194,6 +196,8 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
     patch = merge_patch(old, desired.definition)
+    if to := (desired.request.get("notify") or {}).get("to"):
+        patch["notify"] = patch.get("notify", {}) | {"to": to}  # The definition has only their masks.
     if "args" in patch and _has_null(desired.definition["args"]):
         message = "cannot contain null while signing_secret is a masked placeholder; provide the actual secret"
         raise Invalid(errors=[FieldError(path="args", message=message)])

@@ -284,9 +284,18 @@ def _target(target: Json) -> str:
     return f"{target['method']} {target['url']}" if target["type"] == "http" else str(target["type"])
 
 
+_OWN_ROWS = ("stats", "notification_failures")
+
+
 def _job_fields(job: Json) -> str:
-    shown = [(key, job[key]) for key in job if key != "stats" and (job[key] is not None or key == "next_run_at")]
-    return fields([*shown, *_history(job["stats"])])
+    shown = [(key, job[key]) for key in job if key not in _OWN_ROWS and (job[key] is not None or key == "next_run_at")]
+    failures = [("notification_failed", _failure(failure)) for failure in job.get("notification_failures", ())]
+    return fields([*shown, *_history(job["stats"]), *failures])
+
+
+def _failure(failure: Json) -> str:
+    outlook = "dropped" if failure["retry_at"] is None else f"next try at {failure['retry_at']}"
+    return f"{failure['destination']}: {failure['error']} ({outlook})"
 
 
 def _history(stats: Json) -> Iterator[tuple[str, Any]]:

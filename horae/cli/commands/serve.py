@@ -90,6 +90,13 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     "https://example.com/horae.",
 )
 @setting(
+    "--smtp-url",
+    metavar="URL",
+    help="Mail server for the e-mail addresses in notify.to, such as "
+    "mailtos://USER:PASSWORD@smtp.example.com:587?from=horae@example.com. Set a password in the environment or the "
+    "configuration file, where other users cannot see it.",
+)
+@setting(
     "--trusted-proxies",
     metavar="CIDR,…",
     help="Proxies whose X-Forwarded-For header is used as the client address. "

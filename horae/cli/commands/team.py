@@ -119,7 +119,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
       horae team set billing --max-concurrent 20 --weight 3
       horae team set billing --max-concurrent none --keep-days 30
       horae team set billing --target-types http,container
-      horae team set billing --notify '{"url": "https://alerts.example/billing", "on": ["dead"]}'
+      horae team set billing --notify '{"to": ["billing@example.com", "${secret:slack}"]}'
     """
     changes = {name: value for name, value in options.items() if name in _given_options()}
     if not changes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 from pathlib import Path
@@ -118,6 +119,9 @@ def describe_range(limits: click.IntRange | click.FloatRange) -> str:
     return f"{'an integer' if isinstance(limits, click.IntRange) else 'a number'} from {limits.min} to {limits.max}"
 
 
+_URL_PASSWORD = re.compile(r"://[^/]*:[^/]*@|[?&;]pass(word)?=")
+
+
 def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
     """Print the effective settings as TOML, with the source of each value."""
     click.echo(f"# Effective settings of `horae {context.command.name}`. This output is a valid --config file.")
@@ -130,6 +134,8 @@ def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
             tables.append((name, value, origin))
         elif value is None:
             click.echo(f"# {name} = …  # not set")
+        elif isinstance(value, str) and _URL_PASSWORD.search(value):
+            click.echo(f"# {name} = …  # {origin}; not shown, because it contains a password")
         else:
             click.echo(f"{name} = {_toml(value)}  # {origin}")
     for name, value, origin in tables:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from node.alerts.sender import AlertSender
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.keyring import KeyStore
@@ -33,6 +34,7 @@ class Dependencies:
     reads: Reads
     proposer: Proposer
     archive: ArchiveStore
+    alerts: AlertSender
     clock: Clock
     new_id: Callable[[], str]
     random: Callable[[], float]

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Any
 
+import pytest
 from aiohttp import web
 
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
-from tests.support.cluster.conditions import api_time, create, http_target, leader_of, until
+from horae import Client
+from tests.support.alerts import mail_server
+from tests.support.cluster.conditions import api_time, create, http_target, leader_of, until, wait_balanced
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 
@@ -77,3 +82,46 @@ async def test_notification_is_resent_when_the_leader_dies_while_sending_it(
 
     await until("no notification is pending", none_pending, 30)
     await runner.cleanup()
+
+
+@pytest.mark.long
+async def test_mail_has_the_output_of_members_and_workers_and_survives_a_failover(tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        mail = await stack.enter_async_context(mail_server())
+        cluster = await stack.enter_async_context(
+            LocalCluster(tmp_path, flags=["--allow-commands"], environment={"HORAE_SMTP_URL": mail.url})
+        )
+        api = await stack.enter_async_context(Api(cluster.urls))
+        client = await stack.enter_async_context(Client(",".join(cluster.urls.values())))
+        await wait_balanced(api)
+        leader = await leader_of(api)
+        follower = next(name for name in cluster.places if name != leader)
+        await cluster.kill(follower)
+        cluster.start(follower, flags=["--tag", f"at={follower}"])
+        await cluster.wait_ready(follower)
+        (tmp_path / "token").write_text((await client.create_token("w", role="worker"))["token"])
+        cluster.start_worker("w1", tmp_path / "token", join=[follower], flags=["--allow-commands", "--tag", "at=w1"])
+        await client.put_secret("word", "hunter2!", team="default")
+        mail.is_refusing = True
+        for node in (follower, "w1"):
+            env = {"W": "${secret:word}"}
+            target = {"type": "command", "argv": ["sh", "-c", f"seq 2000; echo from {node} $W"], "env": env}
+            job = {"name": node, "schedule": "@every 9h", "target": target, "run_on": {"at": node}}
+            notify = {"on": ["output"], "to": ["ops@example.com"]}
+            await client.run_job((await client.create_job(job | {"notify": notify}))["job_id"])
+
+        async def both_failed() -> bool:
+            return all(job["notification_failures"] for job in (await client.jobs())["items"])
+
+        async def both_arrived() -> bool:
+            return len(mail.messages) == 2
+
+        await until("both deliveries fail", both_failed, 60)
+        await cluster.kill(await leader_of(api))
+        mail.is_refusing = False
+        await until("the new leader sends both messages", both_arrived, 60)
+        for message in mail.messages:
+            node = message["Subject"].split()[1].removeprefix("default/")
+            lines = message.get_content().splitlines()
+            assert f"Node: {node}" in lines and "1" in lines and lines[-1] == f"from {node} ***"
+        assert not [name for name in cluster.places if "Traceback" in cluster.log_tail(name, lines=500)]

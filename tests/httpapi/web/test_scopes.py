@@ -66,6 +66,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/calendars/{calendar}", "", None, 200),
     ("PUT /v1/calendars/{calendar}", "", None, 403),
     ("DELETE /v1/calendars/{calendar}", "", None, 403),
+    ("POST /v1/notifications:test", "", {"team": RED}, 403),
+    ("POST /v1/notifications:test", "", {"job_id": "{job_id}"}, 404),
     ("GET /v1/teams", "", None, 200),
     ("GET /v1/teams/{team}", "", None, 404),
     ("PUT /v1/teams/{team}", "", None, 403),

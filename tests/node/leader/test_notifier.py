@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import dataclasses
 import hmac
 import logging
 from collections.abc import AsyncIterator, Mapping
@@ -15,17 +14,24 @@ from random import Random
 import msgspec
 import pytest
 
+from node.alerts.message import Message
+from node.alerts.sender import AlertSender
+from node.archive.peers import ArchivePeers
 from node.base.config import NodeConfig
 from node.base.isolation import error_counts
 from node.base.keyring import Keyring, KeyStore
 from node.interface import SecretRequest
-from node.leader.notifier import DELIVERIES_MAX, RECEIVER_MAX, Notifier
+from node.leader.delivery import Delivery
+from node.leader.log_tails import LogTails
+from node.leader.notifier import ALERTS_MAX, DELIVERIES_MAX, RECEIVER_MAX, Notifier
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.records import Notification
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import RaiseVersion
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
-from tests.support.node.leader import URL, create_dead_runs
+from tests.support.node.leader import URL, create_dead_runs, open_session
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
@@ -52,9 +58,15 @@ class Receiver:
         return [headers["webhook-id"] for _, _, headers in self.messages]
 
 
-def loop_of(idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG) -> Notifier:
+def loop_of(
+    idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG, alerts: AlertSender | None = None
+) -> Notifier:
     source = ReaderSource(idle.reader)
-    return Notifier(config=config, log=idle.log, source=source, clock=idle.clock, sender=receiver)
+    tails = LogTails(config.node, idle.node.runtime._logs, ArchivePeers(None, config.keys, idle.reader))
+    delivery = Delivery(
+        config=config, source=source, clock=idle.clock, sender=receiver, alerts=alerts or AlertSender(), tails=tails
+    )
+    return Notifier(config=config, log=idle.log, source=source, clock=idle.clock, delivery=delivery)
 
 
 async def run_step(loop: Notifier) -> None:
@@ -113,8 +125,7 @@ async def test_dead_run_is_notified_once_and_leaves_the_outbox(idle: LiveNode) -
 
 async def test_notification_links_to_the_run_under_the_public_url(idle: LiveNode) -> None:
     receiver = Receiver()
-    loop = loop_of(idle, receiver)
-    loop._config = dataclasses.replace(loop._config, public_url="https://example.com/horae")
+    loop = loop_of(idle, receiver, replace(CONFIG, public_url="https://example.com/horae"))
     create_dead_runs(idle, "A")
     await run_step(loop)
     data = receiver.messages[0][1]["data"]
@@ -313,3 +324,37 @@ async def test_missing_or_invalid_secret_fails_the_try_and_is_retried(
     node.clock.ahead_s += 60
     await run_step(loop)
     assert len(receiver.messages) == 1 and outbox(node) == []
+
+
+class StuckAlerts(AlertSender):
+    """A sender that never finishes for Slack, and succeeds at once for anything else."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.started: list[tuple[str, str]] = []
+
+    async def send(self, destination: str, message: Message) -> str | None:
+        self.started.append((message.facts["Team"], destination))
+        if destination.startswith("slack"):
+            await asyncio.Event().wait()
+        return None
+
+
+async def test_stuck_destinations_delay_neither_other_destinations_nor_other_teams(idle: LiveNode) -> None:
+    now_ms = idle.clock.wall_ms()
+    idle.log.apply([open_session("n1", now_ms=now_ms, version_max=3)])
+    idle.log.apply(
+        [encode_command(RaiseVersion(now_ms=now_ms, version=version, members=("n1",))) for version in (2, 3)]
+    )
+    create_dead_runs(idle, *"ABCDEF", url="", to=tuple(f"slack://{number}" for number in range(10)), team="hostile")
+    create_dead_runs(idle, *"GHIJKL", to=("slack://stuck", "ops@example.com"))
+    receiver, alerts = Receiver(), StuckAlerts()
+    loop = loop_of(idle, receiver, alerts=alerts)
+    running = asyncio.create_task(loop.run())
+    await idle.wait_until(
+        lambda: (len(receiver.messages), alerts.started.count(("t", "ops@example.com"))) == (6, 6) or None
+    )
+    assert [team for team, _ in alerts.started].count("hostile") == ALERTS_MAX // 2
+    running.cancel()
+    await asyncio.wait([running])
+    await loop.wait_idle()

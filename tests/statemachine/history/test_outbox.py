@@ -5,17 +5,19 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from statemachine.history import outbox
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NOTIFICATION_TRIES_MAX
-from statemachine.model.records import Notification, Team
+from statemachine.model.records import AttemptOutcome, Notification, Team
 from statemachine.protocol import commands as c
 from statemachine.store.tables import OUTBOX_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver
-from tests.support.statemachine.runs import die
+from tests.support.statemachine.runs import die, finish, manual, run_now
 
 HOUR_MS = 3_600_000
+SUCCEEDED, FAILED = AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED
 
 
 def pending(driver: Driver) -> list[Notification]:
@@ -101,3 +103,77 @@ def test_job_settings_override_team_settings(owned: Driver) -> None:
 )
 def test_team_defaults_out_of_range_are_rejected(owned: Driver, fields: dict[str, Any]) -> None:
     assert owned.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", **fields))).reply.code == "malformed"
+
+
+TO = ("ops@example.com", "slack://a/b/c")
+
+
+def failures(driver: Driver) -> list[tuple[str, str, bool]]:
+    with driver.read_view() as view:
+        return [(item.destination, item.error, item.retry_ms is None) for item in view.notification_failures("A")]
+
+
+def test_each_destination_is_retried_and_reported_on_its_own(owned: Driver) -> None:
+    die(owned, "A", notify=Notify(url="http://a", to=TO, signing_secret="s"))
+    owned.renew(renewal=1)
+    webhook, mail, slack = pending(owned)
+    assert (webhook.to, mail.to, slack.to) == (None, *TO)
+    assert (slack.url, slack.signing_secret, slack.node) == ("", None, "n1")
+    report(owned, webhook)
+    report(owned, mail, "refused")
+    report(owned, slack, "HTTP 500")
+    assert failures(owned) == [(TO[1], "HTTP 500", False), (TO[0], "refused", False)]
+    with owned.read_view() as view:
+        assert TO[1] not in repr((pending(owned), view.notification_failures("A")))
+    report(owned, pending(owned)[0])
+    while pending(owned):
+        report(owned, pending(owned)[0], "HTTP 404")
+    assert failures(owned) == [(TO[1], "HTTP 404", True)]
+
+
+def test_a_full_outbox_is_reported_to_the_job(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "OUTBOX_TEAM_MAX", 1)
+    die(owned, "A", notify=Notify(to=TO))
+    owned.renew(renewal=1)
+    assert failures(owned) == [(TO[1], "too many notifications are pending", True)]
+
+
+def test_a_deleted_job_gets_no_failure_record(owned: Driver) -> None:
+    die(owned, "A", notify=Notify(to=TO))
+    owned.renew(renewal=1)
+    owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    report(owned, pending(owned)[0], "refused")
+    assert owned.table("notification_failures") == {}
+
+
+@pytest.mark.parametrize(
+    ("on", "attempts", "expected"),
+    [
+        (("output",), [(SUCCEEDED, 5)], [("output", 1)]),
+        (("output",), [(SUCCEEDED, 0)], []),
+        (("output",), [(FAILED, 5), (FAILED, 0)], [("output", 1)]),
+        (("output",), [(FAILED, 0), (SUCCEEDED, 5)], [("output", 2)]),
+        (("output", "dead"), [(FAILED, 5), (FAILED, 5)], [("output", 1), ("dead", 2)]),
+        (("output", "late"), [(SUCCEEDED, 5)], [("late", 1), ("output", 1)]),
+        (("dead",), [(SUCCEEDED, 5)], []),
+    ],
+)
+def test_output_is_notified_once_for_each_attempt_that_wrote_any(
+    owned: Driver, on: Any, attempts: list[tuple[AttemptOutcome, int]], expected: list[tuple[str, int]]
+) -> None:
+    owned.put("A", max_retries=1, notify=Notify(on=on, to=TO[:1], late_s=0))
+    owned.apply(run_now("A", "x"))
+    for token, (outcome, log_bytes) in enumerate(attempts, start=1):
+        if token > 1:
+            owned.apply(c.Release(now_ms=NOW_MS + 1, run_id=manual("A", "x"), token=1))
+        result = finish(manual("A", "x"), outcome, token)
+        assert owned.apply(replace(result, log_bytes=log_bytes)).reply.code == "ok"
+    owned.renew(renewal=1)
+    assert [(item.event, item.attempt) for item in pending(owned)] == expected
+
+
+def test_a_skipped_run_is_notified_without_a_node(owned: Driver) -> None:
+    owned.put("A", overlap_policy="skip", notify=Notify(on=("skipped", "output"), to=TO[:1]))
+    owned.apply(run_now("A", "x"), run_now("A", "y"))
+    owned.renew(renewal=1)
+    assert [(item.event, item.node) for item in pending(owned)] == [("skipped", None)]

@@ -44,6 +44,7 @@ ROUTE_ROLES = {
     "DELETE /v1/calendars/{calendar}": "editor",
     "PUT /v1/secrets/{secret}": "editor",
     "DELETE /v1/secrets/{secret}": "editor",
+    "POST /v1/notifications:test": "editor",
     "PUT /v1/teams/{team}": "admin",
     "DELETE /v1/teams/{team}": "admin",
     "POST /v1/jobs/{job_id}:release": "admin",

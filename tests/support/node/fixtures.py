@@ -14,6 +14,7 @@ import pytest
 
 from executor import WebhookSender, build_executors
 from executor.base.interface import Executor
+from node.alerts.sender import AlertSender
 from node.archive.folder import ArchiveFolder
 from node.base.clock import SystemClock
 from node.base.config import NodeConfig
@@ -132,6 +133,7 @@ async def open_node(
     *,
     log_store: LogStore | None = None,
     tracer: AttemptTracer | None = None,
+    alerts: AlertSender | None = None,
 ) -> AsyncIterator[LiveNode]:
     config.validate()
     environment = scratch_environment(directory / "db")  # an fsync on a busy disk would stall the event loop
@@ -148,6 +150,7 @@ async def open_node(
         executors=executors,
         logs=RunLogs(LogFolder(directory / "logs", bytes_max=10**9), node=config.node, store=log_store),
         sender=sender,
+        alerts=alerts or AlertSender(),
         clock=clock,
         random=random.Random(1),
         tracer=tracer,

@@ -24,6 +24,7 @@ cluster_secret_file = "/s"
 advertise_http = "localhost:8109"
 advertise_raft = "127.0.0.1:7102"
 public_url = "https://example.com/horae"
+smtp_url = "mailto://mail.example.com?from=horae@example.com"
 trusted_proxies = "10.0.0.0/8"
 bootstrap = true
 insecure = true
@@ -198,3 +199,10 @@ def test_printed_config_shows_the_source_of_each_value(file: Path) -> None:
 def test_print_config_validates_the_settings(file: Path) -> None:
     result = horae("--config", str(file), "--raft", "127.0.0.1:9", "--print-config")
     assert (result.exit_code, "raft: 127.0.0.1:9" in result.output) == (2, True)
+
+
+def test_printed_settings_omit_passwords(tmp_path: Path) -> None:
+    file = tmp_path / "horae.toml"
+    file.write_text(WHOLE.replace("mailto://", "mailto://user:hunter2@"))
+    result = CliRunner().invoke(main, ["serve", "--config", str(file), "--print-config"])
+    assert result.exit_code == 0 and "# smtp_url" in result.output and "hunter2" not in result.output

@@ -85,7 +85,7 @@ async def test_job_response_has_all_fields(api: TestClient) -> None:
     assert body["target"]["method"] == "POST"
     assert body["run_at"] is body["starts_at"] is body["ends_at"] is None
     assert body["labels"] == {}
-    assert list(body)[-5:] == ["version", "next_run_at", "created_at", "updated_at", "stats"]
+    assert list(body)[-6:] == ["version", "next_run_at", "created_at", "updated_at", "stats", "notification_failures"]
     assert (body["version"], body["next_run_at"]) == (1, "2026-12-01T01:00:00.000Z")
     assert body["created_at"] == body["updated_at"] == "2026-11-30T01:00:00.000Z"
 
@@ -130,6 +130,7 @@ async def test_notify_settings_are_returned_with_defaults(api: TestClient) -> No
         "threshold": 2,
         "silence_s": 0.0,
         "late_s": 60.0,
+        "to": [],
         "signing_secret": None,
     }
     other = await create_job(api, name="other", notify=None)

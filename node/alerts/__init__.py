@@ -1,0 +1,1 @@
+"""Alerts for people: e-mail, chat and paging services, sent through Apprise in a confined process."""

@@ -1,0 +1,1 @@
+from tests.support.alerts import mail, services  # noqa: F401
