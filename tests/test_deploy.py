@@ -84,6 +84,13 @@ def test_sample_config_is_valid() -> None:
 # --- the image
 
 
+def test_chart_and_compose_file_use_the_current_version() -> None:
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert yaml.safe_load((DEPLOY / "helm/horae/Chart.yaml").read_text())["appVersion"] == version
+    services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
+    assert {service["image"] for service in services.values()} == {f"horae:{version}"}
+
+
 def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     lines = (DEPLOY / "Containerfile").read_text().replace("\\\n", " ").splitlines()
     parsed = [line.split(None, 1) for line in lines if line and not line.startswith("#")]

@@ -1,0 +1,70 @@
+"""A release of the Helm chart on the test cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import ssl
+import tempfile
+from typing import Any
+
+from horae import Client
+from tests.support.kubectl import kubectl, run
+from tests.support.paths import ROOT
+
+CHART = ROOT / "deploy/helm/horae"
+TIMEOUT_S = 240
+VOLUMES = 5
+
+
+class Release:
+    """The release `horae`, in a new namespace that enforces the restricted Pod Security Standard."""
+
+    def __init__(self, namespace: str) -> None:
+        self.namespace = namespace
+        self.host = f"horae.{namespace}.svc.cluster.local"
+        kubectl("create", "namespace", namespace)
+        kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+        for number in range(VOLUMES):
+            self._add_volume(f"data-horae-{number}")
+
+    def _add_volume(self, claim: str) -> None:
+        """Do the work of a storage provisioner."""
+        hosts = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+        spec = {
+            "capacity": {"storage": "10Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "claimRef": {"namespace": self.namespace, "name": claim},
+            "local": {"path": tempfile.mkdtemp(dir="/var/lib")},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [hosts]}},
+        }
+        volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"generateName": "v"}, "spec": spec}
+        kubectl("create", "-f", "-", stdin=json.dumps(volume))
+
+    def kubectl(self, *arguments: str) -> str:
+        return kubectl("-n", self.namespace, *arguments)
+
+    async def apply(self, **values: Any) -> None:
+        """Install or upgrade the release with exactly these values, and wait until all pods are updated and ready."""
+        command = ("helm", "upgrade", "--install", "horae", str(CHART), "-n", self.namespace, "--reset-values")
+        wait = ("--wait", f"--timeout={TIMEOUT_S}s")
+        await asyncio.to_thread(run, *command, *wait, "-f", "-", stdin=json.dumps(values))
+
+    def uninstall(self) -> None:
+        run("helm", "uninstall", "horae", "-n", self.namespace, "--ignore-not-found", "--cascade=foreground", "--wait")
+
+    def secret(self, name: str, key: str) -> str:
+        return base64.b64decode(json.loads(self.kubectl("get", "secret", name, "-o", "json"))["data"][key]).decode()
+
+    def pod_addresses(self, component: str = "member") -> dict[str, str]:
+        """Return the IP address of each pod, by name."""
+        pods = json.loads(self.kubectl("get", "pods", "-l", f"app.kubernetes.io/component={component}", "-o", "json"))
+        return {pod["metadata"]["name"]: pod["status"].get("podIP") for pod in pods["items"]}
+
+    def tls(self) -> ssl.SSLContext:
+        return ssl.create_default_context(cadata=self.secret("horae-tls", "ca.crt"))
+
+    def client(self) -> Client:
+        """Return an administrator's client that goes through the client Service."""
+        return Client(f"https://{self.host}:8101", token=self.secret("horae", "admin-token"), tls=self.tls())
