@@ -100,7 +100,7 @@ def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     packages = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
     assert {pattern.rstrip("*") for pattern in packages["find"]["include"]} <= set(sources)
     instructions = dict(parsed)
-    assert instructions["USER"] == "horae"
+    assert instructions["USER"] == "7101:7101"
     assert all(words.split()[0].rpartition(":")[2] not in ("latest", "") for name, words in parsed if name == "FROM")
     command = [*json.loads(instructions["ENTRYPOINT"]), *json.loads(instructions["CMD"])]
     assert command[0] == "horae"

@@ -124,6 +124,8 @@ def _packages() -> Iterator[tuple[str, Path]]:
         for file in package.files or ():
             if file.parts[0] != ".." and (path := Path(file.locate())).exists():
                 yield f"{SITE}/{file}", path
-        for needed in map(Requirement, package.requires or ()):
-            if not needed.marker or any(needed.marker.evaluate({"extra": one}) for one in ("", *requirement.extras)):
-                waiting.append(needed)
+        waiting.extend(
+            needed
+            for needed in map(Requirement, package.requires or ())
+            if not needed.marker or any(needed.marker.evaluate({"extra": one}) for one in ("", *requirement.extras))
+        )
