@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -50,6 +50,7 @@ def build_executors(
     *,
     allow_link_local: bool = False,
     rules: EgressRules | None = None,
+    aws_identity_teams: Collection[str] = (),
     allow_commands: bool = False,
     docker_socket: str | None = None,
     allow_host_network: bool = False,
@@ -62,7 +63,7 @@ def build_executors(
     Executors open nothing until their first use, and must be closed at shutdown. Commands and containers need `owner`.
     """
     executors: dict[str, Executor] = {
-        "http": HttpExecutor(allow_link_local=allow_link_local, rules=rules),
+        "http": HttpExecutor(allow_link_local=allow_link_local, rules=rules, aws_identity_teams=aws_identity_teams),
         "noop": NoopExecutor(),
     }
     if allow_commands:

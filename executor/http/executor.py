@@ -7,12 +7,17 @@ with a new attempt number. The response body is streamed to the run log.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import replace
 from functools import cache, partial
 from typing import Any
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.text import one_line
+from executor.http.auth.aws import AwsIdentities
+from executor.http.auth.credential import Credential
+from executor.http.auth.oauth2 import TokenCache
 from executor.http.client import HttpClient, Pool
 from executor.http.connection import Connection, Response
 from executor.http.egress import EgressRules
@@ -33,16 +38,25 @@ class HttpExecutor:
     """Runs HTTP targets. It can be created outside an event loop, but must be used in only one."""
 
     def __init__(
-        self, *, allow_link_local: bool = False, resolver: Resolver | None = None, rules: EgressRules | None = None
+        self,
+        *,
+        allow_link_local: bool = False,
+        resolver: Resolver | None = None,
+        rules: EgressRules | None = None,
+        aws_identity_teams: Collection[str] = (),
     ) -> None:
         self._rules = rules or EgressRules(allow_link_local=allow_link_local)
         self._client = HttpClient(self._rules, resolver, CONNECTIONS_MAX)
+        self._tokens = TokenCache(self._client)
+        self._aws = AwsIdentities(aws_identity_teams)
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._untimed: dict[_Attempt, None] = {}
         self._timers: dict[_Attempt, asyncio.TimerHandle] = {}
         self._is_timing_scheduled = False
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
+        if _needs_credential(target):
+            return None
         try:
             return build_call(target, args).prepare()
         except (ValueError, KeyError):
@@ -58,19 +72,28 @@ class HttpExecutor:
             assert task is not None
             timer = self._start_timeout(assignment.timeout_s, attempt.expire)
             try:
+                if assignment.prepared is None and _needs_credential(assignment.target):
+                    attempt.use_credential(await self._credential(assignment.target, attempt.full_call()))
                 await attempt.send(self._client)
                 while attempt.is_redirected():
                     attempt.follow_redirect(self._rules)
                     await attempt.send(self._client)
             except asyncio.CancelledError:
-                if attempt.is_expired and task.uncancel() == 0:  # The caller did not cancel it too.
-                    return attempt.timed_out()
-                raise
+                if not attempt.is_expired or task.uncancel():  # The caller cancelled it.
+                    raise
+                outcome = attempt.timed_out()
             except Exception as error:  # An unexpected library error must fail the attempt, not the node.
-                return attempt.interrupted(error)
+                outcome = attempt.interrupted(error)
+            else:
+                outcome = attempt.completed()
             finally:
                 timer.cancel()
-        return attempt.completed()
+        return outcome if attempt.credential is None else await attempt.mask(outcome)
+
+    async def _credential(self, target: Mapping[str, Any], call: HttpCall) -> Credential:
+        if target.get("oauth2"):
+            return await self._tokens.token(target["oauth2"], call)
+        return await self._aws.signer(target["aws"])
 
     def start(
         self, assignment: Assignment, output: OutputSink, team: str, on_done: Callable[[Outcome | None], None]
@@ -142,8 +165,9 @@ class _Attempt:
         self._assignment = assignment
         self._output = output
         self._call: HttpCall | None = None
+        self.credential: Credential | None = None
         prepared = assignment.prepared
-        self._prepared = prepared if isinstance(prepared, PreparedCall) else self._full_call().prepare()
+        self._prepared = prepared if isinstance(prepared, PreparedCall) else self.full_call().prepare()
         self._started_s = loop.time()
         self.future: asyncio.Future[Any] | None = None
         """The task or response future that is cancelled when the attempt times out."""
@@ -153,10 +177,22 @@ class _Attempt:
         """The status of the last redirect."""
         self.response = Response(output)
 
-    def _full_call(self) -> HttpCall:
+    def full_call(self) -> HttpCall:
         if self._call is None:
             self._call = build_call(self._assignment.target, self._assignment.args)
         return self._call
+
+    def use_credential(self, credential: Credential) -> None:
+        """Authenticate the requests to the target's origin, and mask the credential in the output."""
+        self.credential = credential
+        self._output = MaskedOutput(self._output, credential.secrets)
+        self._prepared = credential.authorize(self.full_call()).prepare()
+
+    async def mask(self, outcome: Outcome) -> Outcome:
+        """Write the output that masking has held back, and return the outcome with the credential masked."""
+        assert isinstance(self._output, MaskedOutput)
+        self._output.close()
+        return replace(outcome, detail=outcome.detail and await masked_paced(outcome.detail, self._output.values))
 
     def send(self, client: HttpClient) -> Awaitable[None]:
         prepared, assignment = self._prepared, self._assignment
@@ -183,17 +219,20 @@ class _Attempt:
         response, self.response = self.response, Response(None)
         self._status = response.status
         self._call = redirected(
-            self._full_call(), response.status, response.headers, allow_link_local=rules.allow_link_local
+            self.full_call(), response.status, response.headers, allow_link_local=rules.allow_link_local
         )
-        self._prepared = self._call.prepare()
+        credential = None if self._call.is_other_host else self.credential
+        self._prepared = (self._call if credential is None else credential.authorize(self._call)).prepare()
         self._redirects += 1
         if self._redirects > REDIRECTS_MAX:
             raise RedirectRejected(f"redirected more than {REDIRECTS_MAX} times")
 
     def completed(self) -> Outcome:
         status = self.response.status
+        if self.credential is not None and (error := self._check_credential(self.credential)) is not None:
+            return self._outcome(OutcomeKind.FAILED, one_line(error))
         if status not in self._prepared.success:
-            return self._outcome(OutcomeKind.FAILED, describe_status(self.response, lambda: self._full_call().url))
+            return self._outcome(OutcomeKind.FAILED, describe_status(self.response, lambda: self.full_call().url))
         return self._outcome(OutcomeKind.ACCEPTED, None) if self._is_accepted() else _succeeded(status)
 
     def interrupted(self, error: Exception) -> Outcome:
@@ -203,7 +242,12 @@ class _Attempt:
 
     def timed_out(self) -> Outcome:
         part = "the response was not complete" if self.response.status or self._status else "no response"
+        if self.credential is None and _needs_credential(self._assignment.target):
+            part = "no OAuth2 token" if self._assignment.target.get("oauth2") else "no AWS credentials"
         return self._outcome(OutcomeKind.TIMED_OUT, f"{part} within {self._assignment.timeout_s:g} s")
+
+    def _check_credential(self, credential: Credential) -> str | None:
+        return None if self._prepared.is_other_host else credential.check_response(self.response)
 
     def _is_accepted(self) -> bool:
         response = self.response
@@ -213,6 +257,10 @@ class _Attempt:
         status = self.response.status
         wait_s = retry_after_s(status, self.response.headers)
         return Outcome(kind=kind, status=status or self._status, detail=detail, retry_after_s=wait_s)
+
+
+def _needs_credential(target: Mapping[str, Any]) -> bool:
+    return bool(target.get("oauth2") or target.get("aws"))
 
 
 def _is_followed(call: PreparedCall, response: Response) -> bool:

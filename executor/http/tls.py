@@ -8,6 +8,7 @@ import os
 import ssl
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
@@ -19,6 +20,8 @@ CONTEXTS_CACHED_MAX = 128
 RSA_BITS_MAX = 4096
 """Handshakes run in the event loop, which a larger key would block for too long."""
 _MFD_CLOEXEC = 1
+_THREADS = ThreadPoolExecutor(2, thread_name_prefix="tls")
+"""Separate from the event loop's threads, so that jobs cannot delay the node's file operations."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, repr=False)
@@ -68,7 +71,7 @@ class TlsContexts:
             return self._default[verify]
         key = team, settings, verify
         if (context := self._cached.get(key)) is None:
-            context = self._cached[key] = asyncio.get_running_loop().run_in_executor(None, _context, settings, verify)
+            context = self._cached[key] = asyncio.wrap_future(_THREADS.submit(_context, settings, verify))
             context.add_done_callback(lambda done: done.exception() and self._cached.pop(key, None))
             if len(self._cached) > CONTEXTS_CACHED_MAX:
                 self._cached.popitem(last=False)
@@ -127,7 +130,7 @@ def _certificate_error(text: str) -> str | None:
 
 def _key_error(text: str) -> str | None:
     from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.asymmetric import dsa, rsa
+    from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
     try:
@@ -136,10 +139,10 @@ def _key_error(text: str) -> str | None:
         return "is encrypted; remove its passphrase with `openssl pkey`"
     except (ValueError, UnsupportedAlgorithm):
         return "is not a PEM private key; store the text of the key file in the secret"
-    bits = 0
+    if isinstance(key, ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey):
+        return None
     if isinstance(key, rsa.RSAPrivateKey):
-        numbers = key.private_numbers()
-        bits = max(numbers.public_numbers.n, numbers.p, numbers.q, numbers.d, numbers.dmp1, numbers.dmq1).bit_length()
-    if bits > RSA_BITS_MAX or isinstance(key, dsa.DSAPrivateKey):
-        return f"is not supported; use ECDSA, Ed25519, or RSA with at most {RSA_BITS_MAX} bits"
-    return None
+        parts = key.private_numbers()
+        if max(parts.public_numbers.n, parts.p, parts.q, parts.d, parts.dmp1, parts.dmq1).bit_length() <= RSA_BITS_MAX:
+            return None
+    return f"is not supported; use ECDSA, EdDSA, or RSA with at most {RSA_BITS_MAX} bits"

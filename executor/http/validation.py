@@ -8,6 +8,8 @@ from functools import lru_cache
 from typing import Any
 
 from executor.base.secret_refs import FieldError
+from executor.http.auth.aws import check_aws
+from executor.http.auth.oauth2 import check_oauth2
 from executor.http.request import METHODS, header_error
 from executor.http.signing import HEADER_PREFIX, signing_key
 from executor.http.success_codes import parse_success_codes
@@ -22,6 +24,7 @@ HEARTBEAT_S_MIN, HEARTBEAT_S_MAX = 5.0, 24 * 3600.0
 """Range of the heartbeat timeout. With a shorter one, attempts could time out during a leader election."""
 _PLAIN_URL = re.compile(r"(https?://[\w.-]+(?::[0-9]+)?)(?:/[!-~]*)?", re.ASCII)
 """A URL without credentials whose validity depends only on its origin, which many jobs share."""
+_USER_INFO = re.compile(r"\w+://[^/?#]*@")
 _origin_error = lru_cache(maxsize=1024)(url_error)
 
 
@@ -35,6 +38,8 @@ def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
         yield from _check_headers(headers)
     if (secret := target.get("signing_secret")) is not None:
         yield from _check_signing(secret, headers)
+    if target.get("oauth2") or target.get("aws"):
+        yield from _check_authentication(target, headers, allow_link_local)
     if target.get("tls"):
         yield from check_tls(target)
         urls = (target.get("url"), (target.get("oauth2") or {}).get("token_url"))
@@ -85,6 +90,20 @@ def _check_headers(headers: Mapping[str, str]) -> Iterator[FieldError]:
         elif name.lower() in seen:
             yield path, "is a duplicate (header names are case-insensitive)"
         seen.add(name.lower())
+
+
+def _check_authentication(
+    target: Mapping[str, Any], headers: Mapping[str, str], allow_link_local: bool
+) -> Iterator[FieldError]:
+    if oauth2 := target.get("oauth2"):
+        yield from check_oauth2(oauth2, allow_link_local)
+    if aws := target.get("aws"):
+        yield from check_aws(aws, headers)
+    path = "target.oauth2" if oauth2 else "target.aws"
+    if oauth2 and aws:
+        yield path, "cannot be combined with aws; keep one of them"
+    elif any(name.lower() == "authorization" for name in headers) or _USER_INFO.match(str(target.get("url"))):
+        yield path, "cannot be combined with an Authorization header or credentials in the url; keep one of them"
 
 
 def _check_signing(secret: str, headers: Mapping[str, str]) -> Iterator[FieldError]:

@@ -74,6 +74,7 @@ class ExecutionSettings:
     proxy: str | None = field(default=None, repr=False)
     no_proxy: str = ""
     proxy_resolves_names: bool = False
+    allow_aws_identity: str = ""
     allow_commands: bool = False
     docker_socket: str | None = None
     allow_host_network: bool = False
@@ -136,6 +137,7 @@ async def open_executors(
         raise StartError(f"cannot use {error.filename or data_dir}: {error.strerror}") from None
     executors = build_executors(
         rules=rules,
+        aws_identity_teams=settings.allow_aws_identity.replace(",", " ").split(),
         allow_commands=settings.allow_commands,
         docker_socket=None if settings.docker_socket is None else socket_path(settings.docker_socket),
         allow_host_network=settings.allow_host_network,

@@ -60,6 +60,57 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
 
 
+class OAuth2(msgspec.Struct, frozen=True, kw_only=True):
+    """An OAuth 2.0 client that uses the client credentials grant."""
+
+    token_url: Annotated[str, doc("URL of the OAuth2 token endpoint.", "OAuth2 token URL", max_length=2048)]
+    client_id: Annotated[
+        str, doc(f"OAuth2 client ID, which {_SECRETS}.", "OAuth2 client ID", min_length=1, max_length=512)
+    ]
+    client_secret: Annotated[str, doc(f"OAuth2 client secret. {_CREDENTIAL}", "OAuth2 client secret", max_length=128)]
+    client_auth: Annotated[
+        Literal["basic", "body"],
+        doc(
+            "Send the client ID and secret by `basic` authentication or in the `body`.", "OAuth2 client authentication"
+        ),
+    ] = "basic"
+    scopes: Annotated[tuple[str, ...], doc("Scopes to request.", "OAuth2 scopes", max_items=32, item_length=256)] = ()
+    audience: Annotated[str | None, doc("Audience to request.", "OAuth2 audience", max_length=2048)] = None
+    params: Annotated[
+        dict[str, str],
+        doc(
+            "Extra parameters of the token request, such as `resource`.",
+            "OAuth2 parameters",
+            max_entries=8,
+            item_length=1024,
+        ),
+    ] = {}
+
+
+class Aws(msgspec.Struct, frozen=True, kw_only=True):
+    """The scope and the keys of an AWS Signature Version 4."""
+
+    region: Annotated[str, doc("AWS region to sign for, such as eu-west-1.", "AWS region", max_length=64)]
+    service: Annotated[
+        str, doc("AWS service to sign for, such as `execute-api` or `sqs`.", "AWS service", max_length=64)
+    ] = "lambda"
+    access_key_id: Annotated[
+        str | None,
+        doc(
+            f"AWS access key ID, which {_SECRETS}. Without it, the node's own identity is used if the node allows it.",
+            "AWS access key ID",
+            min_length=1,
+            max_length=128,
+        ),
+    ] = None
+    secret_access_key: Annotated[
+        str | None, doc(f"AWS secret access key. {_CREDENTIAL}", "AWS secret access key", max_length=128)
+    ] = None
+    session_token: Annotated[
+        str | None, doc(f"Session token of temporary keys. {_CREDENTIAL}", "AWS session token", max_length=128)
+    ] = None
+
+
 TlsField = Annotated[Tls | None, doc("Custom CA and client certificate.", "TLS"), since(3)]
 
 
@@ -94,6 +145,8 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     ] = "2xx"
     verify_tls: Annotated[bool, doc("Verify the server's TLS certificate.", "Verify TLS certificates")] = True
     tls: TlsField = None
+    oauth2: Annotated[OAuth2 | None, doc("Send an OAuth2 access token.", "OAuth2"), since(3)] = None
+    aws: Annotated[Aws | None, doc("Sign requests with AWS Signature Version 4.", "AWS"), since(3)] = None
     follow_redirects: Annotated[
         bool, doc("Follow up to five redirects. Secrets are not sent to other hosts.", "Follow redirects")
     ] = False

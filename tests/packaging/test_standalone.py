@@ -227,6 +227,7 @@ def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
         "    print(asyncio.run(AlertSender().send(url, message)))"
     )
     assert binary.horae("-c", send).count("Connection refused") == 2
+    binary.horae("-c", "from executor.http.auth.aws import _awscrt; _awscrt().auth.AwsCredentials('a', 'b')")
     assert re.match(r"horae, version \d", binary.horae("--version"))
     assert "passed: 1 of 1 seeds" in binary.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
 

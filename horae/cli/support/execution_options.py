@@ -51,6 +51,12 @@ _OPTIONS = (
         help="Send host names to --proxy instead of checked addresses, for a proxy that filters by name or a node "
         "without external DNS. The proxy must then block internal and metadata addresses itself.",
     ),
+    setting(
+        "--allow-aws-identity",
+        default="",
+        metavar="TEAM,…",
+        help="Teams whose jobs may sign requests with this machine's own AWS credentials, or * for all teams.",
+    ),
     target_options,
     setting(
         "--callback-url",

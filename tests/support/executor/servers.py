@@ -10,6 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from executor.base.interface import Assignment, Outcome, OutputSink
+from executor.base.pacing import CURRENT_TEAM
 from executor.http.executor import HttpExecutor
 from tests.support.paths import ROOT
 
@@ -114,3 +115,12 @@ def self_signed() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(ROOT / "tests" / "executor" / "self_signed.pem")
     return context
+
+
+async def run_as(team: str, http: HttpExecutor, assignment: Assignment) -> tuple[Outcome, str]:
+    """Run an attempt for a team, and return its outcome and its log."""
+    output, previous = Collected(), CURRENT_TEAM.set(team)
+    try:
+        return await http.run(assignment, output), output.data.decode()
+    finally:
+        CURRENT_TEAM.reset(previous)

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from node.runlogs.remote import StoreError
+from tests.support.programs import wait_until_listening
 
 BUCKET = "horae-logs"
 ACCESS_KEY, SECRET_KEY = "horae-tests", "a-secret-that-no-message-repeats"
-STARTED_S = 20.0
 
 
 @dataclass
@@ -67,18 +67,8 @@ def s3_server(directory: Path) -> Iterator[str]:
         stderr=subprocess.DEVNULL,
     )
     try:
-        _wait_listening(process, port)
+        wait_until_listening(process, port)
         yield f"http://127.0.0.1:{port}"
     finally:
         process.kill()
         process.wait()
-
-
-def _wait_listening(process: subprocess.Popen[bytes], port: int) -> None:
-    for _ in range(round(STARTED_S / 0.05)):
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), timeout=1):
-            return
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(0.05)
-            pytest.fail("versitygw exited during start-up")
-    pytest.fail("versitygw did not start listening in time")

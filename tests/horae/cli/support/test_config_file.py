@@ -64,6 +64,7 @@ deny_egress = "10.0.0.0/8"
 proxy = "http://proxy.example:3128"
 no_proxy = "example.com"
 proxy_resolves_names = true
+allow_aws_identity = "billing"
 allow_commands = true
 docker_socket = "unix:///d.sock"
 allow_host_network = true
