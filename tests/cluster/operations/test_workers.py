@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink
 from tests.support.docker_engine import IMAGE, engine_request
+from tests.support.executor.proxy import Tinyproxy, tinyproxy
 
 ON_WORKER = {"schedule": RARE_SCHEDULE, "run_on": {"pool": "test"}}
 
@@ -155,8 +157,17 @@ async def write_token(api: Api, folder: Path) -> Path:
     return token_file
 
 
-async def test_local_workers_run_callbacks_and_stop_with_their_member(sink: Sink, tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=1, flags=("--local-workers", "1")) as cluster, Api(cluster.urls) as api:
+@pytest.fixture
+def proxy(tmp_path: Path) -> Iterator[Tinyproxy]:
+    with tinyproxy(tmp_path) as running:
+        yield running
+
+
+async def test_local_workers_run_callbacks_and_stop_with_their_member(
+    sink: Sink, proxy: Tinyproxy, tmp_path: Path
+) -> None:
+    flags = "--local-workers", "1", "--proxy", proxy.url
+    async with LocalCluster(tmp_path, size=1, flags=flags) as cluster, Api(cluster.urls) as api:
 
         async def available(other_token_than: str = "") -> Json | None:
             workers = await api.pages("/v1/cluster/workers")
@@ -171,6 +182,7 @@ async def test_local_workers_run_callbacks_and_stop_with_their_member(sink: Sink
         await api.call("POST", f"/v1/jobs/{job['job_id']}:run")
         [run] = await final_runs_of(api, job["job_id"])
         assert (run["state"], run["attempts"][0]["node"]) == ("succeeded", "n1-w1")
+        assert proxy.requests() == [f"POST {sink.url}"]
         await cluster.stop("n1")
         log = cluster.log_tail("n1", 100)
         assert "draining the worker" in log and "Traceback" not in log and "failed to end the session" not in log

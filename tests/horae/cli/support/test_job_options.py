@@ -38,6 +38,10 @@ def request(flags: str) -> dict[str, Any]:
                 "heartbeat_s": 9,
             },
         ),
+        (
+            "--url http://a --aws-region eu-west-1 --aws-service sqs",
+            {"type": "http", "url": "http://a", "aws": {"region": "eu-west-1", "service": "sqs"}},
+        ),
         ("--image a:1", {"type": "container", "image": "a:1"}),
         (
             """--image a:1 --entrypoint 'sh -c' --command "'echo hi'" """,
