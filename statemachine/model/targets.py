@@ -35,6 +35,7 @@ SigningSecret = Annotated[
 ]
 
 
+@since(3)
 class Tls(msgspec.Struct, frozen=True, kw_only=True):
     """A custom certificate authority and a client certificate."""
 
@@ -60,6 +61,7 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
 
 
+@since(3)
 class OAuth2(msgspec.Struct, frozen=True, kw_only=True):
     """An OAuth 2.0 client that uses the client credentials grant."""
 
@@ -87,6 +89,7 @@ class OAuth2(msgspec.Struct, frozen=True, kw_only=True):
     ] = {}
 
 
+@since(3)
 class Aws(msgspec.Struct, frozen=True, kw_only=True):
     """The scope and the keys of an AWS Signature Version 4."""
 
