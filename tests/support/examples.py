@@ -45,20 +45,26 @@ def example_file(name: str, folder: Path, substitutions: Mapping[str, str] | Non
 
 
 async def run_example(
-    name: str,
-    folder: Path,
-    substitutions: Mapping[str, str] | None = None,
+    name: str, folder: Path, substitutions: Mapping[str, str] | None = None, **options: Any
+) -> ExampleRun:
+    """Run the job of an example. The options are those of `run_manifest`."""
+    [run] = await run_manifest(example_file(name, folder, substitutions), **options)
+    return run
+
+
+async def run_manifest(
+    file: Path,
     *,
     secrets: Mapping[str, str] | None = None,
     executors: dict[str, Executor] | None = None,
     tags: Mapping[str, str] | None = None,
     timeout_s: float = 60,
-) -> ExampleRun:
-    """Apply an example with `horae job apply` on an in-process node, run the job, and wait for its first attempt.
+) -> list[ExampleRun]:
+    """Apply a file with `horae job apply` on an in-process node, run each job, and wait for its first attempt.
 
     `secrets` are created in the job's team. `executors` default to those of `build_executors()`, and are closed.
     """
-    file = example_file(name, folder, substitutions)
+    folder = file.parent
     config = replace(CONFIG, keys=KeyStore(Keyring.of_secret(b"s" * 32)), tags=dict(tags or {}))
     async with open_node(folder, config, executors) as live, TestServer(build_app(live.service, node="n1")) as server:
         runtime = asyncio.create_task(live.node.runtime.run())
@@ -69,10 +75,10 @@ async def run_example(
             applied = await asyncio.to_thread(CliRunner().invoke, main, arguments)
             assert applied.exit_code == 0, (applied.output, applied.exception)
             async with asyncio.timeout(timeout_s), Client(address) as client:
-                [job] = (await client.jobs())["items"]
+                jobs = (await client.jobs())["items"]
                 for secret, value in (secrets or {}).items():
-                    await client.put_secret(secret, value, team=job["team"])
-                return await _first_attempt(client, (await client.run_job(job["job_id"]))["run_id"])
+                    await client.put_secret(secret, value, team=jobs[0]["team"])
+                return [await _first_attempt(client, (await client.run_job(job["job_id"]))["run_id"]) for job in jobs]
         finally:
             live.node.runtime.stop()
             await runtime

@@ -288,6 +288,7 @@ _OWN_ROWS = ("stats", "notification_failures")
 
 
 def _job_fields(job: Json) -> str:
+    job = {**job, "source": (job.get("source") or {}).get("name")}
     shown = [(key, job[key]) for key in job if key not in _OWN_ROWS and (job[key] is not None or key == "next_run_at")]
     failures = [("notification_failed", _failure(failure)) for failure in job.get("notification_failures", ())]
     return fields([*shown, *_history(job["stats"]), *failures])

@@ -70,6 +70,7 @@ def convert_crontab(crontab: Crontab, settings: Mapping[str, Any]) -> list[Impor
         item.key = key if seen[key] == 1 else f"{key}-{seen[key]}"
         # If the source is shared, only the same command suggests that two entries are related.
         item.aliases, item.update_error = aliases[:2] if crontab.update_error else aliases, crontab.update_error
+        item.former_name = main_program(entry.command).stem
         item.errors += _errors(entry)
         item.body = _job(entry, name, entry.user or crontab.user, settings)
         item.notes += _notes(entry, crontab, item.body)
@@ -154,6 +155,8 @@ def _notes(entry: Entry, crontab: Crontab, job: Mapping[str, Any]) -> Iterator[s
         yield f"{entry.schedule} has a step that exceeds its range, so it means {job['schedule']}"
     if "MAILTO" not in variables:
         yield "output goes to the run log and is not mailed; set MAILTO to an e-mail address to receive it"
+    if "to" in job.get("notify", {}):
+        yield "MAILTO: the nodes need --smtp-url to send mail"
     if local := [address for address in _recipients(entry) if "@" not in address]:
         yield f"MAILTO: no mail is sent to {', '.join(local)}; use an address with a domain"
     if entry.stdin:

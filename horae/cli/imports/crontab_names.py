@@ -57,16 +57,18 @@ class Program:
         return next((url[1] for word in self.arguments if (url := _URL.match(word))), "")
 
     @property
+    def stem(self) -> str:
+        return _slug([_EXTENSIONS.sub("", PurePosixPath(self.path).name)])
+
+    @property
     def name(self) -> str:
-        path = PurePosixPath(self.directory, self.path)
         folders = (*PurePosixPath(self.directory).parts, *PurePosixPath(self.path).parent.parts)
         # The folder below /home is a user's name.
         named = [one for above, one in zip(("", *folders), folders, strict=False) if above != "home"]
         folder = next((one for one in reversed(named) if not _COMMON_FOLDERS.fullmatch(one)), "")
-        program = _EXTENSIONS.sub("", path.name)
         subcommand = [word for word in self.arguments[:1] if _SUBCOMMAND.fullmatch(word)]
         subject = PurePosixPath(self.subject).name
-        return _slug([folder if folder not in program else "", program, *([subject] if subject else subcommand)])
+        return _slug([folder if folder not in self.stem else "", self.stem, *([subject] if subject else subcommand)])
 
 
 def job_names(commands: Sequence[str]) -> list[str]:

@@ -36,6 +36,8 @@ class Imported:
     errors: list[str] = field(default_factory=list)
     update_error: str | None = None
     """Set if unrelated inputs can share the source. The entry is rejected with it instead of updating a job."""
+    former_name: str | None = None
+    """Start of the name that release 0.2.0, which recorded no source, gave to the entry's job."""
     description: str = ""
     ticks: Sequence[str] = ()
 

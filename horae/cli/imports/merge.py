@@ -108,9 +108,12 @@ def _below(digests: Mapping[str, str], name: str) -> Any:
 @cache
 def _defaults(target_type: str) -> dict[Path, str]:
     """Return the digest of each default value."""
-    targets = [kind for kind in get_args(Target) if kind.__struct_config__.tag == target_type]
     found: dict[Path, str] = {}
-    for prefix, kind in [((), JobSpec), (("notify",), Notify), *((("target",), kind) for kind in targets)]:
+    kinds: dict[Path, Any] = {(): JobSpec, ("notify",): Notify}
+    for kind in get_args(Target):
+        if kind.__struct_config__.tag == target_type:
+            kinds["target",] = kind
+    for prefix, kind in kinds.items():
         defaults = {item.name: item.default for item in msgspec.structs.fields(kind)}
         given = {name: value for name, value in defaults.items() if value is not msgspec.NODEFAULT}
         found |= {path: digest(value) for path, value in _leaves(prefix, given)}

@@ -14,12 +14,13 @@ from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
 from httpapi.client.client import Client, ClientError, NoQuorum, Refused
-from node.interface import NAME_LENGTH_MAX, Invalid
+from node.interface import NAME_LENGTH_MAX, FieldError, Invalid, Notify
 
 Json = Mapping[str, Any]
 
 SUFFIX_LENGTH = 6
 PRECONDITION_FAILED = 412
+UPGRADE_REQUIRED = "urn:horae:error:upgrade-required"
 
 
 def manifest_of(entry: Imported, name: str | None) -> dict[str, Any]:
@@ -82,7 +83,7 @@ class Reconciler:
         """Create or update the job of each valid entry, and append an outcome for each job that has no entry."""
         entries = [item.entry for item in outcomes if item.entry is not None]
         complete = {*scope.sources, *(entry.source for entry in entries if entry.update_error is None)}
-        jobs = {}
+        jobs: dict[str, Json] = {}
         for source in sorted({*scope.sources, *(entry.source for entry in entries)}):
             jobs |= {job["job_id"]: job async for job in self.client.all_jobs(source=source)}
         left = match(outcomes, [job for job in jobs.values() if not _is_of_other_machine(job, scope)])
@@ -99,7 +100,7 @@ class Reconciler:
             and job["source"]["name"] not in shared
             and (job["source"]["name"], job["source"]["keys"][0]) not in keys
         ]
-        await _for_each(valid, lambda item: self._create(item) if item.job is None else self._update(item))
+        await _for_each(valid, self._save)
 
     async def prune(self, outcomes: Sequence[Outcome]) -> None:
         """Delete the jobs, unless they have changed since they were read."""
@@ -118,11 +119,39 @@ class Reconciler:
             if item.entry and item.job is None and (job := by_key.get((item.entry.source, item.entry.key))):
                 item.entry.notes.append(f"also imported as {job['team']}/{job['name']}; both jobs will run")
 
+    async def _save(self, item: Outcome) -> None:
+        """Create or update a job. Like cron on a machine without mail, it still runs if the nodes cannot send any."""
+        entry, save = item.entry, self._create if item.job is None else self._update
+        assert entry is not None and entry.body is not None
+        try:
+            await save(item)
+        except Refused as rejected:
+            errors = errors_of(rejected)
+            if not all(error.path.startswith("notify.to[") for error in errors):
+                raise
+            entry.notes.append(f"imported without notify.to, until you import it again: {error_lines(rejected)[0]}")
+            if (notify := entry.body.pop("notify")).get("url"):
+                events = notify.get("on", Notify().on)
+                entry.body["notify"] = notify | {"to": [], "on": [name for name in events if name != "output"]}
+            await save(item)
+
+    async def _check_former_import(self, item: Outcome, prefix: str, desired: DesiredJob) -> None:
+        """Raise Invalid if release 0.2.0 has imported the entry, which would then run twice."""
+        for job in (await self.client.jobs(team=item.team, prefix=prefix, label="source=crontab"))["items"]:
+            if job["source"] is None and _is_same_work(job, desired):
+                message = f"an earlier release imported this as {job['name']}; delete that job, then import again"
+                raise Invalid(errors=[FieldError(path="", message=message)])
+
     async def _create(self, item: Outcome) -> None:
         entry, number = item.entry, 0
         assert entry is not None
         desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=self.now_ms)
+        if entry.former_name is not None:
+            await self._check_former_import(item, entry.former_name, desired)
         while taken := (await self.client.jobs(team=item.team, name=item.name))["items"]:
+            if digest(taken[0]["source"]) == digest(desired.definition["source"]):  # A concurrent import created it.
+                item.job, item.result = taken[0], "unchanged"
+                return
             entry.notes.append(_name_note(taken[0], desired))
             item.name, number = _with_suffix(item, number), number + 1
             desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=self.now_ms)
@@ -167,8 +196,12 @@ def _is_of_other_machine(job: Json, scope: Scope) -> bool:
 def _name_note(job: Json, desired: DesiredJob) -> str:
     origin = "was not imported" if job["source"] is None else f"comes from {job['source']['name']}"
     note = f"the name {job['name']} is taken by a job that {origin}, which stays as it is"
+    return f"{note}. It does the same work, and both jobs will run" if _is_same_work(job, desired) else note
+
+
+def _is_same_work(job: Json, desired: DesiredJob) -> bool:
     ours, theirs = (one["target"].get("argv", one["target"]) for one in (desired.definition, job))
-    return f"{note}. It does the same work, and both jobs will run" if digest(ours) == digest(theirs) else note
+    return digest(ours) == digest(theirs)
 
 
 async def _for_each(outcomes: Sequence[Outcome], work: Callable[[Outcome], Awaitable[None]]) -> None:
@@ -195,5 +228,7 @@ def error_lines(rejected: Invalid | Refused) -> list[str]:
     """Return one message for each field that the client or the server rejected."""
     if isinstance(rejected, Refused) and rejected.status == PRECONDITION_FAILED:
         return ["the job was modified during the import; run the import again"]
+    if isinstance(rejected, Refused) and rejected.problem.get("type") == UPGRADE_REQUIRED:
+        return [str(rejected)]  # Unlike the field error, it has the remedy.
     errors = rejected.errors if isinstance(rejected, Invalid) else errors_of(rejected)
     return [f"{error.path}: {error.message}" if error.path else error.message for error in errors]
