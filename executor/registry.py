@@ -23,6 +23,7 @@ from executor.http.executor import HttpExecutor
 from executor.http.validation import check_http
 from executor.kubernetes.validation import check_kubernetes
 from executor.noop import NoopExecutor
+from executor.process.allow_list import Allowed
 from executor.process.validation import check_command, check_container
 from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.settings import Settings
@@ -56,6 +57,8 @@ def build_executors(
     allow_host_network: bool = False,
     kubernetes: bool = False,
     kubeconfig: Path | None = None,
+    users: tuple[Allowed, ...] = (),
+    mounts: tuple[Allowed, ...] = (),
     owner: Owner | None = None,
 ) -> dict[str, Executor]:
     """Return an executor for each target type that this node runs.
@@ -68,12 +71,11 @@ def build_executors(
     }
     if allow_commands:
         assert owner is not None
-        executors["command"] = SupervisedExecutor(Settings(owner=owner))
+        executors["command"] = SupervisedExecutor(Settings(owner=owner, users=users))
     if docker_socket is not None:
         assert owner is not None
-        settings = Settings(
-            owner=owner, docker_socket=str(Path(docker_socket).absolute()), allow_host_network=allow_host_network
-        )
+        socket = str(Path(docker_socket).absolute())
+        settings = Settings(owner=owner, docker_socket=socket, allow_host_network=allow_host_network, mounts=mounts)
         executors["container"] = SupervisedExecutor(settings)
     if kubernetes or kubeconfig is not None:
         from executor.kubernetes.executor import KubernetesExecutor  # an extra, which takes 0.3 s and 40 MB to import

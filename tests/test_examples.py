@@ -15,7 +15,7 @@ from tests.support.examples import EXAMPLES
 from tests.support.paths import ROOT
 
 FILES = sorted(EXAMPLES.glob("*.yaml"))
-PENDING = {"command", "container", "grpc"}
+PENDING = {"grpc"}
 
 
 @cache

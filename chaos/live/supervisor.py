@@ -29,7 +29,7 @@ flock -n 9 && alone=yes || alone=no
 echo "$HORAE_MARK $PPID $alone" >> "$0"
 [ "$(wc -l < "$0")" -gt 1 ] || exec sleep 120
 """
-"""Each attempt writes its node, its supervisor's PID and whether it got the lock. The first one keeps the lock."""
+"""Each attempt writes its node, its reaper's PID and whether it got the lock. The first one keeps the lock."""
 
 
 @asynccontextmanager
@@ -47,14 +47,15 @@ async def kill_supervisor(cluster: LiveCluster, planned: PlannedFault, rng: rand
         if is_created:
             cluster.errors.append(f"the command of {record.name} did not start within {READY_S:g} s")
         raise FaultFailed("no command was started")
-    mark, pid, _ = attempts[0]
+    mark, reaper, _ = attempts[0]
     node = cluster.nodes[mark.split("/")[1]]
     with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+        supervisor = _parent_of(_parent_of(int(reaper)))  # the fork server is between them
         if planned.variant:
             cluster.expect_exit(node.name, EXIT_EXPECTED_S)
             node.kill()
-            os.kill(_parent_of(int(pid)), signal.SIGKILL)
-        os.kill(int(pid), signal.SIGKILL)
+            os.kill(_parent_of(supervisor), signal.SIGKILL)
+        os.kill(supervisor, signal.SIGKILL)
     attempts = await _wait_for_attempts(cluster, record, 2, RETRY_S)
     if len(attempts) < 2:
         cluster.errors.append(f"a command was not retried {RETRY_S:g} s after its supervisor on {node.name} was killed")

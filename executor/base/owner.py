@@ -33,7 +33,8 @@ class Owner:
         directories that have the same path and inode in different containers.
         """
         directory = data_dir.resolve() / DIRECTORY_NAME
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, exist_ok=True)
         file = directory / "id"
         if not file.exists() or not file.stat().st_size:
             file.write_text(secrets.token_hex(ID_BYTES))

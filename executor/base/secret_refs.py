@@ -49,6 +49,8 @@ TEXT_FIELDS = (
     *CREDENTIAL_FIELDS,
 )
 """Target fields in which references are expanded. Each is a string or a map of strings, at most one struct deep."""
+_REGISTRY_USER = re.compile(r"^(?:\$\{[^}]*\}|(?!\$\{)[^:]+):")
+"""The part of `registry_auth` before the password. Some registries have a `$` in their user names."""
 _PATHS = [path.partition(".")[::2] for path in TEXT_FIELDS]
 _CREDENTIAL_PATHS = [path.partition(".")[::2] for path in CREDENTIAL_FIELDS]
 BODY_IS_SECRET = "body_is_secret"
@@ -131,6 +133,8 @@ def credential_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
         if (value := target.get(name)) and (text := value.get(inner)) is not None and not is_reference(text):
             message = "must be a secret reference; run `horae secret set NAME` and write ${secret:NAME}"
             yield f"target.{name}.{inner}", message
+    if (auth := target.get("registry_auth")) is not None and not is_reference(_REGISTRY_USER.sub("", auth)):
+        yield "target.registry_auth", "must be USER:${secret:NAME}; store the password with `horae secret set NAME`"
 
 
 def with_placeholders(target: Mapping[str, Any]) -> dict[str, Any]:

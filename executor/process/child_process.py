@@ -1,20 +1,18 @@
-"""Start a child process, and watch its output and exit without blocking the event loop."""
+"""Start a command under a reaper, and watch its output and exit without blocking the event loop."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
 import os
-import signal
-import subprocess
-from collections.abc import Mapping, Sequence
+import socket
+from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from executor.base.interface import OutputSink
 from executor.base.pacing import PacedStream
-from executor.process.process_marks import pidfd_open
+from executor.process.reaper import RELEASE, REPORT, REPORT_BYTES_MAX, TERMINATE, ForkServer, Launch
 
 READ_BYTES = 64 * 1024
 """The default capacity of a pipe."""
@@ -37,100 +35,53 @@ class _NoOutput:
 NO_OUTPUT = _NoOutput()
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ProcessPlan:
-    """The arguments, environment and working directory of a process. `argv[0]` is the program's path."""
+class Spawned(NamedTuple):
+    """The supervisor's ends of a reaper's control socket and of its command's output pipe."""
 
-    argv: Sequence[str]
-    environment: Mapping[str, str] = field(repr=False)
-    folder: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Spawned:
-    """A running process, its pidfd (`handle`), the read end of its output pipe, and its `_kill_on_close` pipe."""
-
-    process: subprocess.Popen[bytes]
-    handle: int
+    control: socket.socket
     output: int
-    lifeline: tuple[int, int]
 
 
-def spawn(plan: ProcessPlan) -> Spawned:
-    """Start a process in a new session, with no stdin and with stdout and stderr on one pipe.
-
-    Blocks for about 0.2 ms. Raises OSError or ValueError.
-    """
-    with ExitStack() as undo:
+def spawn(server: ForkServer, launch: Launch) -> Spawned:
+    """Start a command with stdout and stderr on one pipe. Blocks only if the server is behind. Raises OSError."""
+    with ExitStack() as theirs, ExitStack() as undo:
         read_end, write_end = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         undo.callback(os.close, read_end)
-        try:
-            os.set_blocking(write_end, True)
-            process = _start(plan, write_end)
-        finally:
-            os.close(write_end)
-        undo.callback(_end, process)
-        handle = pidfd_open(process.pid)
-        undo.callback(os.close, handle)
-        lifeline = _kill_on_close(process.pid)
+        theirs.callback(os.close, write_end)
+        os.set_blocking(write_end, True)
+        os.fchmod(write_end, 0o622)  # so that another user's command can open /dev/stdout
+        control, other_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        undo.enter_context(control).setblocking(False)
+        server.launch(launch, theirs.enter_context(other_end).fileno(), write_end)
         undo.pop_all()
-    return Spawned(process=process, handle=handle, output=read_end, lifeline=lifeline)
-
-
-def _kill_on_close(group: int) -> tuple[int, int]:
-    """Return both ends of a pipe that makes the kernel kill a process group when this process exits, however it does.
-
-    Closing either end raises an I/O event on the other, and the signal for those events is set to SIGKILL.
-    """
-    ends = os.pipe()
-    for end in ends:
-        fcntl.fcntl(end, fcntl.F_SETOWN, -group)
-        fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
-        fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
-    return ends
-
-
-def _start(plan: ProcessPlan, output: int) -> subprocess.Popen[bytes]:
-    return subprocess.Popen(
-        plan.argv,
-        env=plan.environment,
-        cwd=plan.folder,
-        stdin=subprocess.DEVNULL,
-        stdout=output,
-        stderr=subprocess.STDOUT,
-        start_new_session=True,
-    )
-
-
-def _end(process: subprocess.Popen[bytes]) -> None:
-    os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
+    return Spawned(control, read_end)
 
 
 class Child:
-    """A running process. Copies its output to a sink and kills its process group when it exits."""
+    """A running command and its descendants. Copies their output to a sink.
 
-    def __init__(self, spawned: Spawned, output: OutputSink) -> None:
+    With `allow_daemons`, it ends once the command has exited and no process holds its output open, as under cron.
+    """
+
+    def __init__(self, spawned: Spawned, output: OutputSink, *, allow_daemons: bool = False) -> None:
         self._loop = asyncio.get_running_loop()
-        self._process = spawned.process
-        self._output_end = spawned.output
+        self._control, self._output_end = spawned
+        self._allow_daemons = allow_daemons
+        self._has_exited = False
+        self.on_exit: Callable[[int], None] = lambda _: None
+        """Receives the command's code if it exits before its descendants."""
         self._stream = PacedStream(output.write, self._on_written)
-        self._lifeline = spawned.lifeline
         self._rest: asyncio.TimerHandle | None = None
-        self._handle = spawned.handle
         self.ended = asyncio.Event()
-        self._loop.add_reader(self._handle, self._on_end)
+        self.error: str | None = None
+        """Why the command could not be started."""
+        self.code: int | None = None
+        """The exit code or the negated signal number, once all processes have exited. None if the reaper died."""
+        self._loop.add_reader(self._control.fileno(), self._on_report)
         self._loop.add_reader(self._output_end, self._on_output)
 
-    @property
-    def code(self) -> int:
-        """The exit code, or the negated signal number. Valid only after the process has exited."""
-        code = self._process.returncode
-        assert code is not None, "the process is still running"
-        return code
-
     async def wait_ended(self, timeout_s: float) -> bool:
-        """Wait up to `timeout_s` and return True if the process has exited."""
+        """Wait up to `timeout_s` and return True if all processes have exited."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self.ended.wait()
@@ -140,20 +91,41 @@ class Child:
         """Discard any further output."""
         self._stream.consume = NO_OUTPUT.write
 
-    def signal_group(self, number: signal.Signals) -> None:
-        """Signal the process group. Its id cannot have been reused, because the leader has not been reaped yet."""
-        if not self.ended.is_set():
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._process.pid, number)
+    def terminate(self) -> None:
+        """Send SIGTERM to all processes."""
+        self._allow_daemons = False
+        self._send(TERMINATE)
 
-    def _on_end(self) -> None:
-        """Handle the process's exit: kill the rest of its group, then read the remaining output."""
-        self._loop.remove_reader(self._handle)
-        os.close(self._handle)
-        self.signal_group(signal.SIGKILL)
-        for end in self._lifeline:
-            os.close(end)
-        self._process.wait()
+    def kill(self) -> None:
+        """Send SIGKILL to all processes."""
+        with contextlib.suppress(OSError):
+            self._control.shutdown(socket.SHUT_WR)
+
+    def _send(self, request: bytes) -> None:
+        with contextlib.suppress(OSError):  # the reaper has exited
+            self._control.send(request)
+
+    def _maybe_release(self) -> None:
+        if self._allow_daemons and self._has_exited and self._output_end < 0:
+            self._send(RELEASE)
+
+    def _on_report(self) -> None:
+        try:
+            data = self._control.recv(REPORT_BYTES_MAX)
+        except (BlockingIOError, ConnectionResetError):  # it exited with an unread request; its reports follow
+            return
+        if data:
+            report = REPORT.decode(data)
+            self.error = self.error or report.error
+            if not report.is_last:
+                if report.code is not None:
+                    self._has_exited = True
+                    self.on_exit(report.code)
+                    self._maybe_release()
+                return
+            self.code = report.code
+        self._loop.remove_reader(self._control.fileno())
+        self._control.close()
         self._drain()
         self.ended.set()
 
@@ -161,6 +133,7 @@ class Child:
         data = os.read(self._output_end, READ_BYTES)
         if not data:
             self._close_output()
+            self._maybe_release()
             return
         self._loop.remove_reader(self._output_end)
         self._stream.write(data)
@@ -174,7 +147,7 @@ class Child:
         self._loop.add_reader(self._output_end, self._on_output)
 
     def _drain(self) -> None:
-        """Read what is left in the pipe without waiting: a process that left the group may hold the write end."""
+        """Read what is left in the pipe without waiting: a process that escaped may hold the write end."""
         if self._output_end < 0:
             return
         self._close_reader()

@@ -1,66 +1,74 @@
 """The runner for command targets.
 
-Each attempt runs one program as the node's user, in its own process group, with no shell, no stdin and none of the
-node's environment. The group is killed when the attempt ends. Processes that left the group are found by their mark
-(process_marks.py).
+Each attempt runs one program with no shell and none of the node's environment. It lasts until the program and all of
+its descendants have exited (reaper.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-import signal
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
+from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
+from executor.process.allow_list import Allowed
 from executor.process.child_process import NO_OUTPUT, Child, Spawned, spawn
-from executor.process.command_plan import CannotRun, plan_command
 from executor.process.container_errors import signal_name
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
+from executor.process.reaper import ForkServer, Launch, cannot_start
 from executor.process.runner import Origin, Progress
+from executor.process.users import User, is_allowed
+from executor.process.validation import check_command
 
 KILLED_S = 0.5
 """Time to wait for a killed process to exit. A process that is blocked on a broken disk may never do so."""
 SPAWNING_MAX = 4
-"""Threads that start processes, so that exec does not block the event loop."""
+"""Threads that start processes, so that a busy fork server does not block the event loop."""
+STILL_RUNNING = b"[some processes have not exited after SIGKILL; they may belong to another user, as after sudo]\n"
 
 
 class CommandRunner:
     """Runs command targets. Implements Runner."""
 
-    def __init__(self, owner: Owner) -> None:
+    def __init__(self, owner: Owner, users: Sequence[Allowed] = ()) -> None:
         self._owner = owner
+        self._users = users
+        self._own_user = User.own()
+        self._server = ForkServer()
         self._threads = ThreadPoolExecutor(SPAWNING_MAX, thread_name_prefix="spawn")
         self._sweeper = ThreadPoolExecutor(1, thread_name_prefix="sweep")
         self._stopped: set[Origin] = set()
-        """Stopped attempts whose processes outside the group have not been searched for yet."""
+        """Stopped attempts whose reaper has failed, and whose processes have not been searched for yet."""
 
     async def run(self, assignment: Assignment, output: OutputSink, progress: Progress) -> Outcome:
+        if (error := self._error_in(assignment)) is not None:
+            return _failed(error)
+
+        def on_exit(code: int) -> None:
+            progress.delay_hint = (
+                f"; the command had ended ({_outcome(code).detail or 'exit code 0'}), but not its background processes"
+                + ("" if allow_daemons else "; to leave daemons running, set target.allow_daemons")
+            )
+
+        allow_daemons = bool(assignment.target.get("allow_daemons"))
         progress.may_be_running = True
         try:
-            child = Child(await self._spawn(assignment), output)
-        except CannotRun as error:
-            return _failed(str(error))
-        except ValueError as error:
-            return _failed(f"invalid target: {error}")
-        except OSError as error:
-            return _failed(f"the program cannot be started: {error.strerror or 'unknown system error'}")
-        was_stopped = False
-
-        def terminate(_: float) -> None:
-            nonlocal was_stopped
-            was_stopped = True
-            child.signal_group(signal.SIGTERM)
-
-        progress.started(terminate)
+            child = Child(await self._spawn(assignment), output, allow_daemons=allow_daemons)
+        except OSError as failure:
+            return _failed(cannot_start(failure))
+        child.on_exit = on_exit
+        progress.started(lambda _: child.terminate())
         try:
             await child.ended.wait()
-            return _outcome(child.code)
         finally:
-            if was_stopped or not child.ended.is_set():
-                await self._kill_rest(child, assignment)
+            if child.code is None and not await self._kill_rest(child, assignment):
+                output.write(STILL_RUNNING)
+        if child.error is not None or child.code is None:
+            return _failed(child.error or "killed because its reaper process was killed")
+        return _outcome(child.code)
 
     async def kill(self, matches: Callable[[Origin], bool]) -> int:
         return await asyncio.get_running_loop().run_in_executor(self._threads, kill_marked, self._own(matches))
@@ -68,14 +76,28 @@ class CommandRunner:
     async def close(self) -> None:
         self._threads.shutdown(wait=False)
         self._sweeper.shutdown(wait=False)
+        self._server.close()
 
-    async def _kill_rest(self, child: Child, assignment: Assignment) -> None:
-        """Send SIGKILL to the process group, and to the attempt's marked processes that left it."""
-        child.signal_group(signal.SIGKILL)
-        self._stopped.add(Origin(self._owner.supervisor, assignment.run_id, str(assignment.fence_token)))
-        self._sweeper.submit(self._sweep)
-        await child.wait_ended(KILLED_S)  # the next attempt may start as soon as this one is reported
+    def _error_in(self, assignment: Assignment) -> str | None:
+        for path, message in check_command(assignment.target):
+            return f"invalid target: {path} {message}"
+        user, team = assignment.target.get("user") or self._own_user.name, CURRENT_TEAM.get()
+        if is_allowed(user, team, self._users, self._own_user):
+            return None
+        return (
+            f"this node does not allow team {team} to run commands as {user}; change target.user or run_on, or start "
+            f"the node with --allow-users {user}@{team}"
+        )
+
+    async def _kill_rest(self, child: Child, assignment: Assignment) -> bool:
+        """Have the reaper kill the attempt's processes, or else find them by their mark. Return False if it hangs."""
+        child.kill()
+        has_ended = await child.wait_ended(KILLED_S)  # the next attempt may start as soon as this one is reported
         child.mute()
+        if child.code is None:
+            self._stopped.add(Origin(self._owner.supervisor, assignment.run_id, str(assignment.fence_token)))
+            self._sweeper.submit(self._sweep)
+        return has_ended
 
     def _sweep(self) -> None:
         """Search for all stopped attempts at once, because an expired lease stops hundreds together."""
@@ -86,7 +108,7 @@ class CommandRunner:
     async def _spawn(self, assignment: Assignment) -> Spawned:
         """Start the process in a thread. If the task is cancelled meanwhile, kill the process once it exists."""
         loop = asyncio.get_running_loop()
-        spawning = loop.run_in_executor(self._threads, lambda: spawn(plan_command(assignment, self._owner.mark)))
+        spawning = loop.run_in_executor(self._threads, spawn, self._server, Launch(assignment, self._owner.mark))
         try:
             return await asyncio.shield(spawning)
         except asyncio.CancelledError:

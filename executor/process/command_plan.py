@@ -1,7 +1,8 @@
-"""Build the command line, environment and resource limits of a command attempt."""
+"""Set up the user, environment, directory and limits of a command, in the process that then executes it."""
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -9,40 +10,57 @@ from typing import Any
 
 from executor.base.environment import attempt_environment
 from executor.base.interface import Assignment
-from executor.process.child_process import ProcessPlan
+from executor.process.linux import clear_ambient_capabilities, memory_file
 from executor.process.process_marks import MARK
-from executor.process.validation import check_command
+from executor.process.runner import CannotRun
+from executor.process.users import User
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The default search path. It is the same on every node; a job's own PATH replaces it."""
-FOLDER = "/"
+SHELL = "/bin/sh"
+UMASK = 0o022
+"""The umask of a command with a `user`, as under cron. Other commands inherit the node's."""
 LIMITER = "prlimit"
-"""The util-linux program that applies resource limits. Setting them after the start would leave the command briefly
-unlimited, and setting them between fork and exec would copy the node's memory (30 ms at 500 MB, not 0.2 ms).
-"""
+"""The util-linux program that applies resource limits. Python itself could not continue within a low memory limit."""
 MIB = 1024 * 1024
 
 
-class CannotRun(Exception):
-    """The command cannot be started on this node."""
+def execute(assignment: Assignment, mark: str) -> None:
+    """Replace this process with the command. Raises CannotRun, LookupError for an unknown user, or OSError.
+
+    The user is switched first, so that the directory and the program are looked up with that user's permissions.
+    """
+    target, user = assignment.target, User.own()
+    clear_ambient_capabilities()
+    if (name := target.get("user")) is not None:
+        os.umask(UMASK)
+        if name != user.name:
+            user = User.named(name)
+            user.become()
+    defaults = {"PATH": PATH, "HOME": user.home, "LOGNAME": user.name, "USER": user.name, "SHELL": SHELL}
+    environment = defaults | attempt_environment(assignment, target.get("env") or {})
+    if not target.get("allow_daemons"):  # a marked daemon would be killed as an orphan
+        environment[MARK] = mark
+    _change_directory(target.get("cwd"), environment["HOME"])
+    stdin = target.get("stdin")
+    os.dup2(memory_file("stdin", stdin.encode()) if stdin else os.open(os.devnull, os.O_RDONLY), 0)
+    argv = [*_limiter(target), _find(target["argv"][0], environment["PATH"]), *target["argv"][1:]]
+    os.execve(argv[0], argv, environment)
 
 
-def plan_command(assignment: Assignment, mark: str) -> ProcessPlan:
-    """Return the process to start. Raises CannotRun, or ValueError for an invalid target."""
-    target = assignment.target
-    for path, message in check_command(target):
-        raise ValueError(f"{path} {message}")
-    environment = {"PATH": PATH, **attempt_environment(assignment, target.get("env") or {}), MARK: mark}
-    folder = target.get("cwd") or FOLDER
-    if not Path(folder).is_dir():
-        raise CannotRun(f"the directory {folder} (target.cwd) does not exist on this node")
-    argv = [_find(target["argv"][0], folder, environment["PATH"]), *target["argv"][1:]]
-    return ProcessPlan(argv=[*_limiter(target), *argv], environment=environment, folder=folder)
+def _change_directory(cwd: str | None, home: str) -> None:
+    """Enter the job's directory or else the home directory, which many system users do not have."""
+    os.chdir("/")
+    try:
+        os.chdir(cwd or home)
+    except OSError as error:
+        if cwd:
+            raise CannotRun(f"the directory {cwd} (target.cwd) cannot be used on this node: {error.strerror}") from None
 
 
-def _find(name: str, folder: str, path: str) -> str:
+def _find(name: str, path: str) -> str:
     """Return the program's path. It is resolved first, so that "not found" is not mistaken for an exit code."""
-    found = shutil.which(str(Path(folder) / name)) if "/" in name else shutil.which(name, path=path)
+    found = shutil.which(str(Path(name).absolute())) if "/" in name else shutil.which(name, path=path)
     if found is not None:
         return found
     hint = "; commands run without a shell, so put each argument in its own target.argv entry" if " " in name else ""

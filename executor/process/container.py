@@ -9,18 +9,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 
 import aiohttp
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, Unavailable
 from executor.base.owner import Owner
-from executor.base.pacing import write_paced
+from executor.base.pacing import CURRENT_TEAM, write_paced
 from executor.base.text import one_line
+from executor.process.allow_list import Allowed
 from executor.process.container_errors import failure, outcome_of
 from executor.process.container_plan import ContainerPlan, plan_container
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, FrameDecoder, InvalidFrame
-from executor.process.runner import Origin, Progress
+from executor.process.images import Images
+from executor.process.mounts import Mounts
+from executor.process.runner import CannotRun, Origin, Progress
 
 CONTAINERS_MAX = 128
 """Concurrent containers per node."""
@@ -34,10 +38,14 @@ RECONNECT_TRIES = 20
 class ContainerRunner:
     """Runs container targets. Implements Runner."""
 
-    def __init__(self, engine: DockerClient, owner: Owner, *, allow_host_network: bool = False) -> None:
+    def __init__(
+        self, engine: DockerClient, owner: Owner, *, allow_host_network: bool = False, mounts: Sequence[Allowed] = ()
+    ) -> None:
         self._engine = engine
         self._owner = owner
         self._allow_host_network = allow_host_network
+        self._images = Images(engine, Path(owner.directory, "images"))
+        self._mounts = Mounts(engine, mounts)
 
     async def run(self, assignment: Assignment, output: OutputSink, progress: Progress) -> Outcome:
         try:
@@ -47,10 +55,10 @@ class ContainerRunner:
         if plan.uses_host_network and not self._allow_host_network:
             return failure(plan, "the host network is disabled on this node; start it with --allow-host-network")
         try:
-            await self._create(plan, progress)
-            code = await self._run_created(plan.name, output, progress)
+            await self._images.ensure(plan, progress)
+            code = await self._run_container(plan, output, progress)
             return outcome_of(plan, code, await self._engine.state(plan.name))
-        except (DockerError, DockerUnavailable) as error:
+        except (CannotRun, DockerError, DockerUnavailable, OSError) as error:
             return failure(plan, str(error))
         finally:
             progress.has_exited = True
@@ -69,19 +77,18 @@ class ContainerRunner:
     async def close(self) -> None:
         await self._engine.close()
 
-    async def _create(self, plan: ContainerPlan, progress: Progress) -> None:
-        if plan.pull == "always" or (plan.pull == "missing" and not await self._engine.has_image(plan.image)):
-            progress.delay_hint = "; pulling its image may be too slow"
-            await self._engine.pull(plan.image)
-        await self._engine.create(plan.name, plan.body)
-
-    async def _run_created(self, name: str, output: OutputSink, progress: Progress) -> int:
-        """Start the container, copy its output and return its exit code."""
-        async with self._engine.attached(name) as stream:
+    async def _run_container(self, plan: ContainerPlan, output: OutputSink, progress: Progress) -> int:
+        """Create and start the container, copy its output and return its exit code."""
+        name = plan.name
+        async with contextlib.AsyncExitStack() as running, contextlib.AsyncExitStack() as starting:
+            mounts = await starting.enter_async_context(self._mounts.checked(plan.mounts, CURRENT_TEAM.get(), progress))
+            await self._engine.create(name, {**plan.body, "HostConfig": plan.body["HostConfig"] | {"Mounts": mounts}})
+            stream = await running.enter_async_context(self._engine.attached(name))
             tasks = [asyncio.create_task(_copy(stream, output))]
             try:
-                progress.may_be_running = True
+                progress.may_be_running, progress.delay_hint = True, ""
                 await self._engine.start(name)
+                await starting.aclose()
                 progress.started(lambda grace_s: tasks.append(asyncio.create_task(self._stop(name, grace_s))))
                 code = await self._wait(name)
                 progress.has_exited = True

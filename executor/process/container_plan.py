@@ -9,7 +9,7 @@ from typing import Any
 from executor.base.environment import attempt_environment
 from executor.base.interface import Assignment
 from executor.base.owner import Owner
-from executor.process.validation import check_container
+from executor.process.validation import Mount, check_container, parse_mount
 
 MIB = 1024 * 1024
 NANO = 1_000_000_000
@@ -24,10 +24,13 @@ class ContainerPlan:
     pull: str
     memory_mb: int | None
     uses_host_network: bool
+    mounts: tuple[Mount, ...]
+    registry_auth: str | None = field(repr=False)
+    """USER:PASSWORD."""
     given: Mapping[str, str] = field(repr=False)
     """The job's own variables."""
     body: Mapping[str, Any] = field(repr=False)
-    """The body of the engine's create request."""
+    """The body of the engine's create request, without the mounts."""
 
 
 def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
@@ -44,12 +47,16 @@ def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
         pull=target.get("pull") or "missing",
         memory_mb=target.get("memory_mb"),
         uses_host_network=target.get("network") == "host",
+        mounts=tuple(map(parse_mount, target.get("mounts") or ())),
+        registry_auth=target.get("registry_auth"),
         given=given,
         body={
             "Image": target["image"],
             "Entrypoint": list(target.get("entrypoint") or ()) or None,
             "Cmd": list(target.get("command") or ()) or None,
             "Env": [f"{name}={value}" for name, value in environment.items()],
+            "User": target.get("user") or "",
+            "WorkingDir": target.get("workdir") or "",
             "Labels": _labels(assignment, owner),
             "Tty": False,
             "OpenStdin": False,

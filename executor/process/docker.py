@@ -7,8 +7,9 @@ engine's address from the environment.
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
@@ -78,22 +79,37 @@ class DockerClient:
 
     async def labelled(self, labels: Mapping[str, str]) -> dict[str, Mapping[str, str]]:
         """Return all labels of each container that has these labels, in any state, by container name."""
-        filters = json.dumps({"label": [f"{name}={value}" for name, value in labels.items()]})
-        found: Sequence[Mapping[str, Any]] = await self._call(
-            "GET", "/containers/json", {"all": "1", "filters": filters}
-        )
+        found = await self._list(f"{name}={value}" for name, value in labels.items())
         return {str(item["Names"][0]).removeprefix("/"): item.get("Labels") or {} for item in found if item["Names"]}
 
-    async def has_image(self, image: str) -> bool:
-        with _ignoring(404):
-            await self._call("GET", f"/images/{image}/json")
-            return True
-        return False
+    async def writable_paths(self, label: str) -> set[str]:
+        """Return the host paths that containers with this label, in any state, have mounted for writing."""
+        mounts = (mount for item in await self._list([label]) for mount in item.get("Mounts") or ())
+        return {mount["Source"] for mount in mounts if mount.get("RW")}
 
-    async def pull(self, image: str) -> None:
-        """Pull an image, with no timeout. Raises DockerError if the registry rejects the pull."""
+    async def _list(self, labels: Iterable[str]) -> Sequence[Mapping[str, Any]]:
+        query = {"all": "1", "filters": json.dumps({"label": list(labels)})}
+        found: Sequence[Mapping[str, Any]] = await self._call("GET", "/containers/json", query)
+        return found
+
+    async def image_id(self, image: str) -> str | None:
+        """Return the id of an image, or None if the engine does not have it."""
+        with _ignoring(404):
+            return str((await self._call("GET", f"/images/{image}/json"))["Id"])
+        return None
+
+    async def image_ids(self) -> set[str]:
+        return {image["Id"] for image in await self._call("GET", "/images/json", {"all": "1"})}
+
+    async def pull(self, image: str, auth: str | None = None) -> None:
+        """Pull an image as USER:PASSWORD or anonymously, with no timeout. Raises DockerError if that is rejected."""
         name, tag = split_image(image)
-        async with self._open("POST", "/images/create", {"fromImage": name, "tag": tag}) as response:
+        headers = {}
+        if auth is not None:
+            user, _, password = auth.partition(":")
+            credentials = json.dumps({"username": user, "password": password})
+            headers["X-Registry-Auth"] = base64.urlsafe_b64encode(credentials.encode()).decode()
+        async with self._open("POST", "/images/create", {"fromImage": name, "tag": tag}, headers=headers) as response:
             async for line in response.content:
                 event = json.loads(line)
                 if "error" in event:
@@ -128,12 +144,18 @@ class DockerClient:
 
     @asynccontextmanager
     async def _open(
-        self, method: str, path: str, query: Query | None = None, body: Mapping[str, Any] | None = None
+        self,
+        method: str,
+        path: str,
+        query: Query | None = None,
+        body: Mapping[str, Any] | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Open a successful response. Raises DockerError or DockerUnavailable, also while the body is being read."""
         try:
             url = f"{_HOST}/v{await self._api_version()}{path}"
-            async with self._get_session().request(method, url, params=query, json=body) as response:
+            async with self._get_session().request(method, url, params=query, json=body, headers=headers) as response:
                 if response.status >= 400:
                     raise DockerError(response.status, await _error_message(response))
                 yield response

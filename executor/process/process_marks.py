@@ -1,17 +1,19 @@
-"""Find and kill the processes that commands leave behind.
+"""Find and kill commands without their supervisor, and what is left of them if their reaper was killed.
 
-Every command starts with a mark in its environment, which its descendants inherit even in other process groups.
+Every command starts with a mark in its environment, which its descendants inherit even in other process groups. Its
+reaper has the same mark in the name of its standard input, because a fork cannot change its initial environment.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 import select
 import signal
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Callable
+
+from executor.base.interface import Assignment
+from executor.process.linux import PROCESSES, memory_file, other_pids, pidfd_open, pidfd_signal
 
 MARK = "HORAE_MARK"
 """The environment variable that marks a node's commands. Its value is `instance/node/supervisor`."""
@@ -19,47 +21,27 @@ SCAN_INTERVAL_S = 0.1
 SCANS_MAX = 50
 CLEAN_SCANS = 4
 """Consecutive empty scans before the search ends. A process is invisible during exec, and may fork during a scan."""
-_PROCESSES = Path("/proc")
-_LIBC = ctypes.CDLL(None, use_errno=True)
-_SYS_PIDFD_SEND_SIGNAL = 424
-_SYS_PIDFD_OPEN = 434
-"""Linux system call numbers, the same on every architecture that Horae supports."""
+KILL_SIGNAL = signal.SIGUSR1
+"""Makes a reaper kill all of its descendants."""
+_REAPER_FILE = "horae-reaper"
 
 Environment = dict[str, str]
 
 
-def pidfd_open(pid: int) -> int:
-    """Return a file descriptor that refers to the process and becomes readable when it exits. Raises OSError."""
-    return _syscall(_SYS_PIDFD_OPEN, pid, 0)
-
-
-def pidfd_kill(pidfd: int) -> None:
-    """Send SIGKILL to the process that `pidfd` refers to. Raises OSError."""
-    _syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signal.SIGKILL, 0, 0)
-
-
-def _syscall(number: int, *arguments: int) -> int:
-    # Python builds for old kernels (conda-forge's, for example) lack os.pidfd_open and signal.pidfd_send_signal.
-    result: int = _LIBC.syscall(*map(ctypes.c_long, (number, *arguments)))
-    if result < 0:
-        error = ctypes.get_errno()
-        raise OSError(error, os.strerror(error))
-    return result
+def mark_reaper(mark: str, assignment: Assignment) -> None:
+    """Mark this process as the reaper of an attempt. Raises OSError."""
+    file = memory_file(f"{_REAPER_FILE} {mark} {assignment.run_id} {assignment.fence_token}")
+    os.dup2(file, 0)
+    os.close(file)
 
 
 def kill_marked(matches: Callable[[Environment], bool]) -> int:
     """Kill every marked process whose initial environment matches, and return their number.
 
-    Their process groups are killed too, which catches children that cleared their environment. Only this user's
-    processes are visible.
+    Their process groups are killed too, and a matching reaper kills its descendants. Unless this process is root, only
+    its own user's processes are visible.
     """
-    return sum(_maybe_kill(pid, matches) for pid in _others())
-
-
-def _others() -> Iterator[int]:
-    for entry in _PROCESSES.iterdir():
-        if entry.name.isdigit() and int(entry.name) != os.getpid():
-            yield int(entry.name)
+    return sum(_maybe_kill(pid, matches) for pid in other_pids())
 
 
 def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
@@ -69,11 +51,15 @@ def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
     except OSError:
         return False
     try:
+        if (environment := _reaper_mark(pid)) and matches(environment):
+            pidfd_signal(handle, signal.SIGCONT)
+            pidfd_signal(handle, KILL_SIGNAL)
+            return True
         environment = _environment_of(pid)
         if MARK not in environment or not matches(environment):
             return False
         group = os.getpgid(pid)
-        pidfd_kill(handle)
+        pidfd_signal(handle, signal.SIGKILL)
         if group != os.getpgrp():
             with contextlib.suppress(ProcessLookupError):  # it was the group's last process and is already reaped
                 os.killpg(group, signal.SIGKILL)
@@ -84,8 +70,17 @@ def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
     return True
 
 
+def _reaper_mark(pid: int) -> Environment:
+    """Return a reaper's mark in the form of its command's environment, or nothing for another process."""
+    with contextlib.suppress(OSError, ValueError):
+        name, mark, run_id, token, _ = str((PROCESSES / str(pid) / "fd/0").readlink()).split(" ")
+        if name == f"/memfd:{_REAPER_FILE}":
+            return {MARK: mark, "HORAE_RUN_ID": run_id, "HORAE_FENCE_TOKEN": token}
+    return {}
+
+
 def _environment_of(pid: int) -> Environment:
-    text = (_PROCESSES / str(pid) / "environ").read_bytes().decode(errors="surrogateescape")
+    text = (PROCESSES / str(pid) / "environ").read_bytes().decode(errors="surrogateescape")
     pairs = (entry.partition("=") for entry in text.split("\0") if "=" in entry)
     return {name: value for name, _, value in pairs}
 

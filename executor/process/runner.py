@@ -9,6 +9,10 @@ from typing import NamedTuple, Protocol
 from executor.base.interface import Assignment, Outcome, OutputSink
 
 
+class CannotRun(Exception):
+    """The attempt cannot be started on this node. The message says why, and how to fix it."""
+
+
 class Origin(NamedTuple):
     """The supervisor and the attempt that started a process or container, as written in its mark or labels."""
 
@@ -26,7 +30,7 @@ class Progress:
     has_exited: bool = False
     """True while the runner cleans up after the process."""
     delay_hint: str = ""
-    """The likely reason why the process has not started yet."""
+    """The likely reason why the process has not started yet or, once it may be running, has not ended."""
     _send_sigterm: Callable[[float], object] | None = None
     _deferred_grace_s: float | None = None
 

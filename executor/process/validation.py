@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from executor.base.environment import VARIABLES_MAX, variable_error
-from executor.base.secret_refs import FieldError
+from executor.base.secret_refs import FieldError, is_placeholder
+from executor.process.allow_list import USER_NAME, VOLUME_NAME, is_plain_path
 
 ARGUMENTS_MAX = 128
 ARGUMENT_CHARS_MAX = 8192
@@ -30,6 +31,27 @@ _IMAGE = re.compile(
     rf"(?:{_HOST}/)?{_COMPONENT}(?:/{_COMPONENT})*(?::\w[\w.-]{{0,127}})?(?:@sha256:[0-9a-f]{{64}})?", re.ASCII
 )
 _NETWORK = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
+_CONTAINER_USER = re.compile(rf"{USER_NAME.pattern}(?::{USER_NAME.pattern})?")
+
+
+class Mount(NamedTuple):
+    source: str
+    """An absolute path on the node, or the name of a volume."""
+    path: str
+    is_read_only: bool
+
+
+def parse_mount(text: str) -> Mount:
+    """Parse SOURCE:PATH[:ro|:rw], as `docker run -v` does. Raises ValueError."""
+    source, _, rest = text.partition(":")
+    path, _, mode = rest.partition(":")
+    if not path or mode not in ("", "ro", "rw"):
+        raise ValueError("must be SOURCE:PATH or SOURCE:PATH:ro, such as /srv/reports:/reports:ro")
+    if not is_plain_path(source) and not VOLUME_NAME.fullmatch(source):
+        raise ValueError("must start with a volume name, or an absolute path without ..")
+    if not is_plain_path(path) or not path.strip("/."):
+        raise ValueError("must have an absolute path in the container, other than / and without ..")
+    return Mount(source, path, mode == "ro")
 
 
 def check_container(target: Mapping[str, Any]) -> Iterator[FieldError]:
@@ -51,6 +73,16 @@ def check_container(target: Mapping[str, Any]) -> Iterator[FieldError]:
     if network is not None and not (isinstance(network, str) and _NETWORK.fullmatch(network)):
         # This also rejects container:ID, which would join another container's network.
         yield "target.network", "must be none, bridge, host, or the name of a Docker network"
+    if (user := target.get("user")) is not None and not _CONTAINER_USER.fullmatch(user):
+        yield "target.user", "must be USER or USER:GROUP by name or id, such as app or 1000:1000"
+    yield from _check_directory("target.workdir", target.get("workdir"))
+    for number, mount in enumerate(target.get("mounts") or ()):
+        try:
+            parse_mount(mount)
+        except ValueError as error:
+            yield f"target.mounts[{number}]", str(error)
+    if (auth := target.get("registry_auth")) is not None and ":" not in auth and not is_placeholder(auth):
+        yield "target.registry_auth", "must expand to USER:PASSWORD; write USER:${secret:NAME}"
 
 
 def check_command(target: Mapping[str, Any]) -> Iterator[FieldError]:
@@ -60,12 +92,17 @@ def check_command(target: Mapping[str, Any]) -> Iterator[FieldError]:
         yield "target.argv", 'must start with a program; use a list such as ["/usr/bin/rsync", "-a", "/from", "/to"]'
     yield from _check_arguments("target.argv", argv)
     yield from _check_variables(target.get("env") or {})
-    cwd = target.get("cwd")
-    if cwd is not None and (not cwd.startswith("/") or "\0" in cwd or len(cwd) > PATH_CHARS_MAX):
-        yield "target.cwd", "must be an absolute path, such as /srv/reports"
+    yield from _check_directory("target.cwd", target.get("cwd"))
+    if (user := target.get("user")) is not None and not USER_NAME.fullmatch(user):
+        yield "target.user", "must be the name of a user on the node, such as www-data"
     yield from _check_range("target.memory_mb", target.get("memory_mb"), COMMAND_MEMORY_MB_MIN, MEMORY_MB_MAX, "MiB")
     yield from _check_range("target.cpu_s", target.get("cpu_s"), 1, CPU_S_MAX, "seconds of processor time")
     yield from _check_range("target.open_files", target.get("open_files"), OPEN_FILES_MIN, OPEN_FILES_MAX, "files")
+
+
+def _check_directory(path: str, directory: str | None) -> Iterator[FieldError]:
+    if directory is not None and (directory[:1] != "/" or "\0" in directory or len(directory) > PATH_CHARS_MAX):
+        yield path, "must be an absolute path, such as /srv/reports"
 
 
 def _check_arguments(path: str, arguments: Any, *, preceding: Any = ()) -> Iterator[FieldError]:

@@ -111,11 +111,9 @@ class Attempt:
         self._timer = self._loop.call_later(min([CHECK_S, *waits_s]), self._check_deadlines)
 
     def _timed_out(self) -> Outcome:
-        timeout_s = self.assignment.timeout_s
-        if not self._progress.may_be_running:
-            detail = f"did not start within {timeout_s:g} s{self._progress.delay_hint}"
-            return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail)
-        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=f"killed after {timeout_s:g} s")
+        what = "killed after" if self._progress.may_be_running else "did not start within"
+        detail = f"{what} {self.assignment.timeout_s:g} s{self._progress.delay_hint}"
+        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail)
 
     def _on_done(self, task: asyncio.Task[Outcome]) -> None:
         if not task.cancelled() and task.exception() is not None:

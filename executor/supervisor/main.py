@@ -24,7 +24,7 @@ from executor.supervisor.server import Supervisor
 from executor.supervisor.settings import Settings
 
 OPEN_FILES_MIN = 4096
-"""A running command uses four descriptors, so the common soft limit of 1,024 is too low. Commands inherit this."""
+"""A running command uses two descriptors, so the common soft limit of 1,024 is too low. Commands inherit this."""
 CLEAN_UP_S = 60.0
 """How long the parent keeps trying if the container engine is unavailable."""
 CLEAN_UP_DELAY_S = 0.5

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from executor.base.owner import Owner
+from executor.process.allow_list import Allowed
 from executor.process.command import CommandRunner
 from executor.process.container import ContainerRunner
 from executor.process.docker import DockerClient
@@ -19,6 +20,8 @@ class Settings:
     owner: Owner
     docker_socket: str | None = None
     allow_host_network: bool = False
+    users: tuple[Allowed, ...] = ()
+    mounts: tuple[Allowed, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -35,5 +38,6 @@ class Settings:
 
     def runner(self) -> Runner:
         if self.docker_socket is None:
-            return CommandRunner(self.owner)
-        return ContainerRunner(DockerClient(self.docker_socket), self.owner, allow_host_network=self.allow_host_network)
+            return CommandRunner(self.owner, self.users)
+        engine = DockerClient(self.docker_socket)
+        return ContainerRunner(engine, self.owner, allow_host_network=self.allow_host_network, mounts=self.mounts)

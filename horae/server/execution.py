@@ -7,8 +7,8 @@ import contextlib
 import logging
 import os
 import socket
-from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Iterator, Mapping
+from dataclasses import dataclass, field, fields
 from hashlib import blake2b
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -19,6 +19,9 @@ from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.http.egress import EgressRules
 from executor.http.proxy import Proxy, parse_proxy
+from executor.process.allow_list import Allowed, parse_mounts, parse_users
+from executor.process.mounts import check_mounts
+from executor.process.users import check_switching
 from executor.registry import build_executors
 from node.base.config import (
     AHEAD_DEFAULT,
@@ -47,6 +50,8 @@ IGNORE_SIGINT = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
 Ctrl-C goes to the whole process group, but only the node process should stop its children. An ignored signal stays
 ignored across exec, which also covers interpreter start-up and keeps the PID.
 """
+PRIVATE_SETTINGS = ("data_dir", "kubeconfig", "_file", "_key", "_store")
+"""The endings of the names of the settings whose paths jobs must not reach."""
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 
@@ -80,6 +85,8 @@ class ExecutionSettings:
     allow_host_network: bool = False
     kubernetes: bool = False
     kubeconfig: Path | None = None
+    allow_users: str = ""
+    allow_mounts: str = ""
     shutdown_timeout: float = SHUTDOWN_TIMEOUT_S_DEFAULT
     stop_attempts_on_exit: bool = False
     log_level: str = "info"
@@ -105,12 +112,29 @@ class ExecutionSettings:
         )
 
     def check_execution(self) -> None:
-        """Raise ConfigError for an invalid Docker socket, Kubernetes access or tracing endpoint."""
+        """Raise ConfigError for an invalid Docker socket, allow-list, Kubernetes access or tracing endpoint."""
         if self.docker_socket is not None:
             socket_path(self.docker_socket)
+        if self.allowed_users() and not self.allow_commands:
+            raise ConfigError("allow-users: requires --allow-commands")
+        if self.allowed_mounts() and self.docker_socket is None:
+            raise ConfigError("allow-mounts: requires --docker-socket")
         check_otel_endpoint(self.otel_endpoint)
         if self.kubernetes or self.kubeconfig is not None:
             _check_kubernetes(self.kubeconfig)
+
+    def allowed_users(self) -> tuple[Allowed, ...]:
+        with _blaming("allow-users", ConfigError):
+            return parse_users(self.allow_users)
+
+    def allowed_mounts(self) -> tuple[Allowed, ...]:
+        with _blaming("allow-mounts", ConfigError):
+            return parse_mounts(self.allow_mounts)
+
+    def private_paths(self) -> list[Path]:
+        """Return the files and directories that hold secrets or jobs' data."""
+        values = (getattr(self, item.name) for item in fields(self) if item.name.endswith(PRIVATE_SETTINGS))
+        return [Path(value) for value in values if isinstance(value, str | Path) and Path(value).exists()]
 
     def outbound_proxy(self) -> Proxy | None:
         """Return the proxy for targets and notifications, if there is one. Raises ConfigError."""
@@ -135,6 +159,11 @@ async def open_executors(
         owner = Owner.of(data_dir, node) if data_dir is not None and settings.runs_processes else None
     except OSError as error:
         raise StartError(f"cannot use {error.filename or data_dir}: {error.strerror}") from None
+    with _blaming("allow-users", StartError):
+        check_switching(settings.allowed_users(), settings.private_paths())
+    with _blaming("allow-mounts", StartError):
+        sockets = [Path(socket_path(settings.docker_socket))] if settings.docker_socket else []
+        check_mounts(settings.allowed_mounts(), settings.private_paths() + sockets)
     executors = build_executors(
         rules=rules,
         aws_identity_teams=settings.allow_aws_identity.replace(",", " ").split(),
@@ -143,6 +172,8 @@ async def open_executors(
         allow_host_network=settings.allow_host_network,
         kubernetes=settings.kubernetes,
         kubeconfig=settings.kubeconfig,
+        users=settings.allowed_users(),
+        mounts=settings.allowed_mounts(),
         owner=owner,
     )
     try:
@@ -150,6 +181,15 @@ async def open_executors(
     finally:
         for executor in executors.values():
             await executor.close()
+
+
+@contextlib.contextmanager
+def _blaming(setting: str, kind: type[Exception]) -> Iterator[None]:
+    """Convert a ValueError to `kind`, with the name of the setting."""
+    try:
+        yield
+    except ValueError as error:
+        raise kind(f"{setting}: {error}") from None
 
 
 def open_tracer(settings: ExecutionSettings, node: str) -> AttemptTracer | None:

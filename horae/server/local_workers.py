@@ -100,7 +100,7 @@ class LocalWorkers:
         member = self._settings
         shared = {field.name: getattr(member, field.name) for field in dataclasses.fields(ExecutionSettings)}
         shared |= {"allow_commands": False, "proxy": None, "docker_socket": None}
-        shared |= {"kubernetes": False, "kubeconfig": None}
+        shared |= {"kubernetes": False, "kubeconfig": None, "allow_users": "", "allow_mounts": ""}
         settings = WorkerSettings(
             **shared,
             join=member.node_config().own_url,

@@ -280,6 +280,14 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
         doc(f"Text for standard input, which {_SECRETS}. Empty by default.", "Standard input", max_length=64 * 1024),
         since(3),
     ] = None
+    allow_daemons: Annotated[
+        bool,
+        doc(
+            "Leave background processes running once they have closed their output. By default the run waits for them.",
+            "Allow daemons",
+        ),
+        since(3),
+    ] = False
 
     def destination(self) -> str:
         return f"program {''.join(self.argv[:1])}"

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from executor.process.process_marks import pidfd_open
+from executor.process.linux import pidfd_open
 from horae.standalone import MARKER, remove_leftovers, take_over_watchdog
 
 BEGIN = (sys.executable, "-m", "horae.standalone")

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from executor.process.process_marks import pidfd_open
+from executor.process.linux import pidfd_open
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
 from raftlog.child import start_raft_process

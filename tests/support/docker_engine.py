@@ -40,11 +40,12 @@ class SocketConnection(http.client.HTTPConnection):
         self.sock.connect(self._path)
 
 
-def engine_request(path: str, method: str, url: str, body: bytes | None = None) -> Any:
+def engine_request(path: str, method: str, url: str, body: bytes | None = None, auth: str = "") -> Any:
     """Send one request to the engine at the socket `path`. Return the JSON response, or None if it is not JSON."""
     connection = SocketConnection(path)
     try:
-        connection.request(method, url, body, {"Content-Type": "application/json"} if body else {})
+        headers = {"Content-Type": "application/json"} if body else {}
+        connection.request(method, url, body, headers | ({"X-Registry-Auth": auth} if auth else {}))
         response = connection.getresponse()
         text = response.read()
     finally:

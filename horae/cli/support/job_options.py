@@ -23,6 +23,7 @@ _IRREGULAR_NAMES = {
     "target.argv": "--command",
     "target.cpu_s": "--cpu-s",
     "target.headers": "--header",
+    "target.mounts": "--mount",
     "target.signing_secret": "--signing-secret-file",
     "target.verify_tls": "--no-verify-tls",
 }
@@ -62,7 +63,7 @@ class Flag(NamedTuple):
         if any(map(_is_structured, members)):
             return "json"
         if "array" in types:
-            return "words" if self.path.startswith("target.") else "array"
+            return "words" if self.path.startswith("target.") and self.path != "target.mounts" else "array"
         return str(types.pop()) if len(types) == 1 else "string"
 
     def help(self) -> str:

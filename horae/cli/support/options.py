@@ -77,10 +77,24 @@ _OPTIONS = (
         help="Enable kubernetes targets using the current context of this kubeconfig file.",
     ),
     setting(
+        "--allow-mounts",
+        default="",
+        metavar="SOURCE[:ro][@TEAM],…",
+        help="Host paths, including everything below them, and volumes that containers may mount. :ro allows only "
+        "reading, and @TEAM only that team.",
+    ),
+    setting(
         "--allow-commands",
         is_flag=True,
         help="Enable command targets. They run as this node's user, so job authors get all of that user's privileges. "
         "If tokens are required, each team also needs permission (`horae team set --target-types`).",
+    ),
+    setting(
+        "--allow-users",
+        default="",
+        metavar="USER[@TEAM],…",
+        help="Other users that commands may run as. @TEAM allows only that team, and can also restrict this node's own "
+        "user. Requires root, or CAP_SETUID, CAP_SETGID and CAP_KILL.",
     ),
 )
 

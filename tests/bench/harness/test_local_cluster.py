@@ -11,7 +11,7 @@ import pytest
 
 import bench.harness.local_cluster
 from bench.harness.local_cluster import LocalCluster, NodeDied
-from executor.process.process_marks import pidfd_open
+from executor.process.linux import pidfd_open
 
 STAND_IN = """
 import http.server, os, signal, subprocess, sys

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+import pwd
 import sys
 from pathlib import Path
 
@@ -10,10 +12,12 @@ import pytest
 from executor.base.interface import Assignment, Outcome, OutcomeKind
 from executor.base.pacing import SLICE_BYTES
 from executor.process.child_process import READ_BYTES
-from tests.support.executor.commands import attempt, is_gone, marked, shell, until
+from tests.support.executor.commands import attempt, marked, shell, until
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
+
+OWN = pwd.getpwuid(os.geteuid())
 
 # Environment
 
@@ -38,6 +42,10 @@ async def test_command_gets_a_clean_environment_with_attempt_variables(
         "HORAE_FENCE_TOKEN": "7",
         "HORAE_ARGS": '{"kind":"daily"}',
         "HORAE_MARK": command.mark,
+        "HOME": OWN.pw_dir,
+        "LOGNAME": OWN.pw_name,
+        "USER": OWN.pw_name,
+        "SHELL": "/bin/sh",
         "GREETING": "a=b c",
         "LC_ALL": "C",
         "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -54,9 +62,25 @@ async def test_job_can_set_path_and_working_directory(
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, f"{tmp_path}, nothing to read\n".encode())
 
 
-async def test_default_working_directory_is_root(command: InProcessExecutor, output: RecordedOutput) -> None:
-    await command.run(attempt("pwd"), output)
-    assert output.data == b"/\n"
+@pytest.mark.parametrize(("home", "directory"), [("/usr", b"/usr\n"), ("/nonexistent", b"/\n")])
+async def test_default_working_directory_is_home(
+    command: InProcessExecutor, output: RecordedOutput, home: str, directory: bytes
+) -> None:
+    await command.run(attempt("pwd", env={"HOME": home}), output)
+    assert output.data == directory
+
+
+async def test_stdin_is_passed_whether_or_not_it_is_read(command: InProcessExecutor, output: RecordedOutput) -> None:
+    text = "é" * 65_535 + "\n"  # more than a pipe holds
+    for program in ("true", "cat"):
+        assert (await command.run(attempt(program, stdin=text), output)).kind == OutcomeKind.SUCCEEDED
+    assert output.data == text.encode()
+
+
+async def test_command_has_default_signal_handling(command: InProcessExecutor, output: RecordedOutput) -> None:
+    await command.run(attempt("grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"), output)
+    blocked, ignored = (int(mask, 16) for mask in output.data.split()[1::2])
+    assert (blocked, ignored & 0x7FFFFFFF) == (0, 0)
 
 
 async def test_command_runs_without_a_shell(command: InProcessExecutor, output: RecordedOutput) -> None:
@@ -125,11 +149,11 @@ def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-@pytest.mark.parametrize("call", ["os.pipe2", "executor.process.child_process.pidfd_open"])
+@pytest.mark.parametrize("call", ["os.pipe2", "executor.process.linux.memory_file"])
 async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
     command: InProcessExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
-    def fail(number: int) -> None:
+    def fail(*arguments: object) -> None:
         raise OSError(24, "Too many open files")
 
     await command.run(attempt("true"), output)
@@ -186,18 +210,3 @@ async def test_endless_output_does_not_monopolize_the_event_loop(
     clock.ahead_s = 60 - 0.3
     await running
     assert counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it ignored SIGTERM
-
-
-async def test_descendant_holding_the_pipe_does_not_delay_the_outcome(
-    command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
-) -> None:
-    """The descendant is also found by its mark and killed."""
-    line = "setsid sh -c 'echo $$; echo $$ > up; exec sleep 600' & until [ -s up ]; do :; done"
-    outcome = await command.run(shell(line, cwd=str(tmp_path)), output)
-    assert outcome.kind == OutcomeKind.SUCCEEDED, outcome
-    pid = int((tmp_path / "up").read_text())
-    # The mark is invisible during exec, which sets the new name before the new environment.
-    name = Path(f"/proc/{pid}/comm")
-    await until("the exec has finished", lambda: name.read_text() == "sleep\n" and pid in marked(lambda _: True))
-    assert await command.reap() == 1
-    await until("the descendant is gone", lambda: is_gone(pid))

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind
-from executor.process import process_marks
-from executor.process.child_process import Child, ProcessPlan, spawn
+from executor.process import linux, process_marks
+from executor.supervisor.lease import boot_time_s
 from executor.supervisor.settings import Settings
 from tests.support.executor.commands import INSTANCE, attempt, is_gone, marked, owner, pids_in, shell, until
 from tests.support.executor.in_process import InProcessExecutor
@@ -121,29 +121,117 @@ async def test_reap_spares_running_attempts_and_other_nodes(
 
 async def test_restarted_node_kills_orphaned_commands(command: InProcessExecutor, output: RecordedOutput) -> None:
     """Orphans are found by mark, so a reused pid is never killed (dkron#316)."""
-    before = spawn(plan("sleep", "600", mark=f"{INSTANCE}/n1/earlier"))
-    child = Child(before, output)
-    # The environment, and so the mark, is invisible until the exec has finished.
-    await until("the mark is visible", lambda: before.process.pid in marked(lambda _: True))
+    orphan = await start_orphan()
     assert await command.reap() == 1
-    await child.ended.wait()
-    assert child.code == -signal.SIGKILL
+    assert await asyncio.to_thread(orphan.wait) == -signal.SIGKILL
 
 
 async def test_orphan_that_is_reaped_before_its_group_is_killed_is_counted(
     command: InProcessExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    orphan = await asyncio.to_thread(
-        subprocess.Popen, ["sleep", "600"], env=plan(mark=f"{INSTANCE}/n1/earlier").environment, start_new_session=True
-    )
-    await until("the mark is visible", lambda: orphan.pid in marked(lambda _: True))
-    kill = process_marks.pidfd_kill
-    monkeypatch.setattr(process_marks, "pidfd_kill", lambda pidfd: (kill(pidfd), orphan.wait()))
+    orphan = await start_orphan()
+    send = process_marks.pidfd_signal
+    monkeypatch.setattr(process_marks, "pidfd_signal", lambda *arguments: (send(*arguments), orphan.wait()))
     assert await command.reap() == 1
 
 
-def plan(*argv: str, mark: str) -> ProcessPlan:
-    return ProcessPlan(argv=argv, environment={"PATH": os.environ["PATH"], "HORAE_MARK": mark}, folder="/")
+async def start_orphan() -> subprocess.Popen[bytes]:
+    environment = {"PATH": os.environ["PATH"], "HORAE_MARK": f"{INSTANCE}/n1/earlier"}
+    orphan = await asyncio.to_thread(subprocess.Popen, ["sleep", "600"], env=environment, start_new_session=True)
+    # The environment, and so the mark, is invisible until the exec has finished.
+    await until("the mark is visible", lambda: orphan.pid in marked(lambda _: True))
+    return orphan
+
+
+# Background processes
+
+ESCAPE = "(setsid env -i sh -c 'trap \"\" TERM; echo $$ up; exec sleep 600 > /dev/null 2>&1' &)"
+"""Starts a process without a parent, group, session, environment or output in common with the command."""
+
+
+@pytest.mark.parametrize("start", ["({}) &", "setsid env -i sh -c '{}' > /dev/null 2>&1 &"])
+async def test_attempt_waits_for_background_processes(
+    command: InProcessExecutor, output: RecordedOutput, tmp_path: Path, start: str
+) -> None:
+    line = start.format("sleep 0.1; touch done; exit 9") + " exit 3"
+    assert (await command.run(shell(line, cwd=str(tmp_path)), output)).status == 3
+    assert (tmp_path / "done").exists()
+
+
+@pytest.mark.parametrize("rest", ["exit 0", "sleep 600"])
+async def test_timeout_kills_a_detached_process(
+    command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock, rest: str
+) -> None:
+    outcome = await clock.time_out(command, shell(f"{ESCAPE}; {rest}", kill_grace_s=0.05), output)
+    assert outcome.kind == OutcomeKind.TIMED_OUT
+    await until("it is gone", lambda: is_gone(pids_in(output)[0]))
+
+
+async def test_cancellation_kills_a_detached_process(command: InProcessExecutor, output: RecordedOutput) -> None:
+    await cancelled(command, shell(ESCAPE, kill_grace_s=0.05), output, b"up")
+    await until("it is gone", lambda: is_gone(pids_in(output)[0]))
+
+
+async def test_lease_expiry_kills_a_detached_process(
+    command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
+) -> None:
+    command.renew(boot_time_s())
+    running = asyncio.create_task(command.run(shell(ESCAPE, timeout_s=600, lease_s=60), output))
+    await output.wait_for(b"up")
+    clock.ahead_s += 60
+    assert (await running).kind == OutcomeKind.LOST
+    await until("it is gone", lambda: is_gone(pids_in(output)[0]))
+
+
+async def test_node_kills_a_detached_process_without_the_supervisor(
+    command: InProcessExecutor, output: RecordedOutput
+) -> None:
+    """The node does this if the supervisor hangs. The command's own exit code 0 must not become the outcome."""
+    assignment = shell(ESCAPE)
+    running = asyncio.create_task(command.run(assignment, output))
+    await output.wait_for(b"up")
+    await command._kill((assignment.run_id, assignment.fence_token))
+    assert (await running).status == 128 + signal.SIGKILL
+    assert is_gone(pids_in(output)[0])
+
+
+async def test_sigterm_reaches_other_sessions(command: InProcessExecutor, output: RecordedOutput) -> None:
+    line = """setsid sh -c 'trap "echo term; exit" TERM; echo up; sleep 600 & wait' & wait"""
+    await cancelled(command, shell(line), output, b"up")
+    assert output.data == b"up\nterm\n"
+
+
+async def test_allowed_daemon_outlives_the_attempt_and_the_search_for_orphans(
+    command: InProcessExecutor, output: RecordedOutput
+) -> None:
+    line = "sleep 600 > /dev/null 2>&1 & echo $! $PPID; (sleep 0.1; echo late) &"
+    outcome = await command.run(shell(line, allow_daemons=True), output)
+    daemon, reaper = pids_in(output)
+    try:
+        assert (outcome.kind, output.data.split()[-1]) == (OutcomeKind.SUCCEEDED, b"late")
+        await until("the reaper has exited", lambda: is_gone(reaper))
+        assert await command.reap() == 0
+        assert not is_gone(daemon)
+    finally:
+        os.kill(daemon, signal.SIGKILL)
+
+
+async def test_command_dies_with_its_reaper(command: InProcessExecutor, output: RecordedOutput) -> None:
+    outcome = await command.run(shell("echo $$; kill -9 $PPID; exec sleep 600"), output)
+    assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
+    await until("it is gone", lambda: is_gone(pids_in(output)[0]))
+
+
+async def test_killed_fork_server_is_replaced(command: InProcessExecutor, output: RecordedOutput) -> None:
+    await command.run(shell("cut -d ' ' -f 4 /proc/$PPID/stat"), output)
+    os.kill(server := pids_in(output)[0], signal.SIGKILL)
+    await until("it is gone", lambda: is_gone(server))
+    assert (await command.run(attempt("true"), output)).kind == OutcomeKind.SUCCEEDED
+
+
+def test_children_are_found_without_kernel_support() -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        assert child.pid in linux._children_by_scan()(os.getpid())
 
 
 # Resource limits

@@ -3,11 +3,12 @@
 import asyncio
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from executor.base.interface import OutcomeKind
-from executor.process.child_process import ProcessPlan, Spawned, spawn
+from executor.process.child_process import Spawned, spawn
 from executor.process.command import CommandRunner
 from executor.supervisor.attempt import CANCELLED, Attempt
 from executor.supervisor.lease import boot_time_s
@@ -70,8 +71,8 @@ async def test_stop_during_spawn_keeps_the_grace_period(tmp_path: Path, monkeypa
         await until("the command is up", is_up.exists)
         attempt.stop(CANCELLED, 600)
 
-    def spawn_and_stop(plan: ProcessPlan) -> Spawned:
-        spawned = spawn(plan)
+    def spawn_and_stop(*arguments: Any) -> Spawned:
+        spawned = spawn(*arguments)
         asyncio.run_coroutine_threadsafe(stop(), loop).result()
         return spawned
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from executor.process.process_marks import pidfd_open
+from executor.process.linux import pidfd_open
 from horae.server.execution import StartError
 from horae.server.serve import _check_not_nested
 from tests.support.horae.processes import WAIT_S, Node, child_of, children_of, read_until

@@ -9,7 +9,7 @@ from typing import Any
 
 from executor.base.interface import Assignment
 from executor.base.owner import Owner
-from executor.process import process_marks
+from executor.process import linux, process_marks
 from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.settings import Settings
 from tests.support.executor.outputs import RecordedOutput
@@ -79,7 +79,7 @@ def pids_in(output: RecordedOutput) -> list[int]:
 def marked(matches: Callable[[process_marks.Environment], bool]) -> list[int]:
     """Return this test's live processes that match."""
     found = []
-    for pid in process_marks._others():
+    for pid in linux.other_pids():
         try:
             environment = process_marks._environment_of(pid)
         except OSError:

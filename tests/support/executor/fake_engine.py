@@ -55,7 +55,7 @@ class FakeEngine:
             case "json" if request.path.endswith("/containers/json"):
                 return web.json_response([])
             case "json":
-                return web.json_response({"State": {"OOMKilled": False}})
+                return web.json_response({"Id": "sha256:1", "State": {"OOMKilled": False}})
             case _:
                 return web.Response(status=204)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from typing import Self
 
 from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.connection import Connection, _short_address
@@ -26,3 +27,9 @@ class InProcessExecutor(SupervisedExecutor):
         await super().close()
         if self.serving is not None:
             await self.serving
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.ports import PORT_FIRST, PORT_LAST
-from executor.process.process_marks import pidfd_open
+from executor.process.linux import pidfd_open
 from horae.cli.tools.demo_nodes import DemoNode, DemoNodes, _free_ports, tail
 
 WAITS = [sys.executable, "-c", "import signal; print('here', flush=True); signal.pause()"]

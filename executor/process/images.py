@@ -1,0 +1,76 @@
+"""Pull images, and keep a private image from teams that cannot pull it themselves.
+
+An image is private if a pull with credentials brought it to the node. It then has a directory `images/ID` beside the
+supervisor's socket, with an empty file for each team and credentials with which the registry has served it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+from pathlib import Path
+from typing import NamedTuple
+
+from executor.base.pacing import CURRENT_TEAM
+from executor.process.container_plan import ContainerPlan
+from executor.process.docker import DockerClient
+from executor.process.runner import CannotRun, Progress
+
+
+class Pull(NamedTuple):
+    """A pull with credentials that is in progress, and the ids of the images that the node had before it."""
+
+    image: str
+    before: set[str]
+
+
+class Images:
+    """The images of one engine. Methods raise DockerError, DockerUnavailable or OSError."""
+
+    def __init__(self, engine: DockerClient, directory: Path) -> None:
+        self._engine = engine
+        self._directory = directory
+        self._pulls: list[Pull] = []
+
+    async def ensure(self, plan: ContainerPlan, progress: Progress) -> None:
+        """Pull the image if the pull policy requires it, or to prove that the team has access. Raises CannotRun."""
+        image_id = await self._engine.image_id(plan.image)
+        if image_id is not None:
+            for pull in [pull for pull in self._pulls if image_id not in pull.before]:
+                await self._record(pull)  # it may have brought this image a moment ago
+        if plan.pull == "never":
+            if image_id is not None and not self._may_use(image_id, plan):
+                raise CannotRun(
+                    f"the image {plan.image} is private; set target.registry_auth, and target.pull to missing"
+                )
+        elif plan.pull == "always" or image_id is None or not self._may_use(image_id, plan):
+            progress.delay_hint = "; pulling its image may be too slow"
+            await (self._pull_private(plan) if plan.registry_auth else self._engine.pull(plan.image))
+            if (image_id := await self._engine.image_id(plan.image)) and (self._directory / image_id).exists():
+                self._proof(image_id, plan).touch()
+
+    def _may_use(self, image_id: str, plan: ContainerPlan) -> bool:
+        return not (self._directory / image_id).exists() or self._proof(image_id, plan).exists()
+
+    async def _pull_private(self, plan: ContainerPlan) -> None:
+        recorded = {path.name for path in self._directory.glob("*")}
+        pull = Pull(plan.image, await self._engine.image_ids())
+        for removed in recorded - pull.before:
+            shutil.rmtree(self._directory / removed, ignore_errors=True)
+        self._pulls.append(pull)
+        try:
+            await self._engine.pull(plan.image, plan.registry_auth)
+        finally:
+            try:
+                await self._record(pull)  # also after a timeout, which may come just as the pull ends
+            finally:
+                self._pulls.remove(pull)
+
+    async def _record(self, pull: Pull) -> None:
+        """Mark the pulled image as private, unless the node had it before: a team must not lock others out of it."""
+        if (image_id := await self._engine.image_id(pull.image)) is not None and image_id not in pull.before:
+            (self._directory / image_id).mkdir(parents=True, exist_ok=True)
+
+    def _proof(self, image_id: str, plan: ContainerPlan) -> Path:
+        identity = f"{image_id} {CURRENT_TEAM.get()} {plan.registry_auth or ''}"
+        return self._directory / image_id / hashlib.sha256(identity.encode()).hexdigest()
