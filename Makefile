@@ -58,7 +58,7 @@ test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some
 	scripts/install-test-tools $(VENV)/bin
 
 docs: $(DEV)  ## Regenerate the reference pages in docs/
-	HORAE_REWRITE=1 $(PYTEST) tests/test_reference_pages.py tests/horae/cli/test_reference.py
+	HORAE_REWRITE=1 $(PYTEST) tests/test_reference_pages.py tests/horae/cli/test_reference.py tests/httpapi/grpc/test_proto.py
 
 record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 replaces an unreleased one)
 	$(VENV)/bin/python -m tests.support.statemachine.recorded_log record $(if $(FORCE),--force)

@@ -18,6 +18,9 @@ from executor.base.secret_refs import (
     reference_errors,
     with_placeholders,
 )
+from executor.grpc import library as grpc_library
+from executor.grpc.executor import GrpcExecutor
+from executor.grpc.validation import check_grpc
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.validation import check_http
@@ -43,6 +46,7 @@ REGISTRY = {
     "container": Registration(lambda target, _: check_container(target), enabled_by="--docker-socket"),
     "command": Registration(lambda target, _: check_command(target), enabled_by="--allow-commands"),
     "kubernetes": Registration(lambda target, _: check_kubernetes(target), enabled_by="--kubernetes"),
+    "grpc": Registration(check_grpc),
     "noop": Registration(lambda target, _: ()),
 }
 
@@ -69,6 +73,8 @@ def build_executors(
         "http": HttpExecutor(allow_link_local=allow_link_local, rules=rules, aws_identity_teams=aws_identity_teams),
         "noop": NoopExecutor(),
     }
+    if grpc_library.is_installed():
+        executors["grpc"] = GrpcExecutor(rules or EgressRules(allow_link_local=allow_link_local))
     if allow_commands:
         assert owner is not None
         executors["command"] = SupervisedExecutor(Settings(owner=owner, users=users))

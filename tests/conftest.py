@@ -105,6 +105,7 @@ def no_leaked_threads() -> Iterator[None]:
     yield
     for thread in set(threading.enumerate()) - before:
         # Native threads cannot be joined, and a child watcher may belong to a fixture that outlives the test.
-        if thread.daemon and not thread.name.startswith(("Dummy", "asyncio-waitpid")):
+        # gRPC has one idle polling thread per process, which runs until its last object is garbage collected.
+        if thread.daemon and not thread.name.startswith(("Dummy", "asyncio-waitpid")) and "_poll_" not in thread.name:
             thread.join(THREAD_EXIT_TIMEOUT_S)
             assert not thread.is_alive(), f"the test leaked the thread {thread.name}"

@@ -15,7 +15,6 @@ from tests.support.examples import EXAMPLES
 from tests.support.paths import ROOT
 
 FILES = sorted(EXAMPLES.glob("*.yaml"))
-PENDING = {"grpc"}
 
 
 @cache
@@ -26,7 +25,7 @@ def names_in_tests() -> set[str]:
 
 def test_every_target_type_has_an_example() -> None:
     shown = {job["target"]["type"] for file in FILES for job in yaml.safe_load_all(file.read_text())}
-    assert shown | PENDING >= set(TARGET_TYPES) - {"noop"}
+    assert shown >= set(TARGET_TYPES) - {"noop"}
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.name)

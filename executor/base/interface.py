@@ -80,7 +80,7 @@ class Outcome:
 
     kind: OutcomeKind
     status: int | None = None
-    """HTTP status or exit code, if any."""
+    """HTTP status, gRPC status code or exit code, if any."""
     detail: str | None = None
     """A one-line explanation. Never contains a secret or a traceback."""
     retry_after_s: float | None = None

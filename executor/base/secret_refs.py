@@ -9,6 +9,7 @@ Any other `$` or `{` is left unchanged. Validation and expansion look at the sam
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -39,6 +40,8 @@ TEXT_FIELDS = (
     "body",
     "signing_secret",
     "headers",
+    "request",
+    "metadata",
     "env",
     "stdin",
     "registry_auth",
@@ -156,7 +159,7 @@ def _expand_fields(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, An
     expanded = dict(target)
     for name, inner, value in _fields(target):
         if isinstance(value, str):
-            value = (_expand_url if name == "url" else _expand_text)(value, value_of)
+            value = _ESCAPING.get(name, _expand_text)(value, value_of)
         else:
             value = _expand_values(value, value_of)
         expanded[name] = {**expanded[name], inner: value} if inner else value
@@ -220,6 +223,14 @@ def _expand_url(text: str, value_of: ValueOf) -> str:
     path, mark, rest = text.partition("?")
     path = _expand_text(path, lambda name: quote(value_of(name), safe="/"))
     return path + mark + _expand_text(rest, lambda name: quote(value_of(name), safe=""))
+
+
+def _expand_json(text: str, value_of: ValueOf) -> str:
+    """Escape values so that they cannot end the JSON string that holds them."""
+    return _expand_text(text, lambda name: json.dumps(value_of(name), ensure_ascii=False)[1:-1])
+
+
+_ESCAPING = {"url": _expand_url, "request": _expand_json}
 
 
 def _is_body_secret(target: Mapping[str, Any]) -> bool:

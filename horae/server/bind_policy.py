@@ -43,18 +43,18 @@ def requires_tokens(auth: str | None, host: str) -> bool:
     return not is_loopback(host) if auth is None else auth == "tokens"
 
 
-def check_http(address: str, host: str, *, auth: str | None, has_tls: bool, insecure: bool) -> None:
-    """Raise ListenerError if a non-loopback API lacks tokens or TLS."""
+def check_http(address: str, host: str, *, auth: str | None, has_tls: bool, insecure: bool, name: str = "http") -> None:
+    """Raise ListenerError if a non-loopback API lacks tokens or TLS. `name` is the setting of the address."""
     if is_loopback(host) or insecure:
         return
     if not requires_tokens(auth, host):
         raise ListenerError(
-            f"auth none: anyone who can reach http {address} would have full access; remove --auth none, or pass "
+            f"auth none: anyone who can reach {name} {address} would have full access; remove --auth none, or pass "
             "--insecure to accept the risk"
         )
     if not has_tls:
         raise ListenerError(
-            f"http {address}: not a loopback address, and tokens would be sent unencrypted; set --tls-cert and "
+            f"{name} {address}: not a loopback address, and tokens would be sent unencrypted; set --tls-cert and "
             "--tls-key, listen on 127.0.0.1 behind a TLS proxy, or pass --insecure to accept the risk"
         )
 

@@ -24,9 +24,11 @@ from importlib.metadata import version
 from pathlib import Path
 
 import uvloop
+from aiohttp import web
 
 from executor import WebhookSender
 from executor.base.interface import Executor
+from executor.grpc import library as grpc_library
 from executor.http.dialer import Dialer
 from horae.server.bind_policy import open_probes
 from horae.server.execution import (
@@ -53,7 +55,7 @@ from node.alerts.sender import AlertSender
 from node.archive.bucket import ArchiveBucket
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import SystemClock
-from node.base.config import ConfigError
+from node.base.config import ConfigError, split_address
 from node.base.keyring import KeyFile, KeyringError
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
@@ -176,6 +178,7 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
             more_metrics=tls.expiry.metrics_text,
         )
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
+        await _start_grpc(stack, settings, app, tls)
         reloading = asyncio.create_task(tls.watch_files())
         stack.callback(reloading.cancel)
         logger.info("node %s: API listening on %s", settings.node_id, settings.node_config().own_url)
@@ -185,6 +188,22 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         stack.callback(recording.cancel)
         with damage.watching():  # restart at once, without waiting for requests and executors
             await _run_runtime(node, log, stop_requested, notifier)
+
+
+async def _start_grpc(stack: AsyncExitStack, settings: ServeSettings, app: web.Application, tls: NodeTls) -> None:
+    """Serve the gRPC API, if configured, until `stack` is closed. Raises StartError."""
+    if (address := settings.grpc_listen) is None:
+        return
+    grpc_library.load()
+    from httpapi.grpc.server import serving_grpc
+
+    server = serving_grpc(app, *split_address("grpc-listen", address), close_s=API_CLOSE_S, key_pair=tls.key_pair)
+    try:
+        await stack.enter_async_context(server)
+    except OSError as error:
+        reason = error.strerror or error
+        raise StartError(f"cannot listen for gRPC on {address}: {reason}; choose another --grpc-listen") from None
+    logger.info("node %s: gRPC API listening on %s", settings.node_id, address)
 
 
 def _damage_handler(settings: ServeSettings, stop_requested: asyncio.Event) -> DamageHandler:

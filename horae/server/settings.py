@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from executor.grpc import library as grpc_library
 from executor.http.egress import EgressRules, parse_networks
 from horae.server.bind_policy import (
     PROBES_OPEN_DEFAULT,
@@ -72,6 +73,7 @@ class ServeSettings(ExecutionSettings):
     raft: str
     peers: Mapping[str, str]
     cluster_secret_file: Path
+    grpc_listen: str | None = None
     advertise_http: str | None = None
     advertise_raft: str | None = None
     public_url: str | None = None
@@ -158,6 +160,7 @@ class ServeSettings(ExecutionSettings):
     def _api_hosts(self) -> list[str]:
         """Return every host at which the API can be reached, starting with the listen address."""
         hosts = [split_address("http", self.http)[0], split_address("advertise-http", self.advertised_http)[0]]
+        hosts += [] if self.grpc_listen is None else [split_address("grpc-listen", self.grpc_listen)[0]]
         return hosts if self.public_url is None else [*hosts, urlsplit(self.public_url).hostname or ""]
 
     def _first_token(self) -> Token | None:
@@ -241,6 +244,7 @@ class ServeSettings(ExecutionSettings):
                 check_http(
                     self.advertise_http, advertised, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure
                 )
+            self._check_grpc()
             raft_host, _ = split_address("raft", self.raft)
             check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
         except ListenerError as error:
@@ -252,6 +256,14 @@ class ServeSettings(ExecutionSettings):
                 check_smtp_url(self.smtp_url)
         except ValueError as error:
             raise ConfigError(f"smtp-url: {error}") from None
+
+    def _check_grpc(self) -> None:
+        if (address := self.grpc_listen) is None:
+            return
+        host, _ = split_address("grpc-listen", address)
+        check_http(address, host, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure, name="grpc-listen")
+        if not grpc_library.is_installed():
+            raise ConfigError(f"grpc-listen: {grpc_library.INSTALL_HINT}")
 
     def _check_tls(self) -> None:
         if (self.tls_cert is None) != (self.tls_key is None):

@@ -38,6 +38,8 @@ class NodeTls:
     listener: ssl.SSLContext | None = None
     peers: ssl.SSLContext | None = None
     watched: Sequence[WatchedFiles] = ()
+    key_pair: Callable[[], tuple[bytes, bytes]] | None = None
+    """Returns the key and certificate that `listener` uses, as PEM."""
 
     @classmethod
     def of(cls, settings: ServeSettings, wall_ms: Callable[[], int]) -> NodeTls:
@@ -54,10 +56,11 @@ class NodeTls:
         if certificate is None or key is None:
             return cls(expiry=expiry, watched=watched)
         listener, peers = server_context(certificate, key), client_context(ca)
-        watched.append(_watched_pair(listener, certificate, key, expiry))
+        pair = _ListenerPair(listener, certificate, key)
+        watched.append(WatchedFiles((certificate, key), _loading(pair.load, {"tls-cert": certificate}, expiry)))
         if ca is not None:
             watched.append(_watched_authorities(peers, ca, expiry))
-        return cls(expiry=expiry, listener=listener, peers=peers, watched=watched)
+        return cls(expiry=expiry, listener=listener, peers=peers, watched=watched, key_pair=lambda: pair.pem)
 
     async def watch_files(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
         """Reload changed files and warn about expiring certificates until cancelled."""
@@ -68,9 +71,19 @@ class NodeTls:
             await asyncio.sleep(every_s)
 
 
-def _watched_pair(listener: ssl.SSLContext, certificate: Path, key: Path, expiry: CertificateExpiry) -> WatchedFiles:
-    load = _loading(lambda: load_pair(listener, certificate, key), {"tls-cert": certificate}, expiry)
-    return WatchedFiles((certificate, key), load)
+class _ListenerPair:
+    """The API's key and certificate. The gRPC server cannot use an SSLContext, and reads them from `pem`."""
+
+    def __init__(self, listener: ssl.SSLContext, certificate: Path, key: Path) -> None:
+        self._listener, self._certificate, self._key = listener, certificate, key
+        self.pem = b"", b""
+
+    def load(self) -> None:
+        load_pair(self._listener, self._certificate, self._key)
+        try:
+            self.pem = self._key.read_bytes(), self._certificate.read_bytes()
+        except OSError as error:
+            raise TlsFilesError(f"cannot read {error.filename}: {error.strerror}") from None
 
 
 def _watched_authorities(peers: ssl.SSLContext, ca: Path, expiry: CertificateExpiry) -> WatchedFiles:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import Annotated, Any, get_args
+from typing import Annotated, Any, get_args, get_origin
 
 from httpapi.web.parsing import IDEMPOTENCY_KEY_LENGTH_MAX, IDENTIFIER_LENGTH_MAX, expected_version, idempotency_key
 from httpapi.web.query import Query, parse_instant_ms
@@ -34,6 +34,7 @@ def integer(name: str, description: str, minimum: int, maximum: int, **schema: A
 
 def choice(name: str, description: str, literal: Any, **schema: Any) -> Parameter:
     """Declare a parameter that accepts the values of a Literal type."""
+    literal = get_args(literal)[0] if get_origin(literal) is Annotated else literal
     schema = {"type": "string", "enum": list(get_args(literal)), **schema}
     return Parameter(name=name, description=description, schema=schema, read=Query.choice)
 

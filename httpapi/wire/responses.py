@@ -227,7 +227,7 @@ class AttemptResponse(ResponseBody, frozen=True, kw_only=True):
     attempt: Annotated[int, doc("Attempt number, starting at 1.")]
     node: Annotated[str | None, doc("Node that ran the attempt.")]
     outcome: Annotated[AttemptOutcome, doc("Result of the attempt.")]
-    status: Annotated[int | None, doc("HTTP status or exit code.")]
+    status: Annotated[int | None, doc("HTTP status, gRPC status code or exit code.")]
     started_at: StartedAt
     finished_at: FinishedAt
     detail: Annotated[str | UnsetType, doc("Details of the result.")] = UNSET

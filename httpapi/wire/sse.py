@@ -134,10 +134,11 @@ async def read_events(chunks: AsyncIterator[bytes]) -> AsyncIterator[Event | Non
         if len(buffered) > EVENT_BYTES_MAX:
             raise ValueError(f"an event is longer than {EVENT_BYTES_MAX} bytes")
         for block in blocks:
-            yield _decoded(block)
+            yield decoded(block)
 
 
-def _decoded(block: bytes) -> Event | None:
+def decoded(block: bytes) -> Event | None:
+    """Decode one event, or return None for a heartbeat. Raises ValueError."""
     fields: dict[str, str] = {}
     for line in block.decode().split("\n"):
         name, _, value = line.partition(":")

@@ -72,6 +72,7 @@ class LiveNodes:
         where = f" with the tags {_format_tags(run_on)}" if run_on else ""
         if all(session.kind_slots.get(kind) == 0 for session in with_tags):
             hint = f" (enable them with the node setting {_ENABLED_BY[kind]})" if kind in _ENABLED_BY else ""
+            hint = " (install horae[grpc] on one)" if kind == "grpc" else hint
             return f"no live node{where} runs targets of type {kind}{hint}"
         if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
             return f"no live node{where} can run targets of type {kind} at the moment"

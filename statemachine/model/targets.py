@@ -313,13 +313,51 @@ class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
         return f"KubernetesTarget({self.namespace})"
 
 
+@since(3)
+class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
+    """A unary gRPC call."""
+
+    code = 5
+
+    address: Annotated[str, doc("gRPC server to call, as HOST:PORT.", "Address", max_length=260)]
+    rpc: Annotated[str, doc("Unary method to call, as PACKAGE.SERVICE/METHOD.", "RPC", max_length=512)]
+    request: Annotated[
+        str | None,
+        doc(
+            f"Request message as JSON text, whose strings {_SECRETS}. Defaults to `args`.",
+            "Request",
+            max_length=64 * 1024,
+        ),
+    ] = None
+    metadata: Annotated[
+        dict[str, str], doc(f"Extra request metadata. Values {_SECRETS}.", "Metadata", max_entries=64, item_length=4096)
+    ] = {}
+    descriptor_set: Annotated[
+        str | None,
+        doc(
+            "The service's FileDescriptorSet with its imports, in base64. Defaults to server reflection.",
+            "Descriptor set",
+            max_length=128 * 1024,
+        ),
+    ] = None
+    plaintext: Annotated[bool, doc("Connect without TLS.", "Plaintext")] = False
+    tls: TlsField = None
+
+    def destination(self) -> str:
+        return f"host {self.address.lower()}"
+
+    def __repr__(self) -> str:
+        """Omit the request and metadata, which may be confidential."""
+        return f"GrpcTarget({self.address}/{self.rpc})"
+
+
 class NoopTarget(BaseTarget, frozen=True, kw_only=True, tag="noop"):
     """A target that does nothing and succeeds, for tests and benchmarks."""
 
     code = 0
 
 
-Target = HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | NoopTarget
+Target = HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
 
 TARGET_TYPES: tuple[str, ...] = tuple(
     kind.__struct_config__.tag for kind in sorted(get_args(Target), key=lambda kind: kind.code)

@@ -29,6 +29,7 @@ async def test_a_noop_succeeds_with_and_without_a_task() -> None:
 async def test_registry_has_an_executor_per_type_and_only_noop_is_instant() -> None:
     executors = build_executors()
     assert {kind: isinstance(created, InstantExecutor) for kind, created in executors.items()} == {
+        "grpc": False,
         "http": False,
         "noop": True,
     }
@@ -38,4 +39,4 @@ async def test_registry_has_an_executor_per_type_and_only_noop_is_instant() -> N
 
 @pytest.mark.parametrize("allow_link_local", [True, False])
 async def test_executors_can_be_created_outside_an_event_loop(allow_link_local: bool) -> None:
-    assert set(build_executors(allow_link_local=allow_link_local)) == {"http", "noop"}
+    assert set(build_executors(allow_link_local=allow_link_local)) == {"grpc", "http", "noop"}

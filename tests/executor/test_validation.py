@@ -61,8 +61,8 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("target", "path", "expected_text"),
     [
-        ({}, "target.type", "must be one of http, container, command, kubernetes, noop"),
-        ({"type": "ftp"}, "target.type", "must be one of http, container, command, kubernetes, noop"),
+        ({}, "target.type", "must be one of http, container, command, kubernetes, grpc, noop"),
+        ({"type": "ftp"}, "target.type", "must be one of http, container, command, kubernetes, grpc, noop"),
         ({"type": "http"}, "target.url", "is missing"),
         (http(url=""), "target.url", "is missing"),
         (http(url="example.com/hook"), "target.url", "must start with http:// or https://"),

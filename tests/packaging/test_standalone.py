@@ -23,6 +23,7 @@ from bench.harness.ports import PortBlock
 from bench.harness.stats import unix_s
 from horae.standalone import SUPERVISOR
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 
 FILE = ROOT / "dist" / "horae"
 NODES = ("n1", "n2", "n3")
@@ -213,6 +214,17 @@ def test_demo_runs_without_python(binary: Binary) -> None:
     shown = binary.horae("demo", "--duration", "8")  # four ticks of `hello`
     assert re.search(r"hello +succeeded  on n[123]", shown)
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
+
+
+def test_the_bundled_grpc_can_serve_the_api_and_call_it(binary: Binary) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    for node in NODES:
+        binary.start(node, "--bootstrap", *(("--grpc-listen", address) if node == NODES[0] else ()))
+    binary.wait_until("the nodes are ready", lambda: all(map(binary.is_ready, NODES)))
+    target = ("--grpc", address, "--rpc", "grpc.health.v1.Health/Check", "--plaintext")
+    binary.horae("job", "create", "--name", "probe", "--run-at", "2099-01-01T00:00:00Z", *target)
+    run_id = json.loads(binary.horae("job", "run", "probe", "-o", "json"))["run_id"]
+    binary.wait_until("the call has succeeded", lambda: state_of(binary, run_id) == "succeeded")
 
 
 def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:

@@ -70,6 +70,12 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 )
 @setting("--node-id", required=True, help="Unique ID of this node. Must appear in --peers.")
 @setting("--http", default="127.0.0.1:8101", help="API listen address. Use 0.0.0.0 or [::] for all interfaces.")
+@setting(
+    "--grpc-listen",
+    metavar="HOST:PORT",
+    help="Also serve the gRPC API at this address, with the same tokens and TLS certificate. Needs horae[grpc]. "
+    "[default: off]",
+)
 @setting("--raft", default="127.0.0.1:7101", help="Raft listen address. Use 0.0.0.0 or [::] for all interfaces.")
 @setting(
     "--advertise-http",

@@ -20,6 +20,7 @@ _IRREGULAR_NAMES = {
     "exclude_calendars": "--exclude-calendar",
     "labels": "--label",
     "notify.signing_secret": "--notify-secret-file",
+    "target.address": "--grpc",
     "target.argv": "--command",
     "target.cpu_s": "--cpu-s",
     "target.headers": "--header",

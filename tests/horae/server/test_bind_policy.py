@@ -28,6 +28,9 @@ ELSEWHERE = {"http": "10.0.0.1:8101"}
     [
         (ELSEWHERE, "TLS"),
         (ELSEWHERE | {"auth": "none"}, "--auth none"),
+        ({"grpc_listen": "0.0.0.0:9101"}, "grpc-listen .*--tls-cert"),
+        ({"grpc_listen": "0.0.0.0:9101", "auth": "none"}, "grpc-listen .*--auth none"),
+        ({"grpc_listen": "9101"}, "grpc-listen"),
         ({"raft": "10.0.0.1:7101", "peers": {"n1": "10.0.0.1:7101"}}, "not encrypted"),
         ({"deny_egress": "10.0.0.0/8,x"}, "deny_egress: 'x'"),
         ({"open": "healthz,everything"}, "healthz, readyz, metrics"),
@@ -41,6 +44,11 @@ def test_unsafe_or_invalid_network_settings_are_rejected(change: dict[str, Any],
 def test_raft_tls_allows_a_non_loopback_address() -> None:
     files = {name: Path("/nowhere") for name in ("raft_tls_cert", "raft_tls_key", "raft_tls_ca")}
     replace(SETTINGS, raft="10.0.0.1:7101", peers={"n1": "10.0.0.1:7101"}, **files).validate()  # type: ignore[arg-type]
+
+
+def test_a_reachable_grpc_api_requires_tokens_and_denies_loopback_to_jobs() -> None:
+    settings = replace(SETTINGS, grpc_listen="10.0.0.1:9101")
+    assert settings.requires_tokens and not settings.egress_rules().allow_loopback
 
 
 def test_insecure_does_not_disable_tokens() -> None:

@@ -1,0 +1,121 @@
+"""Convert between JSON and protobuf messages in child processes.
+
+The descriptors come from a job or a server, so they are untrusted. A few kilobytes of them can make a small message
+expand to gigabytes, inside library calls that cannot be interrupted. A process can be limited and killed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import subprocess
+import sys
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from executor.base.pacing import CURRENT_TEAM
+
+MODULE = "executor.grpc.converter"
+PROCESSES_MAX = 2
+"""Converter processes per node. A team uses one at a time, so it cannot keep other teams waiting."""
+MEMORY_BYTES_MAX = 512 * 1024 * 1024
+CPU_S_MAX = 5.0
+"""CPU time for one conversion."""
+LENGTH_BYTES = 4
+"""Size of the length that precedes each msgpack frame."""
+
+
+class Conversion(msgspec.Struct, frozen=True, kw_only=True):
+    """A request to encode the JSON request of `rpc`, or to decode its protobuf response."""
+
+    rpc: str
+    data: bytes
+    is_response: bool
+    descriptor_set: bytes | None
+    reflected: list[tuple[bytes, bytes]]
+    """The serialized reflection requests so far, each with the server's response."""
+
+
+class Converted(msgspec.Struct, frozen=True, kw_only=True):
+    """The converted data, or the reflection requests that must be answered first, or an error message."""
+
+    data: bytes = b""
+    queries: list[bytes] = []
+    error: str | None = None
+
+
+def frame(message: Conversion | Converted) -> bytes:
+    """Encode a message with its length."""
+    data = msgspec.msgpack.encode(message)
+    return len(data).to_bytes(LENGTH_BYTES) + data
+
+
+class Converters:
+    """A pool of converter processes, which are started on demand."""
+
+    def __init__(self) -> None:
+        self._slots = asyncio.Semaphore(PROCESSES_MAX)
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._idle: list[_Process] = []
+
+    async def convert(self, conversion: Conversion) -> Converted:
+        """Run one conversion. Cancelling kills its process. Raises OSError if no process can be started."""
+        async with self._turns.setdefault(CURRENT_TEAM.get(), asyncio.Lock()), self._slots:
+            while self._idle and self._idle[-1].has_exited():
+                await self._idle.pop().kill()
+            process = self._idle.pop() if self._idle else _Process()
+            try:
+                converted = await process.convert(conversion)
+            except ConnectionError:
+                await process.kill()
+                limits = f"{MEMORY_BYTES_MAX >> 20} MiB of memory or {CPU_S_MAX:g} s of CPU time"
+                return Converted(error=f"the conversion between JSON and protobuf crashed or exceeded {limits}")
+            except BaseException:
+                await process.kill()
+                raise
+            self._idle.append(process)
+            return converted
+
+    async def close(self) -> None:
+        """Stop the idle processes. The caller cancels running conversions first."""
+        while self._idle:
+            await self._idle.pop().kill()
+
+
+class _Process:
+    """One converter. It exits when its socket is closed, and so does not outlive the node."""
+
+    def __init__(self) -> None:
+        self._socket, theirs = socket.socketpair()
+        self._socket.setblocking(False)
+        with theirs:
+            # Popen uses vfork, while the event loop's own subprocesses would copy the node's page tables.
+            self._child = subprocess.Popen(
+                [sys.executable, "-m", MODULE],
+                stdin=theirs,
+                stdout=theirs,
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
+            )
+
+    def has_exited(self) -> bool:
+        return self._child.poll() is not None
+
+    async def convert(self, conversion: Conversion) -> Converted:
+        await asyncio.get_running_loop().sock_sendall(self._socket, frame(conversion))
+        length = int.from_bytes(await self._receive(LENGTH_BYTES))
+        return msgspec.msgpack.decode(await self._receive(length), type=Converted)
+
+    async def _receive(self, size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            if not (chunk := await asyncio.get_running_loop().sock_recv(self._socket, size - len(data))):
+                raise ConnectionResetError
+            data += chunk
+        return data
+
+    async def kill(self) -> None:
+        self._child.kill()
+        self._socket.close()
+        await asyncio.to_thread(self._child.wait)
