@@ -50,11 +50,11 @@ class Document:
 
 
 def read_manifests(
-    places: Sequence[str], *, is_recursive: bool = False, list_kind: str | None = None
+    places: Sequence[str], *, is_recursive: bool = False, is_kubernetes: bool = False
 ) -> tuple[list[Document], list[str]]:
     """Read files, directories and standard input. Return the documents and one message per unreadable file.
 
-    A document whose `kind` ends in `list_kind` is replaced by its items.
+    With `is_kubernetes`, scalars are read as kubectl reads them, and a List is replaced by its items.
     """
     documents: list[Document] = []
     errors: list[str] = []
@@ -66,7 +66,7 @@ def read_manifests(
             continue
         for file in files:
             try:
-                documents += list(_documents(file, read_text(file), list_kind))
+                documents += list(_documents(file, read_text(file), is_kubernetes))
             except ManifestError as error:
                 errors.append(str(error))
     return documents, errors
@@ -101,12 +101,13 @@ def read_text(file: str) -> str:
         raise ManifestError(f"{file}: file is not valid UTF-8") from None
 
 
-def _documents(file: str, text: str, list_kind: str | None) -> Iterator[Document]:
+def _documents(file: str, text: str, is_kubernetes: bool) -> Iterator[Document]:
     """Yield the file's documents, expanding lists into their items. Raises ManifestError."""
     is_json = file.endswith(".json") or (file == STANDARD_INPUT and text.lstrip()[:1] in ("{", "["))
-    for number, (body, lines) in enumerate((_json_bodies if is_json else _yaml_bodies)(file, text), 1):
+    loader = _KubernetesLoader if is_kubernetes else _Loader
+    for number, (body, lines) in enumerate(_json_bodies(file, text) if is_json else _yaml_bodies(file, text, loader), 1):
         _check_json_compatible(file, body, lines)
-        items, prefix = _listed(body, list_kind)
+        items, prefix = _listed(body, is_kubernetes)
         if items is None:
             yield Document(file=file, place=str(number), body=body, lines=lines)
             continue
@@ -116,11 +117,11 @@ def _documents(file: str, text: str, list_kind: str | None) -> Iterator[Document
             yield Document(file=file, place=f"{number}[{index}]", body=item, lines=own)
 
 
-def _listed(body: Any, list_kind: str | None) -> tuple[list[Any] | None, str]:
+def _listed(body: Any, is_kubernetes: bool) -> tuple[list[Any] | None, str]:
     if isinstance(body, list):
         return body, ""
     if isinstance(body, dict) and isinstance(body.get("items"), list):
-        is_list = set(body) <= LIST_NAMES if list_kind is None else str(body.get("kind", "")).endswith(list_kind)
+        is_list = set(body) <= LIST_NAMES if not is_kubernetes else str(body.get("kind", "")).endswith("List")
         if is_list:
             return body["items"], "items"
     return None, ""
@@ -237,10 +238,29 @@ def _decimal(loader: _Loader, node: yaml.ScalarNode) -> int:
 _Loader.add_constructor("tag:yaml.org,2002:int", _decimal)
 
 
-def _yaml_bodies(file: str, text: str) -> Iterator[tuple[Any, dict[str, int]]]:
+class _KubernetesLoader(_Loader):
+    """The YAML 1.1 that kubectl reads, in which `yes` is true and `0440` is octal."""
+
+    yaml_implicit_resolvers = {first: list(found) for first, found in _Loader.yaml_implicit_resolvers.items()}  # noqa: RUF012
+
+
+def _go_integer(loader: _Loader, node: yaml.ScalarNode) -> int:
+    text = loader.construct_scalar(node).replace("_", "")
+    return int(text, 8 if re.fullmatch(r"[-+]?0[0-7]+", text) else 10 if text.lstrip("+-").isdigit() else 0)
+
+
+for _tag, _pattern, _first in (
+    ("bool", r"yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF", "yYnNoO"),
+    ("int", r"[-+]?(0x[0-9a-fA-F]+|0o[0-7]+|[0-9][0-9_]*)", "-+0123456789"),
+):
+    _KubernetesLoader.add_implicit_resolver(f"tag:yaml.org,2002:{_tag}", re.compile(f"(?:{_pattern})\\Z"), list(_first))
+_KubernetesLoader.add_constructor("tag:yaml.org,2002:int", _go_integer)
+
+
+def _yaml_bodies(file: str, text: str, kind: type[_Loader]) -> Iterator[tuple[Any, dict[str, int]]]:
     loader = None
     try:
-        loader = _Loader(text)
+        loader = kind(text)
         while loader.check_node():
             node = loader.get_node()
             assert node is not None, "check_node() returned True"

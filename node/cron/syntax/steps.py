@@ -61,7 +61,7 @@ def _needs_both_days(day: str, weekday: str) -> bool:
 
 def _intersections(day: str, weekday: str) -> Iterator[tuple[str, str]]:
     """Yield day fields for the dates that match both `day` and `weekday`. One of them has to start with `*`."""
-    days, weekdays = _values(DAY, day), {value % 7 for value in _values(WEEKDAY, weekday)}
+    days, weekdays = values_of(DAY, day), {value % 7 for value in values_of(WEEKDAY, weekday)}
     if len(weekdays) == 7:
         yield day, "*"
     weeks = [nth for nth, week in _WEEKS.items() if week <= days]
@@ -74,7 +74,8 @@ def _intersections(day: str, weekday: str) -> Iterator[tuple[str, str]]:
             yield f"*/{step},{day}", weekday
 
 
-def _values(kind: FieldKind, text: str) -> set[int]:
+def values_of(kind: FieldKind, text: str) -> set[int]:
+    """Return the values that a field matches. Raises ParseError, also for `H`, `L`, `W` and `#`."""
     values: set[int] = set()
     for item in parse_field(kind, text).items:
         if not isinstance(item, Span):

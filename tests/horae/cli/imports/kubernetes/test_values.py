@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.imports.k8s_convert import expand_variables, mebibytes, quantity
+from horae.cli.imports.kubernetes.container import expand_variables, mebibytes, quantity
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Tests for converting CronJob fields."""
+"""Converting a CronJob to a container target."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from horae.cli.imports.entry import Imported
-from horae.cli.imports.k8s_convert import HARMLESS, IGNORED, UNSUPPORTED, convert_cronjob, is_harmless
+from horae.cli.imports.kubernetes.container import HARMLESS, IGNORED, UNSUPPORTED, is_harmless
+from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
 from horae.cli.support.manifests import Document
 from tests.support.horae.kubernetes import cron_job
 
@@ -15,8 +16,7 @@ POD = "spec.jobTemplate.spec.template.spec"
 
 
 def read(body: Any, **options: Any) -> Imported:
-    settings: dict[str, Any] = {"tz": None, "team": None, "is_lossy": False} | options
-    imported = convert_cronjob(Document(file="x", place="1", body=body), **settings)
+    imported = convert_cronjob(Document(file="x", place="1", body=body), Settings(target="container", **options))
     assert imported is not None
     return imported
 
@@ -31,46 +31,22 @@ def job(body: Any, **options: Any) -> dict[str, Any]:
 def test_minimal_cronjob_is_converted() -> None:
     assert job(cron_job()) == {
         "name": "a",
+        "team": "default",
         "schedule": "@daily",
         "tz": "UTC",
         "overlap_policy": "allow",
         "misfire_policy": "run_once",
         "max_retries": 6,
+        "kill_grace_s": 30.0,
         "backoff_max_s": 360.0,
         "timeout_s": 366 * 86_400.0,
         "target": {"type": "container", "image": "a:1", "pull": "missing"},
     }
 
 
-def test_cronjob_fields_are_converted() -> None:
-    job_body = job(
-        cron_job(
-            metadata={"name": "report", "namespace": "billing", "labels": {"app": "x"}},
-            timeZone="Europe/Berlin",
-            concurrencyPolicy="Forbid",
-            startingDeadlineSeconds=600,
-            suspend=True,
-            successfulJobsHistoryLimit=5,
-            work={"backoffLimit": 2, "activeDeadlineSeconds": 3600},
-            pod={},
-        )
-    )
-    assert (job_body["name"], job_body["team"], job_body["labels"], job_body["tz"]) == (
-        "report",
-        "billing",
-        {"app": "x"},
-        "Europe/Berlin",
-    )
-    assert (job_body["overlap_policy"], job_body["misfire_window_s"], job_body["start_deadline_s"]) == (
-        "skip",
-        600.0,
-        600.0,
-    )
-    assert (job_body["state"], job_body["keep_runs"], job_body["max_retries"]) == ("paused", 6, 2)
-    assert (job_body["run_timeout_s"], job_body["timeout_s"]) == (3600.0, 3600.0)
-    assert job(cron_job(concurrencyPolicy="Replace"))["overlap_policy"] == "replace"
-    assert job(cron_job(failedJobsHistoryLimit=0, successfulJobsHistoryLimit=0))["keep_runs"] == 1
-    assert job(cron_job(), team="ops")["team"] == "ops"
+def test_backoff_limit_and_deadline_apply_to_the_run() -> None:
+    job_body = job(cron_job(work={"backoffLimit": 2, "activeDeadlineSeconds": 3600}))
+    assert (job_body["max_retries"], job_body["run_timeout_s"], job_body["timeout_s"]) == (2, 3600.0, 3600.0)
 
 
 def test_container_fields_are_converted() -> None:
@@ -80,6 +56,7 @@ def test_container_fields_are_converted() -> None:
         "env": [{"name": "REGION", "value": "eu"}, {"name": "PLACE", "value": "$(REGION)-1"}, {"name": "EMPTY"}],
         "resources": {"limits": {"cpu": "500m", "memory": "1Gi"}},
         "imagePullPolicy": "Always",
+        "workingDir": "/srv",
     }
     assert job(cron_job(container=container))["target"] == {
         "type": "container",
@@ -88,6 +65,7 @@ def test_container_fields_are_converted() -> None:
         "entrypoint": ["sh", "-c"],
         "command": ["run eu $(date) $(OTHER)"],
         "env": {"REGION": "eu", "PLACE": "eu-1", "EMPTY": ""},
+        "workdir": "/srv",
         "cpu": 0.5,
         "memory_mb": 1024,
     }
@@ -113,13 +91,6 @@ def test_node_selector_becomes_run_on() -> None:
     assert any("--tag disk=ssd" in note for note in imported.notes)
 
 
-def test_missing_time_zone_is_noted() -> None:
-    body = cron_job()
-    del body["spec"]["timeZone"]
-    assert any(note.startswith("spec.timeZone:") for note in read(body).notes)
-    assert job(body, tz="Asia/Tokyo")["tz"] == "Asia/Tokyo"
-
-
 def placed(path: str, value: Any) -> dict[str, Any]:
     """Return a minimal CronJob with `value` set at `path`."""
     body = cron_job()
@@ -141,7 +112,7 @@ def test_unsupported_field_is_rejected_or_noted_with_lossy(path: str) -> None:
     assert f"{path}: dropped: {UNSUPPORTED[path]}" in lossy.notes
 
 
-@pytest.mark.parametrize("path", sorted(set(IGNORED) - {f"{POD}.containers[0].name", "metadata.creationTimestamp"}))
+@pytest.mark.parametrize("path", sorted(set(IGNORED) - {f"{POD}.containers[0].name"}))
 def test_ignored_field_is_noted(path: str) -> None:
     imported = read(placed(path, {"some": "thing"}))
     assert imported.errors == []
@@ -164,13 +135,6 @@ def test_every_harmless_field_is_also_unsupported_or_ignored() -> None:
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
-        (cron_job(scheduel="@daily"), "spec.scheduel: unknown"),
-        (cron_job(schedule=None), "spec.schedule: is required"),
-        (cron_job(schedule=5), "spec.schedule: value 5"),
-        (cron_job(startingDeadlineSeconds=True), "spec.startingDeadlineSeconds: value True"),
-        (cron_job(concurrencyPolicy="Never"), "spec.concurrencyPolicy: must be one of"),
-        (cron_job(jobTemplate=[]), "spec.jobTemplate: must be an object"),
-        (cron_job(metadata={"name": None}), "metadata.name: is required"),
         (cron_job(pod={"containers": []}), f"{POD}.containers: has 0 containers"),
         (cron_job(pod={"containers": [{"image": "a"}] * 2}), f"{POD}.containers: has 2 containers"),
         (cron_job(container={"image": None}), f"{POD}.containers[0].image: is required"),
@@ -181,7 +145,6 @@ def test_every_harmless_field_is_also_unsupported_or_ignored() -> None:
             cron_job(container={"resources": {"limits": {"cpu": "much"}}}),
             f"{POD}.containers[0].resources.limits: 'much'",
         ),
-        (cron_job() | {"apiVersion": "batch/v2"}, "apiVersion: must be batch/v1"),
     ],
 )
 def test_invalid_field_is_rejected_with_its_path(body: Any, expected: str) -> None:

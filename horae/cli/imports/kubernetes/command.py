@@ -24,11 +24,15 @@ def k8s() -> None:
 @click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
 @click.option("--tz", help="Time zone for CronJobs without spec.timeZone. [default: UTC]")
 @click.option("--team", help="Team that will own the jobs. [default: the namespace]")
+@click.option("-n", "--namespace", help="Namespace of CronJobs that do not name one. [default: default]")
 @click.option(
-    "--lossy",
-    is_flag=True,
-    help="Import CronJobs that have unsupported fields, such as volumes. Those fields are dropped and reported.",
+    "--target",
+    type=click.Choice(["kubernetes", "container"]),
+    default="kubernetes",
+    show_default=True,
+    help="Run the jobs as Kubernetes Jobs, or as Docker containers on Horae's nodes.",
 )
+@click.option("--lossy", is_flag=True, help="With --target container, drop and report fields such as volumes.")
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
 @import_options
 def import_manifests(
@@ -36,32 +40,37 @@ def import_manifests(
     files: tuple[str, ...],
     tz: str | None,
     team: str | None,
+    namespace: str | None,
+    target: str,
     lossy: bool,
     recursive: bool,
 ) -> None:
     """Create a job for each CronJob in Kubernetes manifests.
 
-    Use - to read standard input. A CronJob with unsupported fields is rejected unless you pass --lossy. Other kinds of
-    object are skipped. With -o yaml, the command prints manifests for `horae job apply` and creates nothing.
+    Use - to read standard input. Each job keeps the CronJob's jobTemplate unchanged. Other kinds of object are
+    skipped. To keep the CronJobs of several clusters apart, name each cluster with --source.
 
-    Nodes need --docker-socket. If tokens are required, the team needs permission (`horae team set --target-types`).
-    Suspend the CronJobs afterwards, or they will run twice.
+    Nodes need --kubernetes or --kubeconfig. If tokens are required, the team needs permission (`horae team set
+    --target-types --namespaces`). Suspend the CronJobs afterwards, or they will run twice.
 
     \b
     Examples:
       horae k8s import cronjob.yaml --dry-run
-      kubectl get cronjobs -A -o yaml | horae k8s import - --lossy -o yaml > jobs.yaml
+      kubectl get cronjobs -A -o yaml | horae k8s import - --source prod
     """
     from horae.cli.imports.importer import run_import
-    from horae.cli.imports.k8s_convert import convert_cronjob
+    from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
     from horae.cli.support.manifests import read_manifests
 
-    documents, read_errors = read_manifests(files, is_recursive=recursive, list_kind="List")
+    if lossy and target != "container":
+        raise click.UsageError("--lossy needs --target container. A kubernetes target keeps every field.")
+    documents, read_errors = read_manifests(files, is_recursive=recursive, is_kubernetes=True)
     if read_errors:
         raise click.UsageError("\n".join(read_errors))
+    settings = Settings(tz=tz, team=team, namespace=namespace, cluster=options.source, target=target, is_lossy=lossy)
     imported = []
     for document in documents:
-        job = convert_cronjob(document, tz=tz, team=team, is_lossy=lossy)
+        job = convert_cronjob(document, settings)
         if job is None:
             click.echo(f"skipped {document.at('')}: {sanitize(_kind(document.body))} is not a CronJob", err=True)
         else:

@@ -1,4 +1,4 @@
-"""Conversion of Kubernetes CronJobs to jobs. Every field is either converted or reported."""
+"""Conversion of a CronJob's pod to a `container` target, for `--target container`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from math import ceil
 from typing import Any
 
 from horae.cli.imports.entry import Imported
-from horae.cli.support.manifests import Document
+from horae.cli.imports.kubernetes.reader import Reader
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 
 _JOB = "spec.jobTemplate.spec"
@@ -26,7 +26,7 @@ UNSUPPORTED = {
     f"{_JOB}.successPolicy": "only exit code 0 is a success",
     f"{_JOB}.suspend": "suspend the CronJob instead",
     f"{_POD}.initContainers": "a Horae run has only one container; move the setup into its command",
-    f"{_POD}.volumes": "volumes are not supported; download the data or add it to the image",
+    f"{_POD}.volumes": "add `target.mounts` to the job",
     f"{_POD}.securityContext": "the container runs with the image's user and Docker's default security settings",
     f"{_POD}.serviceAccountName": "service accounts are not supported; pass credentials in env",
     f"{_POD}.serviceAccount": "service accounts are not supported; pass credentials in env",
@@ -38,27 +38,16 @@ UNSUPPORTED = {
     f"{_POD}.runtimeClassName": "Docker's default runtime is used",
     f"{_POD}.nodeName": "tag the node with `horae serve --tag` and select it with the job's run_on",
     f"{_POD}.affinity": "tag nodes with `horae serve --tag` and select them with the job's run_on",
-    f"{_POD}.imagePullSecrets": "images are pulled without credentials; preload the image and use pull: never",
+    f"{_POD}.imagePullSecrets": "add `target.registry_auth` to the job",
     f"{_CONTAINER}.envFrom": "list the variables in env",
-    f"{_CONTAINER}.volumeMounts": "volumes are not supported; download the data or add it to the image",
+    f"{_CONTAINER}.volumeMounts": "add `target.mounts` to the job",
     f"{_CONTAINER}.volumeDevices": "volumes are not supported",
     f"{_CONTAINER}.securityContext": "the container runs with the image's user and Docker's default security settings",
-    f"{_CONTAINER}.workingDir": "the image's working directory is used; add cd to the command",
     f"{_CONTAINER}.lifecycle": "lifecycle hooks are not supported",
 }
 """Unsupported fields that affect what a run does, with the reason. They fail the import unless --lossy is set."""
 _INTERNAL = "specific to Kubernetes"
 IGNORED = {
-    "status": _INTERNAL,
-    "metadata.annotations": "Horae jobs have labels but no annotations",
-    "metadata.uid": "jobs get their own IDs",
-    "metadata.resourceVersion": "jobs get their own versions",
-    "metadata.generation": "jobs get their own versions",
-    "metadata.creationTimestamp": "jobs get their own creation time",
-    "metadata.selfLink": _INTERNAL,
-    "metadata.managedFields": _INTERNAL,
-    "metadata.ownerReferences": "jobs are owned by teams",
-    "metadata.finalizers": _INTERNAL,
     "spec.jobTemplate.metadata": "runs have no labels",
     f"{_JOB}.ttlSecondsAfterFinished": "keep_days and keep_runs control run retention",
     f"{_JOB}.podReplacementPolicy": "a retry starts after the previous attempt has ended",
@@ -104,7 +93,6 @@ HARMLESS = {
     f"{_CONTAINER}.name": str,
     f"{_CONTAINER}.terminationMessagePath": "/dev/termination-log",
     f"{_CONTAINER}.terminationMessagePolicy": "File",
-    "metadata.creationTimestamp": None,
 }
 """Values that are dropped silently: Kubernetes defaults, and values that match Horae's behaviour."""
 
@@ -171,143 +159,45 @@ def expand_variables(text: str, variables: Mapping[str, str]) -> str:
     return _REFERENCE.sub(replacement, text)
 
 
-VERSIONS = ("batch/v1", "batch/v1beta1")
-CONCURRENCY = {"Allow": "allow", "Forbid": "skip", "Replace": "replace"}
 PULLS = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
+GRACE_S_DEFAULT = 30
 BACKOFF_LIMIT_DEFAULT = 6
 BACKOFF_S_MAX = 360.0
 """Kubernetes doubles its backoff from 10 seconds up to six minutes."""
-HISTORY_DEFAULTS = (3, 1)
-
-Json = Mapping[str, Any]
 
 
-class _Reader:
-    """Conversion state for one CronJob. `take` consumes fields, and `finish` reports the remaining ones."""
+class _Reader(Reader):
+    """A reader that knows the fields which a container cannot have."""
 
     def __init__(self, imported: Imported, *, is_lossy: bool) -> None:
-        self.imported = imported
+        super().__init__(imported)
         self._is_lossy = is_lossy
-
-    def reject(self, path: str, message: str) -> None:
-        self.imported.errors.append(f"{path}: {message}")
-
-    def note(self, path: str, message: str) -> None:
-        self.imported.notes.append(f"{path}: {message}")
 
     def unsupported(self, path: str, message: str) -> None:
         """Report an unsupported field: as a note with --lossy, otherwise as an error."""
         if self._is_lossy:
             self.note(path, f"dropped: {message}")
         else:
-            self.reject(path, f"unsupported ({message}); use --lossy to import the job without it")
+            self.reject(path, f"unsupported ({message}); use --target kubernetes, or --lossy to drop it")
 
-    def mapping(self, value: Any, path: str) -> dict[str, Any]:
-        if value is None or isinstance(value, dict):
-            return dict(value or {})
-        self.reject(path, "must be an object")
-        return {}
-
-    def take(self, members: dict[str, Any], name: str, path: str, kind: type | tuple[type, ...]) -> Any:
-        """Remove and return a field, or None if it is absent. A value of the wrong type is rejected."""
-        value = members.pop(name, None)
-        if value is None or (isinstance(value, kind) and not (isinstance(value, bool) and kind is int)):
-            return value
-        self.reject(f"{path}.{name}", f"value {value!r} has the wrong type")
-        return None
-
-    def finish(self, members: Json, path: str) -> None:
-        """Report the fields that were not consumed."""
-        for name, value in members.items():
-            full = f"{path}.{name}" if path else name
-            if value is None or is_harmless(full, value):
-                continue
-            if full in UNSUPPORTED:
-                self.unsupported(full, UNSUPPORTED[full])
-            elif full in IGNORED:
-                self.note(full, f"ignored: {IGNORED[full]}")
-            else:
-                self.reject(full, "unknown field")
+    def leftover(self, path: str, value: Any) -> None:
+        if is_harmless(path, value):
+            return
+        if path in UNSUPPORTED:
+            self.unsupported(path, UNSUPPORTED[path])
+        elif path in IGNORED:
+            self.note(path, f"ignored: {IGNORED[path]}")
+        else:
+            super().leftover(path, value)
 
 
-def convert_cronjob(document: Document, *, tz: str | None, team: str | None, is_lossy: bool) -> Imported | None:
-    """Convert a document to a job, or return None if it is not a CronJob."""
-    body = document.body
-    if not isinstance(body, dict) or body.get("kind") != "CronJob":
-        return None
-    members = dict(body)
-    name = members.get("metadata", {}).get("name") if isinstance(members.get("metadata"), dict) else None
-    imported = Imported(
-        file=document.file,
-        line=document.lines.get("", 1),
-        text=f"CronJob {name or '?'}",
-        source="kubernetes",
-        key=str(name),
-    )
-    reader = _Reader(imported, is_lossy=is_lossy)
-    del members["kind"]
-    if members.pop("apiVersion", None) not in VERSIONS:
-        reader.reject("apiVersion", f"must be {' or '.join(VERSIONS)}")
-    job: dict[str, Any] = _metadata(reader, reader.mapping(members.pop("metadata", None), "metadata"), team)
-    job |= _spec(reader, reader.mapping(members.pop("spec", None), "spec"), tz)
-    reader.finish(members, "")
-    imported.body = job
-    return imported
-
-
-def _metadata(reader: _Reader, members: dict[str, Any], team: str | None) -> dict[str, Any]:
-    name = reader.take(members, "name", "metadata", str)
-    if name is None:
-        reader.reject("metadata.name", "is required")
-    namespace = reader.take(members, "namespace", "metadata", str)
-    labels = reader.take(members, "labels", "metadata", dict)
-    annotations = reader.mapping(members.get("annotations"), "metadata.annotations")
-    if set(annotations) <= {"kubectl.kubernetes.io/last-applied-configuration"}:
-        members.pop("annotations", None)
-    reader.finish(members, "metadata")
-    job: dict[str, Any] = {"name": name or "?"}
-    owner = team or namespace
-    return job | ({"team": owner} if owner else {}) | ({"labels": labels} if labels else {})
-
-
-def _spec(reader: _Reader, members: dict[str, Any], tz: str | None) -> dict[str, Any]:
-    job: dict[str, Any] = {"schedule": reader.take(members, "schedule", "spec", str)}
-    if job["schedule"] is None:
-        reader.reject("spec.schedule", "is required")
-    job["tz"] = reader.take(members, "timeZone", "spec", str) or tz
-    if job["tz"] is None:
-        job["tz"] = "UTC"
-        reader.note("spec.timeZone", "not set; assuming UTC (override with --tz)")
-    concurrency = reader.take(members, "concurrencyPolicy", "spec", str) or "Allow"
-    if concurrency in CONCURRENCY:
-        job["overlap_policy"] = CONCURRENCY[concurrency]
-    else:
-        reader.reject("spec.concurrencyPolicy", f"must be one of {', '.join(CONCURRENCY)}")
-    job |= _deadline(reader.take(members, "startingDeadlineSeconds", "spec", int))
-    if reader.take(members, "suspend", "spec", bool):
-        job |= {"state": "paused", "pause_reason": "suspended in Kubernetes"}
-    job |= _history(reader, members)
-    template = reader.mapping(members.pop("jobTemplate", None), "spec.jobTemplate")
-    job |= _job(reader, reader.mapping(template.pop("spec", None), "spec.jobTemplate.spec"))
-    reader.finish(template, "spec.jobTemplate")
-    reader.finish(members, "spec")
+def convert_to_container(imported: Imported, template: dict[str, Any], *, is_lossy: bool) -> dict[str, Any]:
+    """Return the job fields for a `jobTemplate`. Every field is converted, or reported in `imported`."""
+    reader, members = _Reader(imported, is_lossy=is_lossy), dict(template)
+    reader.note("spec.jobTemplate", "runs in Docker, without cluster DNS or a service account token")
+    job = _job(reader, reader.mapping(members.pop("spec", None), _JOB))
+    reader.finish(members, "spec.jobTemplate")
     return job
-
-
-def _deadline(seconds: int | None) -> dict[str, Any]:
-    """Convert startingDeadlineSeconds to job fields. As in Kubernetes, the latest missed tick runs if within it."""
-    job: dict[str, Any] = {"misfire_policy": "run_once"}
-    return job if seconds is None else job | {"misfire_window_s": float(seconds), "start_deadline_s": float(seconds)}
-
-
-def _history(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
-    names = ("successfulJobsHistoryLimit", "failedJobsHistoryLimit")
-    limits = [reader.take(members, name, "spec", int) for name in names]
-    if limits == [None, None]:
-        return {}
-    kept = sum(default if limit is None else limit for limit, default in zip(limits, HISTORY_DEFAULTS, strict=True))
-    reader.note("spec.successfulJobsHistoryLimit, failedJobsHistoryLimit", f"combined into keep_runs {max(kept, 1)}")
-    return {"keep_runs": max(kept, 1)}
 
 
 def _job(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
@@ -348,8 +238,8 @@ def _pod(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     target: dict[str, Any] = {"type": "container"}
     for container in containers:
         target |= _container(reader, reader.mapping(container, f"{path}.containers[0]"))
-    if (grace_s := reader.take(members, "terminationGracePeriodSeconds", path, int)) is not None:
-        job["kill_grace_s"] = float(grace_s)
+    grace_s = reader.take(members, "terminationGracePeriodSeconds", path, int)
+    job["kill_grace_s"] = float(GRACE_S_DEFAULT if grace_s is None else grace_s)
     if reader.take(members, "hostNetwork", path, bool):
         target["network"] = "host"
         reader.note(f"{path}.hostNetwork", "converted to network: host; nodes need --allow-host-network")
@@ -370,6 +260,8 @@ def _container(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
             target[ours] = [expand_variables(str(word), variables) for word in words]
     if variables:
         target["env"] = variables
+    if workdir := reader.take(members, "workingDir", path, str):
+        target["workdir"] = workdir
     resources = reader.mapping(members.pop("resources", None), f"{path}.resources")
     target |= _limits(reader, reader.mapping(resources.pop("limits", None), f"{path}.resources.limits"), path)
     reader.finish(resources, f"{path}.resources")
