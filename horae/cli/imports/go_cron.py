@@ -100,12 +100,10 @@ def _plain_field(kind: FieldKind, text: str, is_either_day: bool) -> str:
     if not (values := field_values(kind, text)):
         raise ValueError(f"{kind.name}: {text!r} has no value")
     if _is_star(text):
-        return "*"
+        return text if text == "*/1" else "*"
     if is_either_day and kind in (DAY, WEEKDAY) and text.startswith("*"):  # A leading * would turn OR into AND.
         text = f"{kind.first}-{_last(kind)}{text[1:]}"
     with suppress(ParseError):
         if values_of(kind, text) == set(values):
             return text
     return ",".join(map(str, values))
-
-

@@ -29,10 +29,10 @@ DIGEST_LENGTH = 12
 
 @dataclass(kw_only=True)
 class Merge:
-    """The result of a merge. `patch` is a JSON merge patch, and `state` is set if the job's state must change."""
+    """The result of a merge. `patch` is a JSON merge patch. A source may resume a job, but never pauses one."""
 
     patch: dict[str, Any] = field(default_factory=dict)
-    state: str | None = None
+    resumes: bool = False
     changes: list[Change] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
     conflicts: list[Change] = field(default_factory=list)
@@ -64,8 +64,11 @@ def merge(desired: DesiredJob, job: Json, *, on_conflict: str) -> Merge:
         before, mine, incoming = (_below(digests, name) for digests in (base, edited, imported))
         if mine == incoming or (name == STATE and mine and incoming):
             continue
+        if name == STATE and incoming:  # Suspending the original is the last step of a migration.
+            result.kept.append(name)
+            continue
         if name == STATE:
-            change = Change(path=name, old="paused" if mine else "active", new="paused" if incoming else "active")
+            change = Change(path=name, old="paused", new="active")
         else:
             change = Change(path=name, old=_at(job, path), new=_at(desired.definition, path))
         is_conflict = before not in (mine, incoming)
@@ -76,7 +79,7 @@ def merge(desired: DesiredJob, job: Json, *, on_conflict: str) -> Merge:
         else:
             result.changes.append(change)
             if name == STATE:
-                result.state = change.new
+                result.resumes = True
             else:
                 _put(new, path, change.new, given=_at(desired.request, path))
     notify = new.get("notify") or {}

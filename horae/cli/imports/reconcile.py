@@ -176,13 +176,11 @@ class Reconciler:
             item.result = "conflict"
             return
         if not self.options.dry_run:
-            if merged.state == "paused":
-                job = await self.client.pause_job(job["job_id"], reason=desired.pause_reason, version=job["version"])
             if merged.patch or source["digests"] != job["source"]["digests"] or entry.key != job["source"]["keys"][0]:
                 removed = dict.fromkeys(job["source"]["digests"])
                 patch = merged.patch | {"source": source | {"digests": removed | source["digests"]}}
                 job = await self.client.patch_job(job["job_id"], patch, version=job["version"])
-            if merged.state == "active":
+            if merged.resumes:
                 job = await self.client.resume_job(job["job_id"], version=job["version"])
         item.job, item.changes, item.result = job, merged.changes, "updated" if merged.changes else "unchanged"
 

@@ -93,7 +93,10 @@ def _row(item: Outcome, entry: Imported) -> Sequence[Any]:
 
 
 def _command_text(target: Json) -> str:
-    first = target.get("image") or target.get("url") or target["type"]
+    if "job_template" in target:
+        [main, *_] = target["job_template"]["spec"]["template"]["spec"]["containers"]
+        target = {"argv": [main.get("image"), *(main.get("command") or ()), *(main.get("args") or ())]}
+    first = target.get("image") or target.get("url") or target.get("rpc") or target.get("type")
     words = target.get("argv") or [first, *target.get("entrypoint", ()), *target.get("command", ())]
     is_script = words[1:-1] == ["-c"]
     text = cell(words[-1] if is_script else shlex.join(map(str, words)))

@@ -105,7 +105,9 @@ def _documents(file: str, text: str, is_kubernetes: bool) -> Iterator[Document]:
     """Yield the file's documents, expanding lists into their items. Raises ManifestError."""
     is_json = file.endswith(".json") or (file == STANDARD_INPUT and text.lstrip()[:1] in ("{", "["))
     loader = _KubernetesLoader if is_kubernetes else _Loader
-    for number, (body, lines) in enumerate(_json_bodies(file, text) if is_json else _yaml_bodies(file, text, loader), 1):
+    for number, (body, lines) in enumerate(
+        _json_bodies(file, text) if is_json else _yaml_bodies(file, text, loader), 1
+    ):
         _check_json_compatible(file, body, lines)
         items, prefix = _listed(body, is_kubernetes)
         if items is None:

@@ -118,7 +118,9 @@ def _grpc(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], flo
 
 
 def _headers(config: dict[str, str]) -> dict[str, str]:
-    lines = _take(config, "headers", msgspec.json.Decoder(list[str]).decode, 'a JSON list such as ["Name: value"]', "[]")
+    lines = _take(
+        config, "headers", msgspec.json.Decoder(list[str]).decode, 'a JSON list such as ["Name: value"]', "[]"
+    )
     pairs = (line.partition(":") for line in lines if line)
     return {name.strip(): escape_references(value.strip()) for name, _, value in pairs}
 

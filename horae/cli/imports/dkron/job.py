@@ -71,7 +71,9 @@ def convert_job(document: Document, settings: Settings) -> Imported:
 
 def _convert(job: DkronJob, settings: Settings, notes: list[str]) -> dict[str, Any]:
     if job.parent_job:
-        raise ValueError(f"parent_job: jobs have no dependencies; make {job.parent_job} call `horae job run` at its end")
+        raise ValueError(
+            f"parent_job: jobs have no dependencies; make {job.parent_job} call `horae job run` at its end"
+        )
     if job.dependent_jobs:
         notes.append(f"dependent_jobs: {', '.join(job.dependent_jobs)} will not be started after this job")
     if job.processors:

@@ -16,9 +16,19 @@ from tests.support.horae.cli import Horae
 LISTED = {
     **dict.fromkeys(["displayname", "timezone", "owner", "owner_email", "parent_job", "concurrency", "status"], ""),
     **dict.fromkeys(["last_success", "last_error", "metadata", "dependent_jobs", "starts_at", "expires_at"]),
-    **{"id": "report", "name": "report", "schedule": "0 30 2 * * *", "success_count": 3, "error_count": 0},
-    **{"disabled": False, "ephemeral": False, "retries": 0, "processors": {}, "next": "2026-01-01T02:30:00Z"},
-    **{"tags": {"role": "web:1"}, "executor": "shell", "executor_config": {"command": "/opt/report --to 'a b'"}},
+    "id": "report",
+    "name": "report",
+    "schedule": "0 30 2 * * *",
+    "success_count": 3,
+    "error_count": 0,
+    "disabled": False,
+    "ephemeral": False,
+    "retries": 0,
+    "processors": {},
+    "next": "2026-01-01T02:30:00Z",
+    "tags": {"role": "web:1"},
+    "executor": "shell",
+    "executor_config": {"command": "/opt/report --to 'a b'"},
 }
 HTTP = {"url": "https://example.com/run", "method": "PUT", "headers": '["Referer: https://a.example"]', "timeout": "5"}
 
@@ -46,7 +56,11 @@ def test_job_list_is_imported_once(horae: Horae) -> None:
     assert json.loads(first.stdout)["summary"]["created"] == 3
     assert "job child: parent_job: " in first.stderr
     report = json.loads(horae("job", "show", "report").stdout)
-    assert (report["state"], report["schedule"], report["labels"]) == ("paused", "30 2 * * *", {"owner": "Billing Team"})
+    assert (report["state"], report["schedule"], report["labels"]) == (
+        "paused",
+        "30 2 * * *",
+        {"owner": "Billing Team"},
+    )
     assert report["target"]["argv"] == ["/opt/report", "--to", "a b"]
     assert json.loads(horae("dkron", "import", "-", input=json.dumps(listed[:3])).stdout)["summary"]["unchanged"] == 3
 

@@ -40,7 +40,8 @@ def test_date_that_never_occurs_becomes_a_manual_job() -> None:
 
 
 @pytest.mark.parametrize(
-    "schedule", ["", "* * * *", "0 0 * * 7", "0 0 L * *", "H * * * *", "*/0 * * * *", "5-1 * * * *", ", * * * *", "@every x"]
+    "schedule",
+    ["", "* * * *", "0 0 * * 7", "0 0 L * *", "H * * * *", "*/0 * * * *", "5-1 * * * *", ", * * * *", "@every x"],
 )
 def test_schedule_that_go_rejects_is_rejected(schedule: str) -> None:
     with pytest.raises(ValueError, match=r"is not|has no"):

@@ -10,9 +10,11 @@ from typing import Any
 import pytest
 
 from tests.support.horae.cli import Horae
+from tests.support.horae.kubernetes import cron_job
 from tests.support.paths import ROOT
 
 DOCS = ROOT / "docs"
+SHELL = {"command": "/opt/report"}
 NOT_COMPARED = ("job_id", "created_at", "updated_at", "next_run_at", "version")
 
 
@@ -26,8 +28,8 @@ def jobs(horae: Horae) -> dict[str, Any]:
     return {job["name"]: {name: value for name, value in job.items() if name not in NOT_COMPARED} for job in listed}
 
 
-@pytest.mark.parametrize("page", ["migrate-from-dkron.md", "migrate-from-celery-beat.md"])
-def test_manifests_and_commands_create_the_same_jobs(horae: Horae, page: str) -> None:
+def test_manifests_and_commands_create_the_same_jobs(horae: Horae) -> None:
+    page = "migrate-from-celery-beat.md"
     [text] = blocks(page, "yaml")
     horae("job", "apply", "-f", "-", input=text)
     applied = jobs(horae)
@@ -50,14 +52,16 @@ def test_crontab_guide_examples_import_a_job(horae: Horae) -> None:
     assert jobs(horae)["backup"]["run_on"] == {"host": "web1"}
 
 
-def test_kubernetes_guide_examples_import_a_job(horae: Horae) -> None:
-    [commands] = blocks("migrate-from-kubernetes.md", "")
-    container = {"image": "a:1", "envFrom": [{"secretRef": {"name": "x"}}]}
-    pod = {"template": {"spec": {"containers": [container]}}}
-    spec = {"schedule": "@daily", "timeZone": "UTC", "jobTemplate": {"spec": pod}}
-    body = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "a"}, "spec": spec}
-    import_line = next(line for line in commands.splitlines() if "--lossy" in line)
-    words = shlex.split(import_line.rpartition("horae ")[2].partition(">")[0])
-    printed = horae(*words, input=json.dumps(body)).stdout
-    horae("job", "apply", "-f", "-", input=printed)
+@pytest.mark.parametrize(
+    ("page", "entry"),
+    [
+        ("migrate-from-kubernetes.md", cron_job()),
+        ("migrate-from-dkron.md", {"name": "a", "schedule": "@daily", "executor": "shell", "executor_config": SHELL}),
+    ],
+)
+def test_guide_examples_import_a_job(horae: Horae, page: str, entry: dict[str, Any]) -> None:
+    [commands] = blocks(page, "")
+    for line in commands.splitlines():
+        if "| horae " in line:
+            horae(*shlex.split(line.rpartition("horae ")[2]), input=json.dumps(entry))
     assert list(jobs(horae)) == ["a"]

@@ -238,9 +238,9 @@ def test_import_into_another_team_warns_about_the_first(cluster: Cluster) -> Non
     assert any("default/a" in note for note in cluster.load("@daily a", flags="--team ops")["a"]["notes"])
 
 
-def test_source_lifts_only_its_own_pause(cluster: Cluster) -> None:
+def test_source_lifts_only_its_own_pause_and_never_pauses_a_job(cluster: Cluster) -> None:
     suspended: dict[str, Any] = {"state": "paused", "pause_reason": "suspended"}
-    for fields, state in [(suspended, "paused"), ({}, "active"), (suspended, "paused")]:
+    for fields, state in [(suspended, "paused"), ({}, "active"), (suspended, "active")]:
         cluster.load_job(**fields)
         assert cluster.jobs()["a"]["state"] == state
     cluster.horae("job", "resume", "a")

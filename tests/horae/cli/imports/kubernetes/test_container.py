@@ -164,4 +164,4 @@ def test_secret_references_and_device_limits_are_unsupported() -> None:
 
 def test_other_kinds_are_not_converted() -> None:
     for body in ({"kind": "ConfigMap"}, [], None):
-        assert convert_cronjob(Document(file="x", place="1", body=body), tz=None, team=None, is_lossy=False) is None
+        assert convert_cronjob(Document(file="x", place="1", body=body), Settings()) is None
