@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from itertools import filterfalse
 from typing import Any
 
 from node.base.clock import Clock
@@ -159,8 +160,13 @@ class LeaderLoop:
         except LogError as error:
             logger.warning("failed to %s: %s", _describe(action.command), error)
         else:
-            _log_result(action.command, reply.code)
+            _log_result(action.command, reply.code, self._is_remote)
         self._done.append(ActionDone(key=action.key))
+
+    def _is_remote(self, run_id: str) -> bool:
+        with self._source.view() as view:
+            run = view.run(run_id)
+        return run is not None and run.is_remote
 
     async def _propose_once(self, command: Command, lane: Lane) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s
@@ -179,7 +185,7 @@ def _describe(command: LeaderCommand) -> str:
     return f"expire session {command.incarnation} of node {command.node}"
 
 
-def _log_result(command: LeaderCommand, code: str) -> None:
+def _log_result(command: LeaderCommand, code: str, is_remote: Callable[[str], bool]) -> None:
     if code != "ok":
         logger.info("request to %s was rejected: %s", _describe(command), code)
     elif isinstance(command, AssignBuckets):
@@ -190,7 +196,7 @@ def _log_result(command: LeaderCommand, code: str) -> None:
     elif isinstance(command, SuspectSession):
         logger.info("marked node %s as suspect: its session renewal is overdue", command.node)
     elif isinstance(command, ExpireLeases):
-        for run_id in command.run_ids:
+        for run_id in filterfalse(is_remote, command.run_ids):  # A remote attempt is taken over instead.
             message = "the attempt of run %s is lost: node %s did not return within lease_s"
             logger.warning(message, run_id, command.node, extra={"run_id": run_id})
     else:

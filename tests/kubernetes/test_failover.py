@@ -13,6 +13,7 @@ import pytest
 from bench.harness.local_cluster import LocalCluster
 from executor.registry import build_executors
 from httpapi.client.client import Client
+from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, until
 from tests.support.examples import run_example
 from tests.support.kubectl import BUSYBOX_IMAGE, Json, job_template, kubectl, objects
@@ -93,6 +94,10 @@ async def test_pod_survives_a_crash_a_pause_and_a_shutdown(cluster: LocalCluster
     run = await start(client, delivery="at_most_once", overlap_policy="skip")
     (pod,) = await pods_of(run)
 
+    follower = asyncio.create_task(
+        horae("run", "logs", "-f", run["run_id"], "--server", ",".join(cluster.urls.values()))
+    )
+    await asyncio.sleep(2)  # Let it connect. The test also passes if it is later.
     await cluster.kill(crashed := run["node"])
     await client.patch_job(run["job_id"], {"priority": 1})
     second = await client.run_job(run["job_id"])
@@ -113,6 +118,8 @@ async def test_pod_survives_a_crash_a_pause_and_a_shutdown(cluster: LocalCluster
     await cluster.wait_ready(stopped)
 
     await finish(client, run, pod)
+    code, printed = await asyncio.wait_for(follower, 60)
+    assert (code, [line for line in printed.splitlines() if line in ("up", "done")]) == (0, ["up", "done"]), printed
     for url in cluster.urls.values():
         async with Client(url) as one:
             assert await one.run_log(run["run_id"]) == b"up\ndone\n"

@@ -64,7 +64,8 @@ def read_json(example: Example) -> None:
 
 def read_yaml(example: Example) -> None:
     for document in yaml.safe_load_all(example.text):
-        read_desired(document, team=None, now_ms=NOW_MS)
+        if document.get("kind") != "Role":  # applied by tests/kubernetes/test_executor.py
+            read_desired(document, team=None, now_ms=NOW_MS)
 
 
 def read_toml(example: Example) -> None:
