@@ -91,6 +91,12 @@ def test_chart_and_compose_file_use_the_current_version() -> None:
     assert {service["image"] for service in services.values()} == {f"horae:{version}"}
 
 
+def test_image_includes_all_extras() -> None:
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    [installed] = re.findall(r"'\.\[(.*)\]'", (DEPLOY / "Containerfile").read_text())
+    assert set(installed.split(",")) == extras.keys() - {"dev", "dist"}
+
+
 def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     lines = (DEPLOY / "Containerfile").read_text().replace("\\\n", " ").splitlines()
     parsed = [line.split(None, 1) for line in lines if line and not line.startswith("#")]

@@ -19,7 +19,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from horae import Client, Refused
 from tests.support.cluster.conditions import RARE_SCHEDULE, until
 from tests.support.helm_release import CHART, TIMEOUT_S, Release
-from tests.support.kubectl import run
+from tests.support.kubectl import BUSYBOX_IMAGE, kubectl, run
 
 Json = dict[str, Any]
 ONE_MEMBER = {"replicas": 1, "stopDelaySeconds": 0}
@@ -145,6 +145,43 @@ def read_scaling_metric(release: Release, token: str) -> float:
         families = {family.name: family for family in text_string_to_metric_families(response.read().decode())}
     [sample] = families[trigger["metadata"]["valueLocation"]].samples
     return sample.value
+
+
+async def test_kubernetes_job_outlives_its_worker_and_is_confined_to_listed_namespaces(release: Release) -> None:
+    namespace = f"{release.namespace}-jobs"
+    kubectl("create", "namespace", namespace)
+    settings = {"allow_commands": True, "tags": {"pool": "a"}}
+    workers = {"enabled": True, "replicas": 1, "shutdownTimeoutSeconds": 1, "settings": settings}
+    await release.apply(members=ONE_MEMBER, workers=workers, kubernetes={"namespaces": [namespace]})
+    script = "echo started; until [ -e /tmp/done ]; do sleep 0.2; done; echo finished"
+    container = {"name": "main", "image": BUSYBOX_IMAGE, "command": ["sh", "-c", script]}
+    template = {"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [container]}}}}
+
+    async with release.client() as client:
+        await client.put_team("default", {"target_types": ["kubernetes"], "namespaces": ["*"]})
+
+        async def start(where: str) -> str:
+            target = {"type": "kubernetes", "namespace": where, "job_template": template}
+            spec = {"schedule": RARE_SCHEDULE, "timeout_s": 600, "max_retries": 0, "run_on": {"pool": "a"}}
+            job = await client.create_job({"name": where, "target": target, **spec})
+            return str((await client.run_job(job["job_id"]))["run_id"])
+
+        async def running_pod() -> str:
+            return kubectl(
+                "-n", namespace, "get", "pods", "--field-selector=status.phase=Running", "-o", "name"
+            ).strip()
+
+        refused = await wait_for_state(client, await start("default"), "dead")
+        assert "forbidden" in json.dumps(refused).lower()
+
+        run_id = await start(namespace)
+        pod = await until("the Job's pod", running_pod, TIMEOUT_S)
+        release.kubectl("delete", "pod", *release.pod_addresses("worker"))
+        release.kubectl("rollout", "status", "deployment/horae-worker", f"--timeout={TIMEOUT_S}s")
+        kubectl("-n", namespace, "exec", pod, "--", "touch", "/tmp/done")
+        assert (await wait_for_state(client, run_id, "succeeded", "dead"))["state"] == "succeeded"
+        log = b"".join([event.piece.data async for event in client.follow_log(run_id) if event.piece])
+        assert b"started\nfinished\n" in log
 
 
 async def test_existing_secret_without_tls_and_growth_to_three_members(release: Release) -> None:

@@ -17,7 +17,7 @@ metadata:
   namespace: {{ quote . }}
   labels: {{- include "horae.labels" $ | nindent 4 }}
 rules:
-  - {apiGroups: [batch], resources: [jobs], verbs: [create, get, list, patch, delete]}
+  - {apiGroups: [batch], resources: [jobs], verbs: [create, get, patch, delete]}
   - {apiGroups: [""], resources: [pods, events], verbs: [list]}
   - {apiGroups: [""], resources: [pods/log], verbs: [get]}
 ---
