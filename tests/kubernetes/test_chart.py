@@ -186,7 +186,7 @@ async def test_kubernetes_job_outlives_its_worker_and_is_confined_to_listed_name
 
 async def test_existing_secret_without_tls_and_growth_to_three_members(release: Release) -> None:
     release.kubectl("create", "secret", "generic", "mine", f"--from-literal=secret={secrets.token_hex(32)}")
-    values = {"existingSecret": "mine", "tls": {"enabled": False}}
+    values = {"existingSecret": "mine", "tls": {"enabled": False}, "grpc": {"enabled": True}}
     await release.apply(**values, members=ONE_MEMBER)
     await release.apply(**values, members={**ONE_MEMBER, "replicas": 3})
     bootstrap = ("horae", "token", "bootstrap", "--cluster-secret-file", "/etc/horae/keys/secret")
@@ -207,6 +207,9 @@ async def test_existing_secret_without_tls_and_growth_to_three_members(release: 
         status = await wait_for_members(client)
     assert sorted(node["role"] for node in status["nodes"]) == ["follower", "follower", "leader"]
     assert status["requires_tokens"]
+    assert "horae." in run(
+        "grpcurl", "-plaintext", "-H", f"authorization: Bearer {token}", f"{release.host}:9101", "list"
+    )
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,10 @@ service:
   type: ClusterIP
   annotations: {}
 
+grpc:
+  # Also serve the gRPC API, on port 9101 of the Service.
+  enabled: false
+
 serviceAccount:
   annotations: {}
 

@@ -14,6 +14,7 @@
 {{- $_ := merge $settings (dict "tls_cert" "tls/tls.crt" "tls_key" "tls/tls.key") }}
 {{- $_ := merge $settings (dict "raft_tls_cert" "tls/tls.crt" "raft_tls_key" "tls/tls.key" "raft_tls_ca" "tls/ca.crt") }}
 {{- end }}
+{{- if .Values.grpc.enabled }}{{ $_ := set $settings "grpc_listen" "0.0.0.0:9101" }}{{ end }}
 {{- $config := include "horae.config" (list . $values $settings) }}
 apiVersion: v1
 kind: ConfigMap
@@ -76,6 +77,9 @@ spec:
           ports:
             - {name: http, containerPort: 8101}
             - {name: raft, containerPort: 7101}
+            {{- if .Values.grpc.enabled }}
+            - {name: grpc, containerPort: 9101}
+            {{- end }}
           {{- include "horae.probes" (include "horae.scheme" .) | nindent 10 }}
           lifecycle:
             # Unlike minReadySeconds, this also spaces out evictions, and lets the Service stop sending requests here.

@@ -11,6 +11,9 @@ spec:
     app.kubernetes.io/component: member
   ports:
     - {name: {{ include "horae.scheme" . }}, port: 8101, targetPort: http}
+    {{- if .Values.grpc.enabled }}
+    - {name: grpc, port: 9101, targetPort: grpc}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
