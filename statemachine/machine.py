@@ -22,10 +22,11 @@ from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
 from statemachine.cluster.repair import repair
-from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
+from statemachine.cluster.sessions import expire_session, open_session, renew_session, retire_member, suspect_session
 from statemachine.cluster.upgrades import raise_version
 from statemachine.cluster.workers import forget_workers, renew_workers, worker_request
 from statemachine.dispatch.dispatcher import dispatch
+from statemachine.dispatch.fan_out import fan_out
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.outbox import report_notification
 from statemachine.history.retention import prune_runs
@@ -118,6 +119,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.ExpireLeases: expire_leases,
     c.WorkerRequest: lambda ctx, command: worker_request(ctx, command, _handle),
     c.RenewWorkers: renew_workers,
+    c.RetireMember: retire_member,
     c.ForgetWorkers: forget_workers,
     c.AssignBuckets: assign_buckets,
     c.RaiseAlarm: raise_alarm,
@@ -346,5 +348,6 @@ def _maintain(ctx: ApplyContext, step: Step) -> None:
 
 def _dispatch(ctx: ApplyContext) -> None:
     if ctx.now_ms != NO_TIME:
+        fan_out(ctx)
         dispatch(ctx)
         promote_freed(ctx)

@@ -6,7 +6,7 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunState, Session
+from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunKind, RunState, Session
 from statemachine.model.stats import with_rollup_entry
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerSession
@@ -24,10 +24,14 @@ from statemachine.store.keys import (
     bucket_of,
     dead_key,
     kind_of_lane,
+    node_run_id,
+    overlap_scope,
+    parent_id_of,
     parked_key,
     parse_run_id,
     row_key,
     split_due_key,
+    split_fan_out_key,
     split_session_key,
     split_waiting_key,
     waiting_key,
@@ -47,7 +51,7 @@ class Driver(Protocol):
 def is_held(run: Run) -> bool:
     """Return True if a session holds the run: it is claimed or running, and not awaiting asynchronous completion."""
     assert run.lease is None or (run.state is RunState.RUNNING and run.session is None)
-    return run.state in (RunState.CLAIMED, RunState.RUNNING) and run.lease is None
+    return run.state in (RunState.CLAIMED, RunState.RUNNING) and run.lease is None and run.fan_out is None
 
 
 def check(driver: Driver) -> None:
@@ -60,6 +64,7 @@ def check(driver: Driver) -> None:
     check_secondary_indexes(driver, runs)
     check_job_stats(driver, runs)
     check_parked_runs(runs)
+    check_node_runs(driver, runs)
     check_deadlines(driver, runs)
 
 
@@ -85,6 +90,7 @@ def check_workers(driver: Driver, runs: dict[str, Run]) -> None:
 
 def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that each unfinished run is in the one index for its state, and that finished runs are in no index."""
+    runs = {run_id: run for run_id, run in runs.items() if run.fan_out is None}  # see check_node_runs
     waiting = {split_waiting_key(key)[3] for key in driver.table("waiting")}
     timers = {split_due_key(key)[2]: value for key, value in driver.table("timers").items()}
     claims = {key.split(b"\0", 1)[1][8:].decode(): value for key, value in driver.table("claims").items()}
@@ -93,7 +99,7 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     parked = {run_id for run_id in queued if runs[run_id].parked}
     assert waiting == queued - parked
     assert set(driver.table("parked")) == {
-        parked_key(runs[run_id].job_id, runs[run_id].release_ms, run_id) for run_id in parked
+        parked_key(overlap_scope(runs[run_id]), runs[run_id].release_ms, run_id) for run_id in parked
     }
     assert set(claims) == {run_id for run_id, run in runs.items() if is_held(run)}
     timed = {RunState.SCHEDULED: "release", RunState.RETRYING: "retry", RunState.RUNNING: "lease"}
@@ -134,7 +140,8 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
         assert session.held_ahead == claims[ahead] <= session.ahead + leased[ahead]
     with driver.read_view() as view:
         depth, counters = view.queue_depth(), view.counters()
-    waiting = Counter(run.priority for run in runs.values() if run.state is RunState.QUEUED and not run.parked)
+    queued = [run for run in runs.values() if run.state is RunState.QUEUED]
+    waiting = Counter(run.priority for run in queued if not (run.parked or run.fan_out))
     assert depth == [waiting[priority] for priority in range(10)]
     states = Counter(run.state for run in runs.values())
     assert counters.runs_dead == sum(counters.dead_by_team.values())
@@ -206,7 +213,9 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     assert set(driver.table("dead_runs")) == dead
     jobs = [decode_job(value) for value in driver.table("jobs").values()]
     assert set(driver.table("team_jobs")) == {f"{job.team}\0{job.job_id}".encode() for job in jobs}
-    open_runs = [run_id for run_id, run in runs.items() if "-b" in run_id and run.state not in FINAL_STATES]
+    open_runs = [
+        run_id for run_id, run in runs.items() if run.kind is RunKind.BACKFILL and run.state not in FINAL_STATES
+    ]
     outstanding = {f"{run_id.partition('-b')[2]}\0{run_id}".encode() for run_id in open_runs}
     assert set(driver.table("backfill_runs")) == outstanding
     backfills = [decode_backfill(value) for value in driver.table("backfills").values()]
@@ -241,7 +250,7 @@ def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
     with driver.read_view() as view:
         pruned = view.counters().runs_pruned + view.history_status().runs_archived
     for job_id, found in stats.items():
-        states = Counter(run.state for run in runs.values() if run.job_id == job_id)
+        states = Counter(run.state for run in runs.values() if run.job_id == job_id and run.kind is not RunKind.NODE)
         missing = {state: getattr(found, state.value) - states[state] for state in FINAL_STATES}
         assert all(count >= 0 for count in missing.values()) and (pruned or not any(missing.values()))
     assert {run.job_id for run in runs.values() if run.state in FINAL_STATES} <= set(stats)
@@ -249,9 +258,29 @@ def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
 
 def check_parked_runs(runs: dict[str, Run]) -> None:
     """Check that each parked run's job has an active run whose end will promote it (dkron#349)."""
-    parked = {run.job_id for run in runs.values() if run.parked and run.state is RunState.QUEUED}
-    active = {run.job_id for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
+    parked = {overlap_scope(run) for run in runs.values() if run.parked and run.state is RunState.QUEUED}
+    active = {overlap_scope(run) for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
     assert parked <= active
+
+
+def check_node_runs(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check that node runs stay on their node, and that parents and teams count them correctly."""
+    node_runs = [run for run in runs.values() if run.kind is RunKind.NODE]
+    for run in node_runs:
+        assert run.run_id == node_run_id(parent_id_of(run.run_id), str(run.node))
+        assert all(attempt.node == run.node for attempt in run.attempts)
+    unfinished = [run for run in node_runs if run.state not in FINAL_STATES]
+    by_team = {key.decode(): U64.unpack_from(value)[0] for key, value in driver.table("node_run_use").items()}
+    assert +Counter(by_team) == Counter(run.team for run in unfinished)
+    by_parent = Counter(parent_id_of(run.run_id) for run in unfinished)
+    pending = set()
+    for run_id, run in runs.items():
+        if run.fan_out is not None:
+            assert run.fan_out.unfinished == by_parent[run_id] and not run.exclusive
+            assert run.state not in FINAL_STATES or not by_parent[run_id] or run.reason == "quarantined"
+            if run.state not in FINAL_STATES and (run.fan_out.step or not by_parent[run_id]):
+                pending.add(run_id)
+    assert sorted(map(split_fan_out_key, driver.table("fan_outs"))) == sorted(pending)
 
 
 def check_deadlines(driver: Driver, runs: dict[str, Run]) -> None:

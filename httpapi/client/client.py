@@ -229,6 +229,15 @@ class Client:
 
         return items_of(page_at)
 
+    def node_runs(self, run_id: str) -> AsyncIterator[Json]:
+        """Iterate over the node runs of a run of an `all_nodes` job."""
+
+        def page_at(cursor: str | None) -> Awaitable[Json]:
+            query = query_of(limit=LIST_LIMIT_MAX, cursor=cursor)
+            return self._json("GET", path_of("runs", run_id, "/nodes"), query=query)
+
+        return items_of(page_at)
+
     async def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
         """Return the stored output of an attempt (default: the latest), from whichever node has it."""
         response = await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))

@@ -144,6 +144,17 @@ async def show(api: Scheduler, run_id: str, consistency: ReadConsistency) -> web
     return json_response(render.run(run), headers=read_headers(read))
 
 
+@route("GET", "/v1/runs/{run_id}/nodes", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)
+async def list_nodes(api: Scheduler, run_id: str, page: Paging) -> web.Response:
+    """List the node runs of a run.
+
+    A run of a job with `all_nodes` has one node run per node, with its own state, attempts and log.
+    """
+    run, _ = await api.runs.get(run_id, consistency=page["consistency"])
+    scopes.check_owner(run.team, "run", run_id)
+    return page_response(await api.runs.list_nodes(run, **page), render.run)
+
+
 @route("GET", "/v1/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE, errors=(404,))
 async def list_dead(
     api: Scheduler,

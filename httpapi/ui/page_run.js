@@ -1,7 +1,7 @@
 // The run page: details, attempts and log.
 
 import { element, keepFocus } from "./dom.js";
-import { jobUrl } from "./urls.js";
+import { jobUrl, runUrl } from "./urls.js";
 import { jobPath, read, readLocal, runPath, write } from "./api.js";
 import { everySecond, coalesce } from "./clock.js";
 import { withAction, confirmAction, toast } from "./dialogs.js";
@@ -23,6 +23,14 @@ const COLUMNS = [
   { title: "Duration", class: "column-number" },
   { title: "Detail" },
 ];
+const NODE_COLUMNS = [
+  { title: "Node", class: "column-titled" },
+  { title: "State" },
+  { title: "Attempts", class: "column-number" },
+  { title: "Status", class: "column-number" },
+  { title: "Duration", class: "column-number" },
+  { title: "Reason" },
+];
 
 export function showRun(page) {
   page.title("Run");
@@ -39,16 +47,18 @@ export function showRun(page) {
       const { body: run, staleSeconds } = await read(runPath(page.id), { signal: page.signal });
       jobId = run.job_id;
       name ??= await nameOf(run.job_id, page.signal);
+      const nodeRuns = run.nodes ? await nodeRunsOf(run, page.signal) : [];
       if (requestId !== latestRequest) return;
       page.title(`Run of ${name}`);
-      keepFocus(top, () => top.replaceChildren(...content(run, staleSeconds)));
-      followLog(run);
+      keepFocus(top, () => top.replaceChildren(...content(run, nodeRuns, staleSeconds)));
+      if (run.nodes) bottom.replaceChildren();
+      else followLog(run);
     } catch (problem) {
       if (requestId === latestRequest && !page.signal.aborted) failed(top, problem, load, page.heading);
     }
   }
 
-  function content(run, staleSeconds) {
+  function content(run, nodeRuns, staleSeconds) {
     return [
       element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(run.job_id), "data-key": "job" }, name)),
       element("div", { class: "head" }, page.heading, actions(run, load)),
@@ -56,6 +66,7 @@ export function showRun(page) {
       run.state === "dead" && run.reason === "lost" && element("p", {}, "This run lost its node and may have done all, some or none of its work. Check the target before you redrive it."),
       factsCard(run),
       attemptsOf(run),
+      nodesOf(nodeRuns),
     ].filter(Boolean);
   }
 
@@ -73,7 +84,8 @@ export function showRun(page) {
 
   page.show(top, bottom);
   const scheduleLoad = coalesce(load, COALESCE_MS, page.signal);
-  const changed = (change) => change.run_id === page.id && scheduleLoad();
+  const dueAndJob = page.id.split("-", 2).join("-"); // The ID of a node run starts like that of its parent.
+  const changed = (change) => (change.run_id === page.id || (change.kind === "node" && change.run_id.startsWith(dueAndJob))) && scheduleLoad();
   load().then(() => page.signal.aborted || liveRuns({ query: { job_id: jobId }, signal: page.signal, onRun: changed, onGap: load }));
   everySecond(() => refreshCountdowns(top), page.signal);
 }
@@ -87,6 +99,35 @@ async function nameOf(jobId, signal) {
   }
 }
 
+async function nodeRunsOf(run, signal) {
+  const runs = [];
+  let cursor = null;
+  do {
+    const { body } = await read(runPath(run.run_id, "/nodes"), { query: { limit: 500, ...(cursor && { cursor }) }, signal });
+    runs.push(...body.items);
+    cursor = body.next_cursor;
+  } while (cursor);
+  return runs.sort((one, other) => one.node.localeCompare(other.node, undefined, { numeric: true }));
+}
+
+function nodesOf(runs) {
+  if (runs.length === 0) return null;
+  const nodes = table("Result on each node", NODE_COLUMNS);
+  nodes.body.append(
+    ...runs.map((run) =>
+      row(NODE_COLUMNS, [
+        element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, run.node),
+        badge(run.state),
+        String(run.attempts.length),
+        String(run.attempts.at(-1)?.status ?? "–"),
+        durationOf(run) === null ? "–" : duration(durationOf(run)),
+        reasonOf(run) ?? "",
+      ]),
+    ),
+  );
+  return element("section", { "aria-label": "Nodes" }, element("h2", {}, "Nodes"), nodes.root);
+}
+
 function factsCard(run) {
   const lateness = startDelayOf(run);
   const took = durationOf(run);
@@ -97,10 +138,11 @@ function factsCard(run) {
     ["Starts", run.started_at === null && !FINAL.has(run.state) ? countdown(run.retry_at ?? run.release_at) : null],
     ["Started", run.started_at && [timeElement(run.started_at), lateness === null ? null : element("span", { class: "soft below" }, run.attempts.length > 1 ? `the first attempt ${duration(lateness)} late` : `${duration(lateness)} late`)]],
     ["Finished", run.finished_at && [timeElement(run.finished_at), took === null ? null : element("span", { class: "soft below" }, `after ${duration(took)}`)]],
-    ["Attempt", run.attempt > 0 && String(run.attempt)],
+    ["Attempt", !run.nodes && run.attempt > 0 && String(run.attempt)],
     ["Node", run.node],
-    ["Trigger", { scheduled: "schedule", manual: "manual" }[run.kind] ?? run.kind],
-    ["Fencing token", String(run.fence_token)],
+    ["Nodes", run.nodes && `${run.nodes.succeeded} of ${run.nodes.total} succeeded`],
+    ["Trigger", run.parent_run_id ? element("a", { href: runUrl(run.parent_run_id), "data-key": "parent" }, "run on all nodes") : ({ scheduled: "schedule" }[run.kind] ?? run.kind)],
+    ["Fencing token", !run.nodes && String(run.fence_token)],
     ["Job version", String(run.job_version)],
     ["Progress", run.progress],
     ["Covers", run.count > 1 && count(run.count, "skipped tick")],

@@ -25,10 +25,10 @@ export function runRow(run) {
   return row(RUN_COLUMNS, [
     [link, run.kind === "scheduled" ? null : element("span", { class: "soft" }, run.kind)],
     badge(run.state),
-    run.state === "skipped" ? "–" : String(run.attempt),
+    run.state === "skipped" || run.nodes ? "–" : String(run.attempt),
     millis(startDelayOf(run)),
     millis(durationOf(run)),
-    run.node ?? "–",
+    run.nodes ? count(run.nodes.total, "node") : (run.node ?? "–"),
     [reasonOf(run) ?? [], run.count > 1 ? count(run.count, "tick") : []],
   ]);
 }

@@ -31,6 +31,7 @@ from node.interface import (
     ResumePreview,
     Run,
     RunCancelled,
+    RunKind,
     SecretView,
     Target,
     TeamView,
@@ -38,6 +39,7 @@ from node.interface import (
     Upcoming,
     WorkerSession,
     job_state,
+    parent_id_of,
 )
 from node.interface.signing import SECRET_MASK, is_reference, masked_destination
 
@@ -159,6 +161,10 @@ def run(record: Run) -> Json:
         body |= {"lease_until": rfc3339(record.lease.until_ms), "progress": record.lease.progress}
     if record.until_ms is not None:
         body |= {"until_at": rfc3339(record.until_ms), "count": record.count}
+    if record.fan_out is not None:
+        body["nodes"] = _fill(responses.NodeRunCounts, record.fan_out, total=record.fan_out.total)
+    if record.kind is RunKind.NODE:
+        body["parent_run_id"] = parent_id_of(record.run_id)
     return body
 
 
@@ -171,6 +177,8 @@ def run_cancelled(cancelled: RunCancelled) -> Json:
         f"The cancellation is accepted. The run ends when node {cancelled.run.node} has stopped its attempt, which can "
         "take the job's kill_grace_s, or its lease_s if the node is down."
     )
+    if cancelled.run.fan_out is not None:
+        stopping = "The cancellation is accepted. The run ends when all nodes have stopped their attempts."
     detail = "The run is cancelled." if cancelled.effective else stopping
     return run(cancelled.run) | {"effective": cancelled.effective, "detail": detail}
 

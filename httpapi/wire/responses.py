@@ -233,6 +233,17 @@ class AttemptResponse(ResponseBody, frozen=True, kw_only=True):
     detail: Annotated[str | UnsetType, doc("Details of the result.")] = UNSET
 
 
+class NodeRunCounts(ResponseBody, frozen=True, kw_only=True):
+    """The node runs of a run, by state."""
+
+    total: Annotated[Count, doc("All node runs.")]
+    unfinished: Annotated[Count, doc("Node runs that are waiting or running.")]
+    succeeded: Annotated[Count, doc("Node runs that succeeded.")]
+    dead: Annotated[Count, doc("Node runs that failed permanently.")]
+    cancelled: Annotated[Count, doc("Node runs that were cancelled.")]
+    skipped: Annotated[Count, doc("Node runs that were skipped.")]
+
+
 class RunResponse(ResponseBody, frozen=True, kw_only=True):
     """A scheduled, backfilled or manual run of a job, with its attempts."""
 
@@ -246,7 +257,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     started_at: StartedAt
     finished_at: FinishedAt
     attempt: Annotated[int, doc("Current or last attempt number, starting at 1.")]
-    node: Annotated[str | None, doc("Node of the current or last attempt.")]
+    node: Annotated[str | None, doc("Node of the current or last attempt, or the node of a node run.")]
     fence_token: Annotated[int, doc("Fencing token, incremented by every claim. Results with an old one are rejected.")]
     reason: Annotated[str | None, doc("Reason for the current state.")]
     job_version: Annotated[int, doc("Version of the job that created the run.")]
@@ -262,6 +273,8 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     progress: Annotated[str | UnsetType | None, doc("Progress from the target's last heartbeat.")] = UNSET
     until_at: Annotated[Instant | UnsetType, doc("Last tick of a skipped range. `due_at` is the first.")] = UNSET
     count: Annotated[int | UnsetType, doc("Number of ticks in a skipped range.")] = UNSET
+    nodes: Annotated[NodeRunCounts | UnsetType, doc("For a job with `all_nodes`: the run's node runs.")] = UNSET
+    parent_run_id: Annotated[str | UnsetType, doc("For a node run: the run that it is part of.")] = UNSET
 
 
 class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):

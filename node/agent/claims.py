@@ -111,6 +111,11 @@ class Claims:
     def backfill(self, backfill_id: str) -> Backfill | None:
         return self._backfills.get(backfill_id)
 
+    def node_run_args(self, run_id: str) -> bytes | None:
+        """Return the args that the gateway has copied from the run's parent."""
+        run = self.run(run_id)
+        return None if run is None else run.args
+
     def team(self, team: str) -> Team | None:
         return self._teams.get(team)
 

@@ -128,7 +128,7 @@ class ClaimFeed:
             self._secrets.referenced(view, job.team, msgspec.to_builtins(job.target)) if needs_secrets else ({}, {})
         )
         return Assigned(
-            run=run,
+            run=replace(run, args=view.node_run_args(run.run_id)) if run.kind is RunKind.NODE else run,
             job=replace(job, notify=None),  # It may hold a signing key that only the leader needs.
             weight=1 if team is None else team.weight,
             backfill=None if key is None else view.backfill(key.nonce),

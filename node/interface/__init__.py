@@ -144,6 +144,7 @@ from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarge
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import CREATED_JOBS_MAX
 from statemachine.protocol.events import RunChange
+from statemachine.store.keys import parent_id_of
 
 REASON_LENGTH_MAX = 500
 """Length limit for the reason given for a pause or cancellation."""

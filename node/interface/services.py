@@ -147,6 +147,9 @@ class RunService(Protocol):
     ) -> Page[Run]:
         """List a job's runs that are due in [from_ms, to_ms), newest first. The job may have been deleted."""
 
+    async def list_nodes(self, parent: Run, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the node runs of a run of an `all_nodes` job. Any other run has none."""
+
     async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
         """List the dead runs of one team or all teams, newest first."""
 

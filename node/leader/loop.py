@@ -32,6 +32,7 @@ from statemachine.protocol.commands import (
     RaiseVersion,
     Repair,
     RepairReply,
+    RetireMember,
     SessionReply,
     SuspectSession,
 )
@@ -102,6 +103,7 @@ class LeaderLoop:
             if now_s >= self._version_check_s:
                 self._version_check_s = now_s + VERSION_CHECK_EVERY_S
                 self._check_version(now_s, now_ms, view, status.members)
+                self._retire_removed(now_ms, view, status.members)
         for action in actions:
             self._spawn(self._propose(action))
         if repair is not None:
@@ -121,6 +123,19 @@ class LeaderLoop:
             logger.warning(message, len(outdated), outdated[0], version, UPGRADE_WAIT_S // 60)
         if not outdated or now_s >= (self._raise_by_s or 0):
             self._spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
+
+    def _retire_removed(self, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
+        """Keep `all_nodes` jobs from expecting a removed member, whose last session stays in the state."""
+        for session in view.sessions() if view.cluster_version() >= 3 else ():
+            if session.raft and session.slots and not session.live and session.node not in members:
+                command = RetireMember(now_ms=now_ms, node=session.node, incarnation=session.incarnation)
+                self._spawn(self._retire(command))
+
+    async def _retire(self, command: RetireMember) -> None:
+        try:
+            await self._propose_once(command, Lane.WORK)
+        except LogError as error:
+            logger.warning("failed to retire the removed member %s: %s", command.node, error)
 
     async def _raise_version(self, command: RaiseVersion) -> None:
         try:

@@ -9,9 +9,10 @@ from typing import NamedTuple
 import msgspec
 
 from statemachine.dispatch.capacity import Capacity, spare_fraction
-from statemachine.model.records import Run, RunState
+from statemachine.model.records import Run, RunKind, RunState
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
+from statemachine.runs.unavailable import unavailability
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, kind_of_lane
 from statemachine.store.node_state import NodeState
 from statemachine.store.usage import TeamUse
@@ -34,6 +35,10 @@ def with_pending_reason(view: ReadView, run: Run) -> Run:
     reason = None
     if run.state is RunState.QUEUED and view.scheduling().pause is not None:
         reason = "the cluster is paused"
+    elif run.state is RunState.QUEUED and run.fan_out is not None:
+        reason = f"team {run.team} has reached its limit on node runs"
+    elif run.state is RunState.QUEUED and run.kind is RunKind.NODE:
+        reason = None if run.parked else _quota(view, run) or _own_node(view, run)
     elif run.state is RunState.QUEUED:
         live = LiveNodes(view)
         reason = _unmet_by(live, run) or _quota(view, run) or _headroom(view, live, run) or _slow(run)
@@ -81,6 +86,12 @@ class LiveNodes:
 
 def _unmet_by(live: LiveNodes, run: Run) -> str | None:
     return live.unmet_requirement(run.team, run.run_on, kind_of_lane(run.lane))
+
+
+def _own_node(view: ReadView, run: Run) -> str:
+    session = view.session(str(run.node))
+    problem = "is gone" if session is None else unavailability(session, kind_of_lane(run.lane))
+    return f"node {run.node} {problem or 'has no slot for it'}"
 
 
 def _quota(view: ReadView, run: Run) -> str | None:

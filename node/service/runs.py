@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import (
     closing,
+    suppress,
 )
 from dataclasses import replace
 from io import BytesIO
@@ -48,12 +49,14 @@ from statemachine.model.records import (
     FINAL_STATES,
     AttemptOutcome,
     Run,
+    RunKind,
     RunState,
 )
 from statemachine.protocol import commands
 from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, PlainReply, Redrive, RestoreRun
 from statemachine.runs.async_completion import is_repeated_completion
-from statemachine.store.keys import parse_run_id
+from statemachine.runs.redrive import PARENT_ENDED
+from statemachine.store.keys import node_runs_prefix, parent_id_of, parse_run_id
 
 CANCELLED_WITHIN_S = 3.0
 """Time to wait for a cancelled run to stop. A command that uses its `kill_grace_s` can take longer."""
@@ -93,6 +96,9 @@ class Runs(BaseService):
         from_id, before_id = bound_at(from_ms or 0), END if to_ms is None else bound_at(to_ms)
         selection = Selection(job_id=job_id, states=frozenset(states), from_id=from_id, before_id=before_id)
         return await self._page(f"runs of {job_id}", selection, page)
+
+    async def list_nodes(self, parent: Run, **page: Unpack[PageOptions]) -> Page[Run]:
+        return await self._page(f"node runs of {parent.run_id}", _node_runs_of(parent), page)
 
     async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
         listing = "dead runs" if team is None else f"dead runs of {team}"
@@ -138,12 +144,17 @@ class Runs(BaseService):
         async def read() -> Newest:
             return Newest([(await self.get(run_id))[0]])
 
+        with self._reads.open_at(0) as (view, _):
+            stored = view.run(run_id)
+        if stored is not None:
+            await self._restore_relatives(stored)
         reply = await self._propose_redrive(run_id)
         if reply.code == "unknown_run":
             (run,), _ = await self._restore(read)
             if run.state is not RunState.DEAD:
                 reply = PlainReply(code="illegal_state", detail=run.state.value)
             else:
+                await self._restore_relatives(run)
                 reply = await self._propose_redrive(run_id)
         if reply.code == "unknown_run":
             raise Conflict(f"Run {run_id} cannot be redriven: its job is deleted, or its backfill has expired.")
@@ -152,6 +163,10 @@ class Runs(BaseService):
             raise Conflict(f"Run {run_id} cannot be redriven: its job is deleted.")
         if reply.code == "backlog":
             raise Conflict(f"Run {run_id} cannot be redriven now: its job has too many waiting runs. Retry later.")
+        if reply.detail == PARENT_ENDED:
+            raise Conflict(
+                f"Run {run_id} cannot be redriven: its parent was cancelled or has expired. Run the job again."
+            )
         if reply.code == "illegal_state":
             raise Conflict(f"Run {run_id} is {reply.detail}; only dead runs can be redriven.")
         expect_ok(reply)
@@ -174,12 +189,30 @@ class Runs(BaseService):
             return (await self._history.newest(selection, REDRIVE_MAX, 0))[0]
 
         dead, cut_at = await self._restore(read)
+        dead = [run for run in dead if run.fan_out is None or not run.fan_out.dead]  # Their node runs reopen them.
+        for run in {parent_id_of(run.run_id): run for run in dead if run.kind is RunKind.NODE}.values():
+            await self._restore_relatives(run)
         replies = await _in_slices(self._propose_redrive, [run.run_id for run in dead])
         redriven = sum(reply.code == "ok" for reply in replies)
         next_cursor = cut_at and encode_cursor(listing, cut_at)
         return Redriven(
             redriven=redriven, refused=len(dead) - redriven, remaining=bool(cut_at), next_cursor=next_cursor
         )
+
+    async def _restore_relatives(self, run: Run) -> None:
+        """Restore the archived runs that a redrive changes too: a node run's parent, or a parent's dead node runs."""
+        before_id: str | None = None
+
+        async def read() -> Newest:
+            if run.kind is RunKind.NODE:
+                return Newest([(await self.get(parent_id_of(run.run_id)))[0]])
+            selection = _before(replace(_node_runs_of(run), states=DEAD), before_id)
+            return (await self._history.newest(selection, REDRIVE_MAX, 0))[0]
+
+        if run.kind is RunKind.NODE or run.fan_out is not None:
+            with suppress(NotFound):  # The parent has expired, which the redrive reports.
+                while cut_at := (await self._restore(read)).cut_at:
+                    before_id = cut_at
 
     async def _restore(self, read: Callable[[], Awaitable[Newest]]) -> Newest:
         """Read runs, and copy the dead ones that are archived back to LMDB, where they can be redriven."""
@@ -277,6 +310,11 @@ class Runs(BaseService):
             return ()
         CURRENT_TEAM.set(job.team)
         return self._secrets.values(job.team, msgspec.to_builtins(job.target))
+
+
+def _node_runs_of(parent: Run) -> Selection:
+    prefix = node_runs_prefix(parent.run_id)
+    return Selection(job_id=parent.job_id, from_id=prefix, before_id=prefix + "g")  # Hex digits follow the prefix.
 
 
 def _before(selection: Selection, run_id: str | None) -> Selection:

@@ -232,6 +232,8 @@ def _args_override(view: DefinitionView, claim: RunClaimed) -> bytes | None:
     if claim.run_id == run_id_of(claim.job_id, claim.due_ms):
         return None
     key = parse_run_id(claim.run_id)
+    if key is not None and key.kind is RunKind.NODE:
+        return view.node_run_args(claim.run_id)
     owner = view.backfill(key.nonce) if key is not None and key.kind is RunKind.BACKFILL else view.run(claim.run_id)
     return None if owner is None else owner.args
 

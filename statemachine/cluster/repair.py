@@ -21,7 +21,7 @@ from statemachine.runs.losses import revoke_claim
 from statemachine.runs.overlap import promote_freed
 from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
-from statemachine.store.keys import session_prefix, split_due_key, split_session_key
+from statemachine.store.keys import overlap_scope, session_prefix, split_due_key, split_session_key
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
 
 
@@ -99,7 +99,7 @@ def _reap(ctx: ApplyContext, item: RepairItem) -> bool:
 
 def _unpark(ctx: ApplyContext, item: RepairItem) -> bool:
     """Mark the run's job so that `promote_freed` queues its parked runs after this repair."""
-    ctx.freed.add(_run_at(ctx, item).job_id)
+    ctx.freed.add(overlap_scope(_run_at(ctx, item)))
     return True
 
 
@@ -152,7 +152,7 @@ def _reindex_run(ctx: ApplyContext, run: Run) -> None:
                 ctx.waiting.restore(key, run.priority)
         elif ctx.transaction.put(key, value, overwrite=False, db=getattr(ctx.tables, table)):
             _recount(ctx, run, table)
-    ctx.freed.add(run.job_id)
+    ctx.freed.add(overlap_scope(run))
 
 
 def _recount(ctx: ApplyContext, run: Run, table: str) -> None:

@@ -28,6 +28,7 @@ from statemachine.protocol.commands import (
     PlainReply,
     RenewSession,
     Reply,
+    RetireMember,
     SessionReply,
     SuspectSession,
 )
@@ -139,6 +140,15 @@ def expire_session(ctx: ApplyContext, command: ExpireSession) -> Reply:
             ctx.count("sessions_expired")
         end_session(ctx, node_state)
     return SessionReply(remaining=reap(ctx, command.node, command.incarnation))
+
+
+def retire_member(ctx: ApplyContext, command: RetireMember) -> Reply:
+    """Set the slots of a member's ended session to zero, unless it has opened another one since."""
+    node_state = ctx.nodes.get(command.node)
+    if node_state is None or node_state.session.incarnation != command.incarnation or node_state.session.live:
+        return PlainReply(code="unknown_session")
+    node_state.session = msgspec.structs.replace(node_state.session, slots=0)
+    return PlainReply()
 
 
 def end_session(ctx: ApplyContext, node_state: NodeState) -> None:

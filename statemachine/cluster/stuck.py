@@ -27,6 +27,7 @@ from statemachine.store.keys import (
     bucket_of,
     due_key,
     job_id_of,
+    overlap_scope,
     parked_prefix,
     run_id_of,
     session_prefix,
@@ -144,7 +145,7 @@ def _definition_of(inspector: Inspector, run: Run) -> Job | None:
 
 
 def _needlessly_parked(inspector: Inspector, run: Run) -> Defect | None:
-    cursor, prefix = inspector.transaction.cursor(db=inspector.tables.active_by_job), parked_prefix(run.job_id)
+    cursor, prefix = inspector.transaction.cursor(db=inspector.tables.active_by_job), parked_prefix(overlap_scope(run))
     is_blocked = cursor.set_range(prefix) and cursor.key().startswith(prefix)
     return None if is_blocked else Defect.PARKED
 

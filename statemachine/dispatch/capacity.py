@@ -179,6 +179,16 @@ class CapacityWithWorkers(Capacity):
         return self._rings[team]
 
 
+def pinned_capacity(ctx: ApplyContext, node: str, code: int) -> Capacity:
+    """Return the capacity for the node runs of one member or worker, which is empty if it gets no claims."""
+    node_state = ctx.node(node)
+    if isinstance(node_state, WorkerState):
+        is_available = node_state.session.is_available and node_state.session.version_max >= ctx.version
+    else:
+        is_available = node_state is not None and takes_claims(ctx, node_state)
+    return Capacity([node_state] if node_state is not None and is_available else [], code)
+
+
 def _last_node(run: Run) -> str | None:
     return run.attempts[-1].node if run.attempts else None
 

@@ -13,7 +13,7 @@ from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from typing import NamedTuple
 
-from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, takes_claims
+from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, pinned_capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
@@ -26,12 +26,14 @@ from statemachine.runs.deadlines import end_by_ms, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
 from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.runs.unavailable import end_if_unmatched
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     KIND_MASK,
     LANE_END,
     LANE_SLOW,
     U64,
+    is_tick,
     need_of,
     queue_of,
     split_waiting_key,
@@ -40,6 +42,7 @@ from statemachine.store.keys import (
 from statemachine.store.node_state import NodeState
 from statemachine.store.recent_runs import newest_run_ids
 
+_NODE = RunKind.NODE  # see runs/lifecycle.py
 _DUE, _AHEAD, _STALE = range(3)
 """Lane categories in dispatch order: the first run is due, is in the future, or was queued before node tags changed."""
 
@@ -117,11 +120,21 @@ class _Dispatcher:
                 self._add_queues(next(batches))
         # Runs queued by this apply do not wait until the scan reaches their team.
         self._add_queues(self._ctx.waiting.new_queues())
+        self._add_node_runs()
         self._serve()
         for need, batches in scans.items():
             while self._can_continue(need) and (batch := next(batches, None)):
                 self._add_queues(batch)
                 self._serve()
+
+    def _add_node_runs(self) -> None:
+        """Make the node runs of the nodes that have room candidates. They do not use up the scan's budget."""
+        budget = self._scan.budget
+        for key in self._scan.pinned_needs():
+            capacity = self._capacity_for(key)
+            if capacity is None or capacity.has_free(ahead=False):
+                self._add_queues(next(self._scan.teams(need_of(key))))
+        self._scan.budget = budget
 
     def _can_continue(self, need: bytes) -> bool:
         capacity = self._capacities.get(need)
@@ -152,7 +165,10 @@ class _Dispatcher:
             run_id = split_waiting_key(key)[3]
             if ctx.is_quarantined(run_id):
                 return None
-            [placement] = [ctx.topology.place(self._load(subject).run_on) for subject in ctx.each([run_id])]
+            [run] = [self._load(subject) for subject in ctx.each([run_id])]
+            if run.kind is RunKind.NODE:
+                return self._capacities.setdefault(need, pinned_capacity(ctx, str(run.node), need[0] & KIND_MASK))
+            [placement] = [ctx.topology.place(run.run_on) for _ in ctx.each([run_id])]
             nodes = [self._nodes[node] for node in placement.nodes if node in self._nodes]
             pools = {pool_id: self._pools[pool_id] for pool_id in placement.nodes if pool_id in self._pools}
             is_stale = placement.digest != need[1:]
@@ -260,12 +276,8 @@ class _Dispatcher:
             node = capacity.choose(run, team, ctx.owner_of(run.job_id), ahead=ahead)
             if node is None:
                 return False
-        if is_superseded(ctx, run):
-            supersede(ctx, run)
-        elif run.due_ms <= ctx.scheduling.skip_until_ms and _is_skipped_by_resume(ctx, run):
-            skip(ctx, run, SkipReason.PAUSED.value)
-        elif missed_start_deadline(ctx, run):
-            skip(ctx, run, SkipReason.DEADLINE.value)
+        if skip_if_obsolete(ctx, run) or (run.kind is _NODE and end_if_unmatched(ctx, run)):
+            pass
         elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:
             self._move(team, run, lane)
         else:
@@ -293,9 +305,22 @@ class _Dispatcher:
         return run
 
 
+def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
+    """Skip or re-arm a queued run that must not start as it is. Return whether it has left the queue."""
+    if is_superseded(ctx, run):
+        supersede(ctx, run)
+    elif run.due_ms <= ctx.scheduling.skip_until_ms and _is_skipped_by_resume(ctx, run):
+        skip(ctx, run, SkipReason.PAUSED.value)
+    elif missed_start_deadline(ctx, run):
+        skip(ctx, run, SkipReason.DEADLINE.value)
+    else:
+        return False
+    return True
+
+
 def _is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
     """Return whether the run is an unstarted tick that existed at the last resume with `skip_missed`."""
-    return run.kind is RunKind.SCHEDULED and not run.has_started and run.created_ms <= ctx.scheduling.skip_until_ms
+    return is_tick(run) and not run.has_started and run.created_ms <= ctx.scheduling.skip_until_ms
 
 
 def claim(ctx: ApplyContext, run: Run, session: Session) -> None:

@@ -11,7 +11,15 @@ from itertools import chain
 
 from statemachine.model.limits import SCAN_SEEKS_MAX, SCAN_TEAMS_MAX
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, LANE_UNMATCHED, need_of, queue_of
+from statemachine.store.keys import (
+    AFTER_SEPARATOR,
+    LANE_END,
+    LANE_UNMATCHED,
+    PINNED_START,
+    need_of,
+    node_digest,
+    queue_of,
+)
 
 _NEEDS = b"needs"
 """The key in `rotation` that stores the need at which the scan resumes. Each need's own key stores the next team."""
@@ -27,13 +35,26 @@ class QueueScan:
     def needs(self) -> Iterator[bytes]:
         """Yield the first `waiting` key of each need (lanes.py), skipping needs that require a tag that no node has."""
         start = self._position(_NEEDS)
-        for key, is_candidate in chain(self._needs(start, LANE_END), self._needs(b"", start)):
+        for key, is_candidate in chain(self._needs(start, PINNED_START), self._needs(b"", start)):
             if self.budget <= 0:
                 self._save(_NEEDS, need_of(key))
                 return
             self.budget -= 1
             if is_candidate:
                 yield key
+
+    def pinned_needs(self) -> Iterator[bytes]:
+        """Yield the first `waiting` key of each need of node runs, for the members and the workers in this apply.
+
+        Whatever gives a worker room reads it, and so does each renewal. Other workers' queues therefore cost nothing.
+        """
+        ctx, start = self._ctx, PINNED_START
+        while start < LANE_END and (first := ctx.waiting.first_from(start)) is not None:
+            for node in (*ctx.nodes, *ctx.workers.loaded):
+                need = first[:1] + node_digest(node)
+                if (key := ctx.waiting.first_from(need)) is not None and key.startswith(need):
+                    yield key
+            start = bytes((first[0] + 1,))
 
     def teams(self, need: bytes) -> Iterator[list[bytes]]:
         """Yield the first key of each team that waits with this need, in batches of SCAN_TEAMS_MAX."""

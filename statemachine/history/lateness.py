@@ -3,7 +3,8 @@
 Each session renewal scans the next LATE_ROWS_MAX rows of the ready queue; 50,000 runs take about two minutes. A run
 that is reported as late is marked, so that it is not reported again when it starts.
 
-The scan also removes superseded and quarantined runs that the dispatcher never reaches because no node can run them.
+The scan also removes superseded and quarantined runs that the dispatcher never reaches because no node can run them,
+and ends node runs whose node is unavailable.
 """
 
 from __future__ import annotations
@@ -12,23 +13,30 @@ from msgspec.structs import replace
 
 from statemachine.history.rollup import notify_of
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
-from statemachine.model.records import Run
+from statemachine.model.records import Run, RunKind
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import move_lane
 from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.runs.unavailable import end_if_unavailable, end_if_unmatched
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import LANE_END, SEPARATOR, UNMATCHED_START, queue_of, split_waiting_key
-from statemachine.store.tables import LATE_KEY, LATE_UNMATCHED_KEY
+from statemachine.store.keys import LANE_END, PINNED_START, SEPARATOR, UNMATCHED_START, queue_of, split_waiting_key
+from statemachine.store.tables import LATE_KEY, LATE_PINNED_KEY, LATE_UNMATCHED_KEY
+
+_SCANS = (
+    (LATE_KEY, b"", UNMATCHED_START),
+    (LATE_UNMATCHED_KEY, UNMATCHED_START, PINNED_START),
+    (LATE_PINNED_KEY, PINNED_START, LANE_END),
+)
+"""Separate scans, so that runs that wait for a missing tag or node cannot delay the others."""
 
 
 def scan_late_runs(ctx: ApplyContext) -> None:
     """Continue the scan for late runs."""
     if not ctx.waiting or ctx.scheduling.pause is not None:
         return
-    # Two scans, so that runs that wait for a missing tag cannot delay notifications about the others.
-    for name, first, end in ((LATE_KEY, b"", UNMATCHED_START), (LATE_UNMATCHED_KEY, UNMATCHED_START, LANE_END)):
+    for name, first, end in _SCANS:
         start = ctx.transaction.get(name, db=ctx.tables.meta)
         position = _scan(ctx, start or first, end)
         if position:
@@ -73,7 +81,10 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
     if job is None or is_superseded(ctx, run):
         supersede(ctx, run)
         return
-    if run.run_on != job.run_on and not _has_live_node(ctx, run):
+    if run.kind is RunKind.NODE:
+        if end_if_unmatched(ctx, run) or end_if_unavailable(ctx, job, run):
+            return
+    elif run.run_on != job.run_on and not _has_live_node(ctx, run):
         # A retry keeps its old job version, but no live node has that version's tags. Use the job's current tags.
         moved = replace(run, job_version=job.version, run_on=job.run_on)
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))

@@ -32,6 +32,7 @@ from statemachine.protocol.events import RunsPruned
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
+    LANE_END,
     SEPARATOR,
     U64,
     dead_key,
@@ -41,9 +42,10 @@ from statemachine.store.keys import (
     row_key,
     row_prefix,
     row_run_id,
+    row_suffix,
     unpack_row,
 )
-from statemachine.store.schedule_cursor import last_version, rows_before, tick_row
+from statemachine.store.schedule_cursor import last_version, tick_row
 from statemachine.store.tables import Tables
 
 
@@ -119,7 +121,10 @@ def _expiry_candidates(
     expired = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
     if keep.runs is None:
         return expired
-    surplus = islice(_newest(transaction, tables, job_id), keep.runs, None)
+    # Node runs do not count. They sort just above their parent, so they expire with it.
+    counted = islice(_newest(transaction, tables, job_id, LANE_END, node_runs=False), keep.runs + 1)
+    ends = [LANE_END, *(row_suffix(key) for run_id in counted if (key := parse_run_id(run_id)))]
+    surplus = _newest(transaction, tables, job_id, ends[-2], node_runs=True) if len(ends) > keep.runs + 1 else ()
     return chain(expired, ((run_id, latest_ms) for run_id in surplus))
 
 
@@ -145,12 +150,18 @@ def _oldest(transaction: Any, tables: Tables, job_id: str, before_ms: int) -> It
             found = cursor.next()
 
 
-def _newest(transaction: Any, tables: Tables, job_id: str) -> Iterator[str]:
-    """Yield all runs of the job, newest first."""
+def _newest(transaction: Any, tables: Tables, job_id: str, before: bytes, *, node_runs: bool) -> Iterator[str]:
+    """Yield the job's runs whose `row_suffix` precedes `before`, newest first."""
 
     def rows(scheduled: bool) -> Iterator[str]:
-        for key, _ in rows_before(transaction, tables, row_prefix(job_id, scheduled=scheduled), None):
-            yield row_run_id(job_id, key)
+        prefix, cursor = row_prefix(job_id, scheduled=scheduled), transaction.cursor(db=tables.job_runs)
+        found, kind_end = cursor.set_before(prefix + before), len(prefix) + U64.size + 1
+        while found and (key := cursor.key()).startswith(prefix):
+            if node_runs or key[kind_end - 1 : kind_end] != b"n":
+                yield row_run_id(job_id, key)
+                found = cursor.prev()
+            else:
+                found = cursor.set_before(key[:kind_end])
 
     return merge(rows(True), rows(False), reverse=True)
 

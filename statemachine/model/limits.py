@@ -174,6 +174,17 @@ its node behind long attempts.
 """
 DISPATCH_MAX = 2048
 """Runs claimed, skipped or moved per apply: about 30 ms."""
+FAN_OUT_MAX = 256
+"""Nodes for which one apply creates, cancels or redrives a node run: about 30 ms with their dispatch."""
+FAN_OUT_TEAMS_MAX = 16
+"""Teams whose parent runs one apply looks at."""
+TEAM_FAN_OUT_PER_S_MAX = 1_000
+"""Nodes per second for which a team's node runs are created or redriven."""
+TEAM_NODE_RUNS_MAX = 10_000
+"""A team's unfinished node runs at which its further parents wait."""
+NODE_FAILURES_KEPT_MAX = 5
+NODE_FAILURE_LENGTH_MAX = 100
+"""The dead node runs that their parent's reason names, and the characters for each."""
 RECOVERY_ITEMS_MAX = 8_000
 """Jobs and runs whose processing may be rolled back in one log entry before failed steps are no longer retried."""
 RECOVERY_STEP_ITEMS = 20

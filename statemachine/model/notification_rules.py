@@ -48,7 +48,7 @@ def _events(notify: Notify, stats: JobStats, entry: RollupEntry) -> Iterator[Not
         yield "late"
     if entry.kind == "retried" and stats.failed_attempts >= notify.threshold:
         yield "failed"
-    if entry.kind == "ended":
+    if entry.kind == "ended" or (entry.kind == "node_ended" and entry.state is RunState.SKIPPED):
         yield from _end_events(notify, stats, entry)
 
 

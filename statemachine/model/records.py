@@ -60,10 +60,12 @@ class SkipReason(StrEnum):
     CALENDAR = "calendar"
 
 
+@since(3, "node")
 class RunKind(StrEnum):
     SCHEDULED = "scheduled"
     MANUAL = "manual"
     BACKFILL = "backfill"
+    NODE = "node"  # One node's part of a run of an `all_nodes` job.
 
 
 class Quarantine(Record, frozen=True, kw_only=True):
@@ -98,6 +100,10 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The time of the pause. A paused job has no next tick, and stays paused when it is updated."""
     pause_reason: str | None = None
     quarantine: Quarantine | None = None
+
+    @property
+    def target_type(self) -> str:
+        return str(self.target.__struct_config__.tag)
 
 
 class Team(Record, frozen=True, kw_only=True):
@@ -165,10 +171,39 @@ class AttemptLease(Record, frozen=True, kw_only=True):
     """NAMESPACE/NAME of the attempt's Kubernetes Job. Any node can follow such an attempt (cluster/takeover.py)."""
 
 
+@since(3)
+class FanOut(Record, frozen=True, kw_only=True):
+    """The progress of a parent: a run of an `all_nodes` job, which has one node run per node instead of attempts."""
+
+    step: Literal["create", "cancel", "redrive"] | None = "create"
+    """What remains to be done for the node runs (dispatch/fan_out.py)."""
+    after: str = ""
+    """The position of that step: the last node id for `create`, else the last run id."""
+    unfinished: int = 0
+    succeeded: int = 0
+    dead: int = 0
+    cancelled: int = 0
+    skipped: int = 0
+    """Node runs by state, including those that have been archived or pruned."""
+    failures: dict[str, str] = {}
+    """The cause of the first few dead node runs, by node."""
+    skip_reason: str | None = None
+    """The reason of the last skipped node run."""
+
+    @property
+    def total(self) -> int:
+        return self.unfinished + self.succeeded + self.dead + self.cancelled + self.skipped
+
+    def summary(self) -> str:
+        """Return the counts as text, such as "2 succeeded, 1 skipped"."""
+        names = ("succeeded", "dead", "cancelled", "skipped", "unfinished")
+        return ", ".join(f"{getattr(self, name)} {name}" for name in names if getattr(self, name))
+
+
 class Run(Record, frozen=True, kw_only=True):
     """A run of a job or, in state `skipped`, a range of skipped ticks.
 
-    `run_id` is also the key: `due_ms` as 12 hex digits, "-" and the job id. Manual and backfill runs append "-", the
+    `run_id` is also the key: `due_ms` as 12 hex digits, "-" and the job id. Other kinds append "-", the
     kind's first letter and a nonce. Ids sort by time, and a scheduled run's id is unique per job and tick.
     """
 
@@ -189,6 +224,7 @@ class Run(Record, frozen=True, kw_only=True):
     token: int = 0
     """Fencing token: 0 before the first claim, and incremented by each claim."""
     node: str | None = None
+    """The holder of the current or last claim. In a node run, always its node."""
     session: int | None = None
     ahead: bool = False
     """True if claimed ahead of time. Such a claim counts against the session's `ahead` capacity, not its slots."""
@@ -244,6 +280,13 @@ class Run(Record, frozen=True, kw_only=True):
     """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
     attempt_lease: AttemptLease | None = None
     """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
+    fan_out: Annotated[FanOut | None, since(3)] = None
+    """Set in a parent, from its release on."""
+
+    @property
+    def has_executed(self) -> bool:
+        """Return whether a finished run had an attempt, or a node run that was not skipped."""
+        return bool(self.attempts) or (self.fan_out is not None and self.fan_out.total > self.fan_out.skipped)
 
     @property
     def is_remote(self) -> bool:
@@ -538,7 +581,9 @@ class Proposer(Record, frozen=True, kw_only=True):
     acknowledged: int
 
 
-RollupKind = Literal["ended", "reopened", "retried", "started", "waiting", "spent"]
+RollupKind = Annotated[
+    Literal["ended", "reopened", "retried", "started", "waiting", "spent", "node_ended"], since(3, "node_ended")
+]
 
 
 class RollupEntry(Record, frozen=True, kw_only=True):
@@ -548,7 +593,7 @@ class RollupEntry(Record, frozen=True, kw_only=True):
     kind: RollupKind
     """ended: the run finished. reopened: it left the terminal `state`. retried: an attempt failed and will be retried.
     started: a long run started late. waiting: it is late and has not started. spent: an update left the job without
-    ticks; there is no run, and `run_id` holds the job id."""
+    ticks; there is no run, and `run_id` holds the job id. node_ended: a node run finished; only its parent counts."""
     state: RunState
     at_ms: int
     reason: str | None = None

@@ -13,6 +13,8 @@ running     Like `claimed`, but the start was reported (short runs skip this) an
             instead of a session, is indexed in `timers`, and ends by Complete or lease expiry.
 retrying    An attempt failed and retries remain. Indexed in `timers`; the bucket owner proposes Release.
 
+The parent of node runs is queued and then running, without a session. dispatch/fan_out.py advances it.
+
 succeeded, dead, cancelled and skipped are terminal, with two exceptions: a new job version can re-arm a run that a job
 change skipped, and a dead run can be redriven.
 """
@@ -38,12 +40,13 @@ class Transition(StrEnum):
     EXTEND = "extend"  # Heartbeat by the target
     SUCCEED = "succeed"  # Finish by the holder, Complete by the target
     RETRY = "retry"  # a failure, timeout or expired lease with retries left
-    EXHAUST = "exhaust"  # the same without retries, a lost attempt that is not redelivered, or a run timeout
+    EXHAUST = "exhaust"  # the same without retries, a final lost attempt, a run timeout or an unavailable node
     CANCEL = "cancel"  # CancelRun; for a held run, the holder's next report or the end of its session
     LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon or Repair: the run is redelivered
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive of a dead run
+    FAN_OUT = "fan_out"  # a parent gets its first node run, or a dead one is redriven
     REARM = "rearm"  # a new job version takes over the tick, or an early release is taken back
 
 
@@ -54,10 +57,12 @@ TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
     (_S.SCHEDULED, Transition.RELEASE): _S.QUEUED,
     (_S.SCHEDULED, Transition.PARK): _S.QUEUED,
     (_S.SCHEDULED, Transition.SKIP): _S.SKIPPED,
+    (_S.SCHEDULED, Transition.EXHAUST): _S.DEAD,
     (_S.SCHEDULED, Transition.CANCEL): _S.CANCELLED,
     (_S.SCHEDULED, Transition.REARM): _S.SCHEDULED,
     (_S.QUEUED, Transition.PROMOTE): _S.QUEUED,
     (_S.QUEUED, Transition.CLAIM): _S.CLAIMED,
+    (_S.QUEUED, Transition.FAN_OUT): _S.RUNNING,
     (_S.QUEUED, Transition.SKIP): _S.SKIPPED,
     (_S.QUEUED, Transition.CANCEL): _S.CANCELLED,
     (_S.QUEUED, Transition.EXHAUST): _S.DEAD,
@@ -79,12 +84,14 @@ TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
     (_S.RUNNING, Transition.RETRY): _S.RETRYING,
     (_S.RUNNING, Transition.EXHAUST): _S.DEAD,
     (_S.RUNNING, Transition.CANCEL): _S.CANCELLED,
+    (_S.RUNNING, Transition.SKIP): _S.SKIPPED,
     (_S.RUNNING, Transition.LOSE): _S.QUEUED,
     (_S.RETRYING, Transition.RELEASE): _S.QUEUED,
     (_S.RETRYING, Transition.CANCEL): _S.CANCELLED,
     (_S.RETRYING, Transition.EXHAUST): _S.DEAD,
     (_S.SKIPPED, Transition.REARM): _S.SCHEDULED,
     (_S.DEAD, Transition.REDRIVE): _S.SCHEDULED,
+    (_S.DEAD, Transition.FAN_OUT): _S.RUNNING,
 }
 
 

@@ -59,6 +59,10 @@ APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
+_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 1).to_bytes(2)
+"""The format version and a MessagePack `array 16` header."""
+
+
 class Undecodable(ValueError):
     """The bytes have an unknown format version or are malformed."""
 
@@ -68,6 +72,13 @@ def encode(value: Any) -> bytes:
     if versioned_fields(value.__class__):
         value = as_of_version(value, APPLYING_VERSION.get())
     return _VERSION + _pack(value)
+
+
+def encode_run(run: Run) -> bytes:
+    """Return `encode(run)`, several times faster: if no field depends on the version, only the last one is omitted."""
+    if run.fan_out is not None or run.attempt_lease is not None:
+        return encode(run)
+    return _RUN_START + _pack(run)[3:-1]
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:
@@ -103,7 +114,12 @@ def decode_command(data: bytes) -> AnyCommand:
 
 
 encode_reply: Callable[[Reply], bytes] = encode
-encode_event: Callable[[AnyEvent], bytes] = encode
+
+
+def encode_event(event: AnyEvent) -> bytes:
+    """Encode an event. It is not stored, so it does not depend on the cluster version."""
+    return _VERSION + _pack(event)
+
 
 _decode_command: Callable[[bytes], AnyCommand] = decoder_of(AnyCommand)
 decode_reply: Callable[[bytes], AnyReply] = decoder_of(AnyReply)

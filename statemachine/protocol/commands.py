@@ -633,6 +633,14 @@ class ForgetWorkers(Command, frozen=True, kw_only=True, tag="forget_workers"):
     sessions: Annotated[tuple[tuple[NodeId, Count], ...], Meta(max_length=WORKER_RENEWALS_MAX)]
 
 
+@since(3)
+class RetireMember(Command, frozen=True, kw_only=True, tag="retire_member"):
+    """Take the slots from the ended session of a removed member, so that `all_nodes` jobs no longer expect it."""
+
+    node: NodeId
+    incarnation: Count
+
+
 class RaiseVersion(Command, frozen=True, kw_only=True, tag="raise_version"):
     """Raise the cluster version. It never falls, so a version that is not higher is ignored.
 
@@ -968,6 +976,7 @@ AnyCommand = (
     | WorkerRequest
     | RenewWorkers
     | ForgetWorkers
+    | RetireMember
     | AssignBuckets
     | RaiseVersion
     | PutTeam

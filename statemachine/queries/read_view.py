@@ -49,6 +49,7 @@ from statemachine.model.records import (
     NotificationFailure,
     ReplicaCheck,
     Run,
+    RunKind,
     RunState,
     Scheduling,
     Secret,
@@ -85,6 +86,7 @@ from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.idempotency import read_idempotency_entry
 from statemachine.store.keys import (
     LANE_END,
+    PINNED_START,
     SEPARATOR,
     U16,
     U64,
@@ -94,6 +96,7 @@ from statemachine.store.keys import (
     job_backfill_key,
     need_of,
     outbox_key,
+    parent_id_of,
     parse_run_id,
     row_prefix,
     row_run_id,
@@ -291,6 +294,13 @@ class ReadView:
         value = self._get(self._tables.runs, run_id.encode())
         return None if value is None else decode_run(value)
 
+    def node_run_args(self, run_id: str) -> bytes | None:
+        """Return the args override of a node run, which only its parent or the parent's backfill stores."""
+        parent_id = parent_id_of(run_id)
+        key = parse_run_id(parent_id)
+        owner = self.backfill(key.nonce) if key is not None and key.kind is RunKind.BACKFILL else self.run(parent_id)
+        return None if owner is None else owner.args
+
     def runs_of_job(
         self,
         job_id: str,
@@ -382,7 +392,8 @@ class ReadView:
 
     def unmatched_depth(self, limit: int) -> int:
         """Count the runs that wait for a tag that no node has, up to the limit."""
-        return sum(1 for _ in islice(self._scan_prefix(self._tables.waiting, b"", UNMATCHED_START), limit))
+        rows = islice(self._scan_prefix(self._tables.waiting, b"", UNMATCHED_START), limit)
+        return sum(key < PINNED_START for key, _ in rows)
 
     def slow_targets(self) -> list[str]:
         """Return the names of slow targets, once per team, among the first RUNS_SCAN_MAX scores."""
@@ -391,8 +402,9 @@ class ReadView:
         return sorted(score.target for score in scores if score.slow)
 
     def outstanding_runs(self) -> int:
-        """Count the runs that are in the ready queue or held by a session."""
-        return sum(self._transaction.stat(table)["entries"] for table in (self._tables.waiting, self._tables.claims))
+        """Count the runs that are in the ready queue, held by a session, or waiting to create node runs."""
+        tables = (self._tables.waiting, self._tables.claims, self._tables.fan_outs)
+        return sum(self._transaction.stat(table)["entries"] for table in tables)
 
     def rollup_backlog(self) -> int:
         """Count the run results that job statistics and notifications do not reflect yet."""

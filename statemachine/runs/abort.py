@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.model.records import FINAL_STATES, RollupEntry, Run, RunState
+from statemachine.model.records import FINAL_STATES, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.protocol.events import RunsChanged, StopRequested, change_of
 from statemachine.runs.indexes import rows_of
-from statemachine.runs.lifecycle import count_detached, hold, is_held
+from statemachine.runs.lifecycle import count_detached, hold
 from statemachine.runs.max_runs import refund
+from statemachine.runs.node_runs import count_node_run
 from statemachine.store.apply_context import WATCHERS, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.keys import dead_key
@@ -27,7 +28,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         return
     with best_effort():  # Repair removes any remaining rows after the quarantine is released.
         _remove_index_rows(ctx, run)
-    if run.budget_id is not None and not run.attempts and not is_held(run) and run.lease is None:
+    if run.budget_id is not None and not run.attempts and run.state not in (RunState.CLAIMED, RunState.RUNNING):
         with best_effort():
             refund(ctx, run)
         run = replace(run, budget_id=None)
@@ -43,11 +44,13 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         parked=False,
     )
     ctx.put_run(dead)
+    if run.kind is RunKind.NODE:
+        with best_effort():
+            count_node_run(ctx, run, dead)
     with best_effort():
         ctx.emit(WATCHERS, RunsChanged(changes=(change_of(dead),)))
-    ctx.add_rollup_entry(
-        RollupEntry(run_id=run_id, kind="ended", state=dead.state, at_ms=ctx.now_ms, reason=QUARANTINED)
-    )
+    kind: RollupKind = "node_ended" if run.kind is RunKind.NODE else "ended"
+    ctx.add_rollup_entry(RollupEntry(run_id=run_id, kind=kind, state=dead.state, at_ms=ctx.now_ms, reason=QUARANTINED))
     ctx.transaction.put(dead_key(run.team, run_id), b"", db=ctx.tables.dead_runs)
     ctx.count("runs_dead")
     ctx.count_dead(run.team)

@@ -94,7 +94,7 @@ def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Re
     if run is None:
         return PlainReply(code="unknown_run")
     in_progress = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= ctx.now_ms)
-    if run.token != command.token or not in_progress:
+    if run.token != command.token or not in_progress or run.fan_out is not None:
         ctx.count("fenced_writes")
         return PlainReply(code="fenced", detail=run.state.value)
     return run

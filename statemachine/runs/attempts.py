@@ -202,7 +202,7 @@ def held_run(ctx: ApplyContext, command: Start | Finish | Withdraw | Abandon | D
 def _is_claim_revoked(run: Run) -> bool:
     """Return whether the run's latest claim was revoked. Its token stays unchanged until the next claim."""
     if run.state in _IN_PROGRESS:
-        return False
+        return run.fan_out is not None
     if run.state is RunState.QUEUED:
         return True
     return run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered

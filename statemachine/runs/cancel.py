@@ -2,7 +2,7 @@
 
 A run that no session holds ends immediately. A held run is marked (`Run.stop`) and its holder is asked to kill the
 attempt. The next result, withdrawal or session expiry then ends the run with that reason, without a retry. The mark is
-also indexed in `stops`, in case the holder misses the event.
+also indexed in `stops`, in case the holder misses the event. A running parent ends once its node runs have stopped.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import CancelRun, PlainReply, Reply
 from statemachine.protocol.events import StopRequested
 from statemachine.runs.lifecycle import change, claim_key, is_held, with_attempt
+from statemachine.runs.node_runs import update_parent
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64
 
@@ -40,6 +41,10 @@ def stop(ctx: ApplyContext, run: Run, reason: str) -> None:
 
     A cancellation overrides an earlier stop reason, because the user has been told that the run is cancelled.
     """
+    if run.fan_out is not None and run.state is RunState.RUNNING:
+        if run.stop is None:
+            update_parent(ctx, run, msgspec.structs.replace(run.fan_out, step="cancel", after=""), stop=reason)
+        return
     if not is_held(run):
         stopped = msgspec.structs.replace(run, stop=reason)
         end_stopped(ctx, stopped, in_progress=run.lease is not None, finished_ms=ctx.now_ms)

@@ -69,8 +69,10 @@ def backfill_deadline_fields(ctx: ApplyContext, job: Job, run: Run) -> dict[str,
 
     Counting from its creation would drop the runs of a batch that wait for each other. A redrive has no deadline.
     """
-    if run.kind is not RunKind.BACKFILL or run.retries or job.start_deadline_s is None:
+    if run.retries or job.start_deadline_s is None:
         return {}
+    if run.kind is not RunKind.BACKFILL and (run.kind is not RunKind.NODE or run.start_by_ms is not None):
+        return {}  # Only the node runs of a backfill inherit no deadline.
     release_ms = max(run.release_ms, ctx.now_ms)
     return {"release_ms": release_ms, "start_by_ms": start_by_ms(job, release_ms)}
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.model.limits import LATE_THRESHOLD_MS
-from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKind, Run, RunState
+from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 
+_NODE = RunKind.NODE  # see lifecycle.py
 WAITING = "waiting"
 """The reason given in a `late` notification for a run that has not started."""
 
@@ -21,10 +22,10 @@ def record_creation(ctx: ApplyContext, run: Run) -> None:
 def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
     """Queue an entry if a state change affects statistics or notifications."""
     if run.state in FINAL_STATES:
-        _record(ctx, run, "ended", late_ms=_late_ms(before, run))
+        _record(ctx, run, "node_ended" if run.kind is _NODE else "ended", late_ms=_late_ms(before, run))
     elif run.state is RunState.RETRYING:
         _record(ctx, run, "retried", late_ms=_late_ms(before, run))
-    elif before.state in FINAL_STATES:
+    elif before.state in FINAL_STATES and run.kind is not _NODE:
         _record(ctx, before, "reopened")
     elif run.state is RunState.RUNNING:
         late_ms = _late_ms(before, run)
@@ -50,6 +51,9 @@ def request_completion_check(ctx: ApplyContext, job: Job) -> None:
 
 
 def _record(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None = None) -> None:
+    detail = run.attempts[-1].detail if run.attempts else None
+    if run.kind is _NODE:
+        detail = f"node {run.node}: {detail}" if detail else f"node {run.node}"
     ctx.add_rollup_entry(
         RollupEntry(
             run_id=run.run_id,
@@ -57,7 +61,7 @@ def _record(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None =
             state=run.state,
             at_ms=ctx.now_ms if run.finished_ms is None else run.finished_ms,
             reason=run.reason,
-            detail=run.attempts[-1].detail if run.attempts else None,
+            detail=detail,
             attempt=run.attempt,
             count=run.count,
             late_ms=late_ms,

@@ -16,7 +16,17 @@ from statemachine.runs.lifecycle import (
     timer_key,
     timer_value,
 )
-from statemachine.store.keys import SEPARATOR, U64, bucket_of, due_key, parked_key, split_due_key, waiting_key
+from statemachine.runs.node_runs import pending_key
+from statemachine.store.keys import (
+    SEPARATOR,
+    U64,
+    bucket_of,
+    due_key,
+    overlap_scope,
+    parked_key,
+    split_due_key,
+    waiting_key,
+)
 
 Row = tuple[str, bytes, bytes]
 """(table, key, value)"""
@@ -37,14 +47,17 @@ def rows_of(run: Run) -> Iterator[Row]:
 
 
 def _state_rows(run: Run) -> Iterator[Row]:
-    if is_held(run):
+    if run.fan_out is not None:
+        if (key := pending_key(run)) is not None:
+            yield "fan_outs", key, b""
+    elif is_held(run):
         yield "claims", claim_key(run), U64.pack(run.token)
         if run.stop is not None:
             yield "stops", claim_key(run), U64.pack(run.token)
     elif has_timer(run):
         yield "timers", timer_key(run), timer_value(run)
     elif run.parked:
-        yield "parked", parked_key(run.job_id, run.release_ms, run.run_id), catch_up_value(run)
+        yield "parked", parked_key(overlap_scope(run), run.release_ms, run.run_id), catch_up_value(run)
     else:
         assert run.state is RunState.QUEUED
         yield "waiting", waiting_key(run.lane, run.team, run.release_ms, run.run_id), b""

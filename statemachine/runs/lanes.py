@@ -4,6 +4,8 @@ A lane is a priority class (0 is priority 9) and a *need*: the kind of the targe
 nodes that can run it (store/selectors.py). `keys.waiting_key` turns a lane into a position in the `waiting` table.
 
     Encoding: priority class (1 byte), target kind and flags (1 byte), digest of the nodes (8 bytes, only with `run_on`)
+
+The need of a node run has the digest of its one node instead.
 """
 
 from __future__ import annotations
@@ -11,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from statemachine.model.records import Job, Run
+from statemachine.model.records import Job, Run, RunKind
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import KIND_MASK, LANE_SLOW
+from statemachine.store.keys import KIND_MASK, LANE_PINNED, LANE_SLOW, node_digest
 
 _CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
 
@@ -31,9 +33,14 @@ def waiting_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:
     """Return the current `lane` and `run_on` of a run. A run of an older job version keeps its own requirements."""
     job = ctx.job(run.job_id)
     if job is not None and job.version == run.job_version:
-        return {"lane": lane_of(ctx, job), "run_on": job.run_on}
-    flags = run.lane[1] & (KIND_MASK | LANE_SLOW) if run.lane else 0
-    return {"lane": _lane(ctx, run.priority, flags, run.run_on)}
+        lane, run_on = lane_of(ctx, job), job.run_on
+    else:
+        flags = run.lane[1] & (KIND_MASK | LANE_SLOW) if run.lane else 0
+        lane, run_on = _lane(ctx, run.priority, flags, run.run_on), run.run_on
+    if run.kind is RunKind.NODE:
+        ctx.node(str(run.node))  # The dispatcher reads the queues of the workers that this apply has read.
+        lane = bytes((lane[0], lane[1] | LANE_PINNED)) + node_digest(str(run.node))
+    return {"lane": lane, "run_on": run_on}
 
 
 def _lane(ctx: ApplyContext, priority: int, flags: int, selector: Mapping[str, str]) -> bytes:

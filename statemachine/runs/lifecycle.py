@@ -1,7 +1,7 @@
 """Create runs and apply their state transitions, keeping the indexes and counts consistent.
 
 An unfinished run is in exactly one of `waiting`, `parked`, `claims` and `timers`. Every transition goes through
-`change`, which moves the run between them.
+`change`, which moves the run between them. A parent of node runs is in `fan_outs` instead, while it has work to do.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.max_runs import refund
+from statemachine.runs.node_runs import count_node_run, index_parent
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     SEPARATOR,
@@ -24,6 +25,7 @@ from statemachine.store.keys import (
     bucket_of,
     dead_key,
     due_key,
+    overlap_scope,
     parked_key,
     parked_prefix,
     parse_run_id,
@@ -51,7 +53,7 @@ _NO_DEADLINES = (None, None, None, None)
 
 # In Python 3.11, looking up an enum member costs as much as two calls, and every run needs dozens of these.
 _QUEUED, _CLAIMED, _RUNNING = RunState.QUEUED, RunState.CLAIMED, RunState.RUNNING
-_SKIPPED, _DEAD, _BACKFILL = RunState.SKIPPED, RunState.DEAD, RunKind.BACKFILL
+_SKIPPED, _DEAD, _BACKFILL, _NODE = RunState.SKIPPED, RunState.DEAD, RunKind.BACKFILL, RunKind.NODE
 
 CATCHING_UP = b"c"
 """The value in `active_by_job` and `parked` that marks a catch-up run."""
@@ -67,6 +69,8 @@ def create(ctx: ApplyContext, run: Run) -> Run:
         _set_deadline(ctx, run, None, deadline_ms(run))
     if run.state is _SKIPPED:
         record_creation(ctx, run)
+    if run.kind is _NODE:
+        count_node_run(ctx, None, run)
     ctx.put_changed_run(run)
     return run
 
@@ -88,9 +92,13 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields |= waiting_fields(ctx, run)
     if run.parked and state is not _QUEUED:
         fields["parked"] = False
+    if run.kind is _NODE:
+        fields["node"] = run.node
+        if state is _QUEUED and run.token:  # Its node gets the full time to become available again.
+            fields["release_ms"] = max(run.release_ms, ctx.now_ms)
     fields["state"] = state
     new = msgspec.structs.replace(run, **fields)
-    if new.budget_id is not None and state in FINAL_STATES and not new.attempts:
+    if new.budget_id is not None and state in FINAL_STATES and not new.has_executed:
         refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
     if state is not _RUNNING or not (is_held(new) and is_held(run)):
@@ -100,6 +108,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
     if state is not _CLAIMED:
         record_change(ctx, run, new)
+        if run.kind is _NODE:
+            count_node_run(ctx, run, new)
     ctx.put_changed_run(new)
     return new
 
@@ -178,7 +188,7 @@ def activate(ctx: ApplyContext, run: Run) -> Run:
 def deactivate(ctx: ApplyContext, run: Run) -> None:
     """Stop counting a run against its job's concurrency limit, which may unblock parked runs."""
     if run.exclusive:
-        ctx.freed.add(run.job_id)
+        ctx.freed.add(overlap_scope(run))
         ctx.transaction.delete(active_key(run), db=ctx.tables.active_by_job)
 
 
@@ -192,7 +202,7 @@ def reason_code(reason: str) -> str:
 
 
 def active_key(run: Run) -> bytes:
-    return parked_prefix(run.job_id) + run.run_id.encode()
+    return parked_prefix(overlap_scope(run)) + run.run_id.encode()
 
 
 def catch_up_value(run: Run) -> bytes:
@@ -256,9 +266,11 @@ def _enter(ctx: ApplyContext, run: Run) -> None:
     state = run.state
     if run.kind is _BACKFILL:
         _list_outstanding(ctx, run)
-    if state is _QUEUED:
+    if run.fan_out is not None and state not in FINAL_STATES:
+        index_parent(ctx, run, present=True)
+    elif state is _QUEUED:
         if run.parked:
-            key = parked_key(run.job_id, run.release_ms, run.run_id)
+            key = parked_key(overlap_scope(run), run.release_ms, run.run_id)
             ctx.transaction.put(key, catch_up_value(run), db=ctx.tables.parked)
         else:
             ctx.waiting.add(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
@@ -283,7 +295,9 @@ def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
 
 def _leave(ctx: ApplyContext, run: Run) -> None:
     state = run.state
-    if state is _QUEUED:
+    if run.fan_out is not None and state not in FINAL_STATES:
+        index_parent(ctx, run, present=False)
+    elif state is _QUEUED:
         _stop_waiting(ctx, run)
     elif is_held(run):
         found = ctx.transaction.delete(claim_key(run), db=ctx.tables.claims)
@@ -310,7 +324,7 @@ def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
     if not run.parked:
         ctx.waiting.remove(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
         return
-    found = ctx.transaction.delete(parked_key(run.job_id, run.release_ms, run.run_id), db=ctx.tables.parked)
+    found = ctx.transaction.delete(parked_key(overlap_scope(run), run.release_ms, run.run_id), db=ctx.tables.parked)
     assert found, "a parked run must be in parked"
 
 
@@ -340,8 +354,8 @@ def _end(ctx: ApplyContext, run: Run) -> None:
 
 
 def is_held(run: Run) -> bool:
-    """Return whether a session holds the run. No session holds a detached run."""
-    return run.state is _CLAIMED or (run.state is _RUNNING and run.lease is None)
+    """Return whether a session holds the run. No session holds a detached run or a parent."""
+    return run.state is _CLAIMED or (run.state is _RUNNING and run.lease is None and run.fan_out is None)
 
 
 def has_timer(run: Run) -> bool:

@@ -3,6 +3,8 @@
 A run of any kind is active from its release until it finishes, including retry delays and lost sessions. Blocked runs
 are parked in release order. Whatever ends an active run promotes parked ones in the same apply, so a crash cannot block
 a job, and a job with parked runs always has an active run. See early_release.py for ticks of idle jobs.
+
+For an `all_nodes` job, all this applies to each node separately: a *scope* is a job, or a job on one node.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from typing import Any, NamedTuple
 from statemachine.model.concurrency import concurrency_limit, has_concurrency_limit
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
-from statemachine.model.records import FINAL_STATES, Job, Run, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
@@ -23,7 +25,7 @@ from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import SEPARATOR, U64, parked_prefix
+from statemachine.store.keys import SEPARATOR, U64, overlap_scope, parked_prefix
 from statemachine.store.recent_runs import is_over_budget, newest_runs
 
 REPLACED = "replaced"
@@ -38,18 +40,22 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     if missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
         return
+    if job.all_nodes and run.kind is not RunKind.NODE:
+        change(ctx, run, Transition.RELEASE, fan_out=FanOut())
+        return
+    scope = overlap_scope(run)
     policy = run.overlap_policy or job.overlap_policy
     if not has_concurrency_limit(job):
         if policy == "allow" and not run.catch_up:
             change(ctx, run, Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
             return
         mark_active_runs(ctx, job, due_only=True)
-    limit, blockers = concurrency_limit(job, policy), _blockers_of(ctx, job.job_id)
+    limit, blockers = concurrency_limit(job, policy), _blockers_of(ctx, scope)
     withdrawing = _take_back_early_release(ctx, run, blockers)
     in_order = _is_in_order(ctx, run, job, blockers)
     is_next = blockers.parked is None or (limit is None and not in_order)
     if is_next and _may_start(run, limit, blockers):
-        if withdrawing and not _may_start(run, limit, _blockers_of(ctx, job.job_id)):
+        if withdrawing and not _may_start(run, limit, _blockers_of(ctx, scope)):
             _park(ctx, run)
         else:
             change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
@@ -63,24 +69,36 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
 
 
 def promote_freed(ctx: ApplyContext) -> None:
-    """Promote the parked runs that are no longer blocked, for each job in `ctx.freed`."""
+    """Promote the parked runs that are no longer blocked, for each scope in `ctx.freed`."""
     if not ctx.freed:
         return
-    for job_id in ctx.each(sorted(ctx.freed)):
-        if ctx.is_quarantined(job_id):
-            abort_parked(ctx, job_id)
+    for job_id in sorted(ctx.freed & ctx.redefined):
+        ctx.freed.update(_node_scopes(ctx, job_id))
+    for scope in ctx.each(sorted(ctx.freed), _job_id_of):
+        if ctx.is_quarantined(_job_id_of(scope)):
+            abort_parked(ctx, _job_id_of(scope))
         else:
-            _promote(ctx, job_id)
+            _promote(ctx, scope)
     ctx.freed.clear()
+
+
+def _job_id_of(scope: str) -> str:
+    return scope.partition("@")[0]
+
+
+def _node_scopes(ctx: ApplyContext, job_id: str) -> Iterator[str]:
+    """Yield the scopes of the job's parked node runs."""
+    for key, _ in _scan_prefix(ctx, ctx.tables.parked, job_id.encode() + b"@"):
+        yield key.partition(SEPARATOR)[0].decode()
 
 
 def abort_parked(ctx: ApplyContext, job_id: str) -> None:
     """Abort the parked runs of a quarantined job."""
-    prefix = parked_prefix(job_id)
-    for key, _ in list(_scan_prefix(ctx, ctx.tables.parked, prefix)):
-        ctx.items += 1
-        ctx.transaction.delete(key, db=ctx.tables.parked)
-        abort_run(ctx, key[len(prefix) + U64.size :].decode())
+    for prefix in (parked_prefix(job_id), job_id.encode() + b"@"):
+        for key, _ in list(_scan_prefix(ctx, ctx.tables.parked, prefix)):
+            ctx.items += 1
+            ctx.transaction.delete(key, db=ctx.tables.parked)
+            abort_run(ctx, key.partition(SEPARATOR)[2][U64.size :].decode())
 
 
 def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> None:
@@ -92,7 +110,7 @@ def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> 
 
 
 def _is_active(run: Run) -> bool:
-    return run.state not in FINAL_STATES and run.state is not RunState.SCHEDULED and not run.parked
+    return run.state not in FINAL_STATES and run.state is not RunState.SCHEDULED and not (run.parked or run.fan_out)
 
 
 class _Blockers(NamedTuple):
@@ -111,9 +129,9 @@ class _Blockers(NamedTuple):
         return _active_id(self.active[0]) if self.active else self.parked
 
 
-def _blockers_of(ctx: ApplyContext, job_id: str) -> _Blockers:
-    active = dict(_scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(job_id)))
-    return _Blockers(list(active), CATCHING_UP in active.values(), next(parked_ids(ctx, job_id), None))
+def _blockers_of(ctx: ApplyContext, scope: str) -> _Blockers:
+    active = dict(_scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(scope)))
+    return _Blockers(list(active), CATCHING_UP in active.values(), next(parked_ids(ctx, scope), None))
 
 
 def _take_back_early_release(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
@@ -135,12 +153,13 @@ def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> 
         return True
     if run.overlap_policy == "allow":
         return False
-    return blockers.is_catching_up or (job.misfire_policy == "catch_up" and _awaits_catching_up(ctx, run.job_id))
+    return blockers.is_catching_up or (job.misfire_policy == "catch_up" and _awaits_catching_up(ctx, run))
 
 
-def _awaits_catching_up(ctx: ApplyContext, job_id: str) -> bool:
-    """Return whether any of the job's parked runs, not only the first, is a catch-up run."""
-    return any(value == CATCHING_UP for _, value in _scan_prefix(ctx, ctx.tables.parked, parked_prefix(job_id)))
+def _awaits_catching_up(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether any parked run in the run's scope, not only the first, is a catch-up run."""
+    rows = _scan_prefix(ctx, ctx.tables.parked, parked_prefix(overlap_scope(run)))
+    return any(value == CATCHING_UP for _, value in rows)
 
 
 def _may_start(run: Run, limit: int | None, blockers: _Blockers) -> bool:
@@ -157,22 +176,22 @@ def _may_park(ctx: ApplyContext, run: Run, policy: OverlapPolicy, blockers: _Blo
         return False
     if policy == "queue_one" and not in_order:
         return blockers.parked is None
-    return not is_backlog_full(ctx, run.job_id)
+    return not is_backlog_full(ctx, overlap_scope(run))
 
 
-def is_backlog_full(ctx: ApplyContext, job_id: str) -> bool:
-    """Return whether the job has PARKED_MAX parked runs."""
-    return any(islice(_scan_prefix(ctx, ctx.tables.parked, parked_prefix(job_id)), PARKED_MAX - 1, None))
+def is_backlog_full(ctx: ApplyContext, scope: str) -> bool:
+    """Return whether the scope has PARKED_MAX parked runs."""
+    return any(islice(_scan_prefix(ctx, ctx.tables.parked, parked_prefix(scope)), PARKED_MAX - 1, None))
 
 
 def _park(ctx: ApplyContext, run: Run) -> None:
     change(ctx, run, Transition.PARK, parked=True)
-    ctx.freed.add(run.job_id)
+    ctx.freed.add(overlap_scope(run))
 
 
 def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None:
     """Skip the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
-    for run_id in list(parked_ids(ctx, job.job_id)):
+    for run_id in list(parked_ids(ctx, overlap_scope(run))):
         skip(ctx, _existing(ctx, run_id), f"{SkipReason.OVERLAP.value}: {run.run_id}")
     remaining = [run_id for run_id in map(_active_id, blockers.active) if not ctx.is_stopping(run_id)]
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
@@ -181,15 +200,15 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None
     _park(ctx, run)
 
 
-def _promote(ctx: ApplyContext, job_id: str) -> None:
-    """Queue a job's parked runs in order while its limit allows, and supersede those of older versions."""
+def _promote(ctx: ApplyContext, scope: str) -> None:
+    """Queue a scope's parked runs in order while its limit allows, and supersede those of older versions."""
     blockers = None
-    while (run_id := next(parked_ids(ctx, job_id), None)) is not None:
-        run, job = _existing(ctx, run_id), ctx.job(job_id)
+    while (run_id := next(parked_ids(ctx, scope), None)) is not None:
+        run, job = _existing(ctx, run_id), ctx.job(_job_id_of(scope))
         if job is None or is_superseded(ctx, run):
             supersede(ctx, run)
             continue
-        blockers = blockers or _blockers_of(ctx, job_id)
+        blockers = blockers or _blockers_of(ctx, scope)
         if not _may_start(run, concurrency_limit(job, run.overlap_policy or job.overlap_policy), blockers):
             return
         # Time spent parked does not count as lateness.
@@ -199,9 +218,9 @@ def _promote(ctx: ApplyContext, job_id: str) -> None:
         blockers = blockers._replace(is_catching_up=blockers.is_catching_up or run.catch_up)
 
 
-def parked_ids(ctx: ApplyContext, job_id: str) -> Iterator[str]:
-    """Yield the ids of the job's parked runs in release order."""
-    prefix = parked_prefix(job_id)
+def parked_ids(ctx: ApplyContext, scope: str) -> Iterator[str]:
+    """Yield the ids of the scope's parked runs in release order."""
+    prefix = parked_prefix(scope)
     for key, _ in _scan_prefix(ctx, ctx.tables.parked, prefix):
         yield key[len(prefix) + U64.size :].decode()
 

@@ -1,18 +1,24 @@
 """Redrive dead runs.
 
 A redriven run uses the job's current version, because the job has often been fixed since. It keeps its id, attempts and
-fencing token.
+fencing token. Redriving a parent redrives its dead node runs, and redriving a node run reopens its parent.
 """
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from statemachine.access.grants import missing_grant
-from statemachine.model.records import Job, Run, RunState
+from statemachine.model.records import FanOut, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.runs.overlap import apply_overlap_policy, is_backlog_full
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import overlap_scope, parent_id_of
+
+PARENT_ENDED = "parent_ended"
+"""The detail of the reply for a node run whose parent was cancelled or is no longer stored."""
 
 
 def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
@@ -27,14 +33,31 @@ def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
         return PlainReply(code="unknown_job")
     if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return PlainReply(code="target_not_granted", detail=denial)
-    if is_backlog_full(ctx, job.job_id):
+    if is_backlog_full(ctx, overlap_scope(run)):
         return PlainReply(code="backlog")
-    apply_overlap_policy(ctx, _restart(ctx, run, job))
+    if run.fan_out is not None and run.fan_out.total:
+        # A quarantine may have interrupted the creation of its node runs.
+        _reopen(
+            ctx, run, run.fan_out if run.fan_out.step == "create" else replace(run.fan_out, step="redrive", after="")
+        )
+        return PlainReply()
+    if run.kind is RunKind.NODE:
+        parent = ctx.run(parent_id_of(run.run_id))
+        if parent is None or parent.fan_out is None or parent.stop or parent.state is RunState.CANCELLED:
+            return PlainReply(code="illegal_state", detail=PARENT_ENDED)
+        if parent.state is RunState.DEAD:
+            _reopen(ctx, parent, parent.fan_out)
+    restart(ctx, run, job)
     return PlainReply()
 
 
-def _restart(ctx: ApplyContext, run: Run, job: Job) -> Run:
-    return change(
+def _reopen(ctx: ApplyContext, parent: Run, fan_out: FanOut) -> None:
+    change(ctx, parent, Transition.FAN_OUT, fan_out=fan_out, reason=None, finished_ms=None)
+
+
+def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
+    """Restart a dead run under the job's current version, and apply the overlap policy."""
+    scheduled = change(
         ctx,
         run,
         Transition.REDRIVE,
@@ -55,4 +78,6 @@ def _restart(ctx: ApplyContext, run: Run, job: Job) -> Run:
         overlap_policy=None if job.overlap_policy == "allow" else "queue_all",
         start_by_ms=None,
         end_by_ms=None,
+        fan_out=None,
     )
+    apply_overlap_policy(ctx, scheduled)

@@ -20,8 +20,9 @@ from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import allows, attempt_policy, change, deactivate, skip
+from statemachine.runs.node_runs import node_matches
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import archive_key, row_prefix, row_run_id, tick_row_key, unpack_row
+from statemachine.store.keys import archive_key, is_tick, row_prefix, row_run_id, tick_row_key, unpack_row
 from statemachine.store.schedule_cursor import is_range, notify_bucket_owner, rows_before
 
 _REARMABLE_REASONS = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
@@ -46,7 +47,7 @@ def scheduled_run(
     ctx: ApplyContext, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False
 ) -> Run:
     """Return a new run for a tick."""
-    must_wait = catch_up or has_concurrency_limit(job)
+    must_wait = catch_up or job.all_nodes or has_concurrency_limit(job)
     policy = attempt_policy(job)
     run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
         run_id=run_id,
@@ -137,10 +138,13 @@ def _is_still_needed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether a run of an older job version must be re-armed instead of skipped.
 
     Manual and backfill runs are re-armed. A scheduled run is re-armed if the current version has fired its tick too, or
-    in some cases if it was already due before the update.
+    in some cases if it was already due before the update. A node run is re-armed if its node still matches.
     """
     if run.retries or run.job_version == job.version or not allows(run, Transition.REARM):
         return False
+    if run.kind is RunKind.NODE:
+        is_paused = job.paused_ms is not None and is_tick(run)
+        return not is_paused and node_matches(ctx, str(run.node), job.team, job.run_on, job.target_type)
     if run.kind is not RunKind.SCHEDULED:
         return True
     value = ctx.transaction.get(tick_row_key(job.job_id, run.due_ms), db=ctx.tables.job_runs)

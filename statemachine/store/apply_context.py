@@ -36,6 +36,7 @@ from statemachine.protocol.codec import (
     decode_team,
     encode,
     encode_event,
+    encode_run,
 )
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
@@ -99,7 +100,7 @@ class ApplyContext:
         self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
-        """Jobs whose parked runs may have become unblocked (runs/overlap.py)."""
+        """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/overlap.py)."""
         self.redefined: set[str] = set()
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self.history_reads: dict[str, int] = {}
@@ -402,7 +403,7 @@ class ApplyContext:
 
     def _flush_runs(self) -> None:
         runs = self._runs
-        rows = [(run_id.encode(), encode(runs[run_id])) for run_id in self.each(sorted(runs))]
+        rows = [(run_id.encode(), encode_run(runs[run_id])) for run_id in self.each(sorted(runs))]
         self.transaction.put_all(rows, db=self.tables.runs)
         if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
             self.emit(WATCHERS, RunsChanged(changes=tuple([change_of(runs[run_id]) for run_id in self.each(changed)])))

@@ -10,13 +10,14 @@ from typing import NamedTuple
 from zlib import crc32
 
 from statemachine.model.limits import JOB_ID_PATTERN, NAME_SORTED_BYTES_MAX, NONCE_LENGTH_MAX, TIME_MS_MAX
-from statemachine.model.records import BUCKETS, RunKind
+from statemachine.model.records import BUCKETS, Run, RunKind
 from statemachine.model.targets import TARGET_TYPES
 
 NONCE_PATTERN = rf"[0-9A-Za-z_-]{{1,{NONCE_LENGTH_MAX}}}"
-_RUN_ID = re.compile(rf"([0-9a-f]{{12}})-({JOB_ID_PATTERN})(?:-([mb])({NONCE_PATTERN}))?", re.ASCII)
+_RUN_ID = re.compile(rf"([0-9a-f]{{12}})-({JOB_ID_PATTERN})(?:-([mbn])({NONCE_PATTERN}))?", re.ASCII)
 _SCHEDULED = RunKind.SCHEDULED
-_KIND_OF_LETTER = {"m": RunKind.MANUAL, "b": RunKind.BACKFILL}
+_KIND_OF_LETTER = {"m": RunKind.MANUAL, "b": RunKind.BACKFILL, "n": RunKind.NODE}
+_NODE = RunKind.NODE
 
 U64 = Struct(">Q")
 U16 = Struct(">H")
@@ -32,7 +33,11 @@ KIND_MASK, LANE_SLOW, LANE_TAGGED, LANE_UNMATCHED = 0x0F, 0x10, 0x40, 0x80
 LANE_TAGGED: a digest of the matching nodes follows. LANE_UNMATCHED: a digest of a tag that no node had follows.
 """
 UNMATCHED_START = bytes((LANE_UNMATCHED,))
-"""Keys of `waiting` that sort at or after this belong to runs that require a tag that no node has."""
+"""Keys of `waiting` from here to PINNED_START belong to runs that require a tag that no node has."""
+LANE_PINNED = LANE_TAGGED | LANE_UNMATCHED
+"""Both flags mark a node run: the `node_digest` of its node follows."""
+PINNED_START = bytes((LANE_PINNED,))
+"""Keys of `waiting` that sort at or after this belong to node runs."""
 TAGS_BYTES = 8
 LANE_END = b"\xff"
 """A byte to append to a prefix to seek past all its keys. No team name starts with it."""
@@ -75,6 +80,44 @@ def parse_run_id(text: str) -> RunKey | None:
         return None
     kind = RunKind.SCHEDULED if letter is None else _KIND_OF_LETTER[letter]
     return RunKey(int(due_ms, 16), job_id, kind, nonce or "")
+
+
+@lru_cache(maxsize=4096)
+def node_digest(node: str) -> bytes:
+    """Return a short stand-in for a node id, which can have characters that a run id cannot."""
+    return blake2b(node.encode(), digest_size=TAGS_BYTES).digest()
+
+
+def node_runs_prefix(parent_id: str) -> str:
+    """Return the start of the ids of a parent's node runs. Their nonce is its kind and nonce, "_" and the node."""
+    due, job_id, *suffix = parent_id.split("-", 2)
+    return f"{due}-{job_id}-n{''.join(suffix)}_"
+
+
+def node_run_id(parent_id: str, node: str) -> str:
+    return node_runs_prefix(parent_id) + node_digest(node).hex()
+
+
+def parent_id_of(run_id: str) -> str:
+    """Return the id of a node run's parent."""
+    due, job_id, suffix = run_id.split("-", 2)
+    suffix = suffix[1:].rpartition("_")[0]
+    return f"{due}-{job_id}-{suffix}" if suffix else f"{due}-{job_id}"
+
+
+def is_tick(run: Run) -> bool:
+    """Return whether the run is a scheduled run, or a node run of one."""
+    return run.kind is _SCHEDULED or (run.kind is _NODE and parent_id_of(run.run_id).count("-") == 1)
+
+
+def fan_out_key(team: str, run_id: str, *, adds_runs: bool) -> bytes:
+    """Return a key of `fan_outs`. Work that adds runs may have to wait, so it sorts last within its team."""
+    return team_prefix(team) + bytes((adds_runs,)) + run_id.encode()
+
+
+def split_fan_out_key(key: bytes) -> str:
+    """Return the run id in a key of `fan_outs`."""
+    return key.partition(SEPARATOR)[2][1:].decode()
 
 
 def due_key(due_ms: int, bucket: int, job_id: str) -> bytes:
@@ -161,13 +204,18 @@ def split_waiting_key(key: bytes) -> tuple[bytes, str, int, str]:
     return key[end + 1 : end + 2] + need, key[len(need) : end].decode(), release_ms, key[end + 10 :].decode()
 
 
-def parked_prefix(job_id: str) -> bytes:
-    """Return a job's prefix in `parked` and `active_by_job`."""
-    return job_id.encode() + SEPARATOR
+def overlap_scope(run: Run) -> str:
+    """Return what the run's overlap policy applies to: the job id or, for a node run, that and "@" and the node."""
+    return f"{run.job_id}@{run.run_id[-2 * TAGS_BYTES :]}" if run.kind is _NODE else run.job_id
 
 
-def parked_key(job_id: str, release_ms: int, run_id: str) -> bytes:
-    return parked_prefix(job_id) + U64.pack(release_ms) + run_id.encode()
+def parked_prefix(scope: str) -> bytes:
+    """Return the prefix of an `overlap_scope` in `parked` and `active_by_job`."""
+    return scope.encode() + SEPARATOR
+
+
+def parked_key(scope: str, release_ms: int, run_id: str) -> bytes:
+    return parked_prefix(scope) + U64.pack(release_ms) + run_id.encode()
 
 
 @lru_cache(maxsize=256)

@@ -43,6 +43,7 @@ BACKUPS_KEY = b"backups"
 HISTORY_KEY = b"history"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
+LATE_PINNED_KEY = b"late_pinned"
 VERSIONS_KEY = b"cluster_versions"
 
 
@@ -83,8 +84,10 @@ class Tables:
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing
     dead_counts: Any  # team → total number of runs that ended dead
-    active_by_job: Any  # job_id \0 run_id → "c" if catch-up: runs that count against a concurrency limit
-    parked: Any  # job_id \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
+    active_by_job: Any  # scope \0 run_id → "c" if catch-up: runs that count against a concurrency limit
+    parked: Any  # scope \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
+    fan_outs: Any  # team \0 class run_id → nothing: parent runs with work to do (dispatch/fan_out.py)
+    node_run_use: Any  # team → its use of the limits on node runs (runs/node_runs.py)
     outbox: Any  # next_ms, number → Notification
     outbox_counts: Any  # team \0 → number of its pending notifications
     notification_failures: Any  # job_id → NotificationFailure of each failing destination, newest first

@@ -8,10 +8,11 @@ one row for each target kind and kind of claim (due or ahead of time) for which 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from enum import IntEnum
 from functools import lru_cache
 from hashlib import blake2b
+from heapq import merge
 from operator import add, attrgetter, sub
 from typing import Any
 
@@ -99,6 +100,18 @@ class Workers:
         if worker is None and (session := read_worker(self._transaction, self._tables, node)) is not None:
             worker = self._loaded[node] = WorkerState(session, session)
         return worker
+
+    @property
+    def loaded(self) -> list[str]:
+        """The ids of the workers that this apply has read."""
+        return list(self._loaded)
+
+    def ids_after(self, after: str) -> Iterator[str]:
+        """Yield the ids of all workers that follow `after`, in order."""
+        cursor = self._transaction.cursor(db=self._tables.workers)
+        stored = (key.decode() for key, _ in cursor) if cursor.set_range(after.encode() + b"\0") else ()
+        unstored = sorted(node for node, worker in self._loaded.items() if worker.stored is None and node > after)
+        return merge(stored, unstored)
 
     @property
     def pools(self) -> dict[str, WorkerPool]:

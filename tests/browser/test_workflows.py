@@ -100,6 +100,17 @@ def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, t
     assert screen.driver.execute_script("return document.querySelectorAll('main img').length") == 0  # type: ignore[no-untyped-call]
 
 
+def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: NodeProcess) -> None:
+    node.wait_until("all_nodes is supported", lambda: node.call("GET", "/v1/cluster")["cluster_version"] >= 3, 20)
+    target = {"type": "command", "argv": ["sh", "-c", "echo from the node; exit 3"]}
+    screen.open(f"/ui/runs/{node.run(node.create('everywhere', target=target, all_nodes=True, max_retries=0))}")
+    screen.see("0 of 1 succeeded", "dl")
+    screen.see("exit code 3", "tbody")
+    screen.click("tbody tr td a")
+    screen.see("from the node", ".log")
+    screen.see("run on all nodes", "dl a")
+
+
 def test_cancel_run(screen: Screen, node: NodeProcess) -> None:
     run_id = node.run(node.create("sleeps", target={"type": "command", "argv": ["sleep", "60"]}))
     screen.open(f"/ui/runs/{run_id}")

@@ -109,14 +109,23 @@ def list_runs(
 @server_option
 @output_option
 def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
-    """Show a run and its attempts.
+    """Show a run and its attempts or, for a job with --all-nodes, its result on each node.
 
     \b
     Examples:
       horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
       horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --watch
     """
-    show_or_watch(server, lambda client: client.run(run_id), output, _run_fields, watch=watch)
+
+    async def work(client: Client) -> Json:
+        found = await client.run(run_id)
+        return found | {"node_runs": await _node_runs(client, run_id)} if "nodes" in found else found
+
+    show_or_watch(server, work, output, _run_fields, watch=watch)
+
+
+async def _node_runs(client: Client, run_id: str) -> list[Json]:
+    return sorted([item async for item in client.node_runs(run_id)], key=lambda item: item["node"])
 
 
 @run.command()
@@ -146,22 +155,43 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
     """Print the output of a run.
 
     With --follow, the command waits for the run to start and reports new attempts and the final state on stderr.
-    Exits with 1 if any of the log is lost or cannot be reached. An empty log is not an error.
+    Exits with 1 if any of the log is lost or cannot be reached. An empty log is not an error. For a job with
+    --all-nodes, it prints the log of each node in turn.
 
     \b
     Examples:
       horae run logs 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --attempt 1
       horae run logs -f 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
     """
-    if not follow:
-        click.echo(call(server, lambda client: client.run_log(run_id, attempt=attempt)), nl=False)
-        return
 
-    async def work(client: Client) -> None:
+    async def print_log(client: Client, run_id: str) -> None:
+        if not follow:
+            click.echo(await client.run_log(run_id, attempt=attempt), nl=False)
+            return
         async for event in client.follow_log(run_id, attempt=attempt):
             _print_event(event)
             if event.name == "end" and (attempts := event.data.get("incomplete_attempts")):
                 raise CommandFailed(f"The log is incomplete: output of attempt {cell(attempts)} is not available.")
+
+    async def work(client: Client) -> None:
+        from httpapi.client.client import NoQuorum, Refused
+
+        try:
+            node_runs = await _node_runs(client, run_id)
+        except (Refused, NoQuorum):  # A log can be read without a quorum, and from a node of an older release.
+            node_runs = []
+        if not node_runs:
+            await print_log(client, run_id)
+        missing = []
+        for item in node_runs:
+            click.echo(f"==> {item['node']} <==")
+            try:
+                if follow or item["attempts"] or item["started_at"]:
+                    await print_log(client, item["run_id"])
+            except (Refused, CommandFailed):
+                missing.append(item["node"])
+        if missing:
+            raise CommandFailed(f"The log of {', '.join(missing)} is not available.")
 
     call(server, work)
 
@@ -314,14 +344,32 @@ def _run_table(page: Json, *, with_job: bool) -> str:
 
 def _run_row(item: Json) -> Sequence[Any]:
     reason = item["reason"] if item.get("count", 1) == 1 else f"{item['reason']} ({item['count']} ticks)"
+    node = f"all ({item['nodes']['total']})" if "nodes" in item else item["node"]
     return (
-        *(item["due_at"], item["state"], item["kind"], item["attempt"], item["node"]),
+        *(item["due_at"], item["state"], item["kind"], item["attempt"], node),
         *(item["started_at"], item["finished_at"], reason, item["run_id"]),
     )
 
 
+def _node_counts(item: Json) -> str:
+    return ", ".join(f"{count} {state}" for state, count in item["nodes"].items() if count and state != "total") or "0"
+
+
+def _node_table(runs: Sequence[Json]) -> str:
+    rows = []
+    for item in runs:
+        last = item["attempts"][-1] if item["attempts"] else {}
+        rows.append(
+            (item["node"], item["state"], len(item["attempts"]), last.get("status"), item["reason"], item["run_id"])
+        )
+    return table(("NODE", "STATE", "ATTEMPTS", "STATUS", "REASON", "RUN ID"), rows, truncate=False)
+
+
 def _run_fields(item: Json) -> str:
-    head = fields([(name, value) for name, value in item.items() if name != "attempts"])
+    item = item | {"nodes": _node_counts(item)} if "nodes" in item else item
+    head = fields([(name, value) for name, value in item.items() if name not in ("attempts", "node_runs")])
+    if item.get("node_runs"):
+        return f"{head}\n\n{_node_table(item['node_runs'])}"
     if not item["attempts"]:
         return head
     columns = ("ATTEMPT", "OUTCOME", "NODE", "STATUS", "STARTED", "FINISHED", "DETAIL")

@@ -20,7 +20,7 @@ from node.service.core.scans import take_page
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import DAY_S
-from statemachine.model.records import Job, Run
+from statemachine.model.records import Job, Run, RunKind
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parse_run_id
 
@@ -120,7 +120,7 @@ class RunHistory(BaseService):
         while before_id is not None and count > 0:
             selection = Selection(job_id=job_id, from_id=from_id, before_id=before_id)
             (runs, before_id), _, _ = await self._read_tiers(selection, min(count, COUNT_PAGE), 0)
-            count -= len(runs)
+            count -= sum(run.kind is not RunKind.NODE for run in runs)  # Node runs expire with their parent.
             await asyncio.sleep(0)
         return before_id or from_id
 

@@ -13,9 +13,10 @@ from statemachine.model import cluster_version
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import REAP_SLICE_MAX, PutJob, RenewSession, RunNow
+from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireSession, PutJob, RenewSession, RunNow
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.leader import loop_of, open_session, run_step
+from tests.support.statemachine import driver
 
 
 async def test_leader_assigns_every_bucket(idle: LiveNode) -> None:
@@ -125,3 +126,13 @@ async def test_suspect_node_gets_no_runs_until_it_renews(idle: LiveNode) -> None
     await run_step(loop)
     assert suspects() == set()
     assert holders("y") == {"n1": 8, "n2": 8}
+
+
+async def test_leader_retires_only_members_that_were_removed(idle: LiveNode) -> None:
+    member = idle.log.status.members[-1]
+    for node in (member, "removed"):
+        expire = ExpireSession(now_ms=idle.clock.wall_ms(), node=node, incarnation=1, renewal=0)
+        idle.log.apply([encode_command(driver.open_session(node, 1, slots=1, ahead=1)), encode_command(expire)])
+    await run_step(loop_of(idle))
+    with idle.read_view() as view:
+        assert [session.node for session in view.sessions() if not session.slots] == ["removed"]

@@ -10,6 +10,7 @@ import pytest
 from node.interface import ARGS_BYTES_MAX, HttpTarget, Invalid, JobRequest, NoopTarget, Notify
 from node.policy.validation import admit, make_plan, parse_args
 from statemachine.model.job_spec import TIMEOUT_S_MAX
+from statemachine.model.targets import KubernetesTarget
 from statemachine.model.validation import job_error
 
 NOW_MS = 1_796_004_000_000  # 2026-11-30T02:00:00Z
@@ -223,3 +224,7 @@ def test_job_can_disable_notifications() -> None:
     """An empty event list overrides the team's default."""
     job = admit(request(notify=Notify(on=())), job_id=JOB_ID, now_ms=NOW_MS)
     assert job.notify == Notify(on=()) and job_error(job) is None
+
+
+def test_all_nodes_is_rejected_with_a_kubernetes_target() -> None:
+    assert "all_nodes" in rejected(all_nodes=True, target=KubernetesTarget(namespace="a", job_template={}))

@@ -52,7 +52,11 @@ def test_every_state_is_reachable_and_can_reach_a_terminal_state() -> None:
 
 def test_only_rearm_and_redrive_leave_a_terminal_state() -> None:
     left = {(state, move) for state, move in TRANSITIONS if state in FINAL_STATES}
-    assert left == {(RunState.SKIPPED, Transition.REARM), (RunState.DEAD, Transition.REDRIVE)}
+    assert left == {
+        (RunState.SKIPPED, Transition.REARM),
+        (RunState.DEAD, Transition.REDRIVE),
+        (RunState.DEAD, Transition.FAN_OUT),  # the redrive of a parent
+    }
 
 
 def test_a_claimed_run_can_end_like_a_running_one() -> None:
@@ -64,7 +68,6 @@ def test_a_claimed_run_can_end_like_a_running_one() -> None:
     assert ends[RunState.RUNNING].items() <= ends[RunState.CLAIMED].items()
     assert set(ends[RunState.CLAIMED]) - set(ends[RunState.RUNNING]) == {
         Transition.WITHDRAW,
-        Transition.SKIP,
         Transition.REARM,
     }
 

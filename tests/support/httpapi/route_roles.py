@@ -13,6 +13,7 @@ ROUTE_ROLES = {
     "GET /v1/jobs/{job_id}/backfills": "viewer",
     "GET /v1/runs": "viewer",
     "GET /v1/runs/{run_id}": "viewer",
+    "GET /v1/runs/{run_id}/nodes": "viewer",
     "GET /v1/runs/{run_id}/log": "viewer",
     "GET /v1/upcoming": "viewer",
     "GET /v1/events": "viewer",

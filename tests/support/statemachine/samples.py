@@ -70,6 +70,7 @@ COMMANDS: list[c.Command] = [
         http="n1:8101",
         renewals=(c.WorkerRenewal(node="w1", token_id="T", incarnation=1, renewal=1, wall_ms=1),),
     ),
+    c.RetireMember(now_ms=1, node="n1", incarnation=1),
     c.ForgetWorkers(now_ms=1, sessions=(("w1", 1),)),
     c.PruneRuns(now_ms=1, items=(c.PruneItem(job_id="A", version=1, run_ids=("r",), job=True),)),
     c.Repair(now_ms=1, items=(c.RepairItem(table="timers", key=b"k"),)),

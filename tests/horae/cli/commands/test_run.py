@@ -25,6 +25,18 @@ def test_runs_are_filtered_and_shown_with_their_attempts(horae: Horae, server: S
     assert "state" in horae("run", "list", "beat", "--state", "done", exit_code=1).stderr
 
 
+def test_run_on_all_nodes_is_shown_per_node(horae: Horae, server: Server) -> None:
+    create(horae, "--all-nodes")
+    parent = json.loads(horae("job", "run", "beat").stdout)["run_id"]
+    [node_run] = json.loads(horae("run", "show", parent).stdout)["node_runs"]
+    assert node_run["parent_run_id"] == parent and node_run["reason"].startswith("waiting: node n1 cannot run")
+    server.backend.finish(node_run["run_id"], b"hello\n", status=204)
+    shown = horae("run", "show", parent, "-o", "table").stdout
+    assert shown.splitlines()[-1].split()[:4] == ["n1", "succeeded", "1", "204"]
+    assert "all (1)" in horae("run", "list", "beat", "-o", "table").stdout
+    assert horae("run", "logs", parent).stdout == "==> n1 <==\nhello\n"
+
+
 def test_a_run_is_cancelled(horae: Horae, server: Server) -> None:
     create(horae)
     first, second = (json.loads(horae("job", "run", "beat").stdout)["run_id"] for _ in range(2))

@@ -187,3 +187,25 @@ async def test_one_team_cannot_occupy_every_search(
     assert [await next(statuses), await next(statuses), await status_for("blue")] == [429, 429, 200]
     is_released.set()
     assert [await status for status in statuses] == [200, 200]
+
+
+@pytest.mark.parametrize("archived", ["parent", "node", "parent node"])
+@pytest.mark.parametrize("redriven", ["parent", "node", "job"])
+async def test_run_on_all_nodes_is_listed_and_redriven_from_the_archive(
+    backend: Backend, api: TestClient, archived: str, redriven: str
+) -> None:
+    job_id = await backend.create_job(all_nodes=True, max_retries=0)
+    ids = {"parent": (await backend.service.jobs.run_now(job_id)).run_id}
+    [ids["node"]] = await listed(api, path := f"/v1/runs/{ids['parent']}/nodes?limit=1")
+    backend.exhaust(ids["node"])
+    before = [await answer(api, "GET", f"/v1/runs/{run_id}") for run_id in ids.values()]
+    backend.archive([ids[name] for name in archived.split()])
+    assert [await answer(api, "GET", f"/v1/runs/{run_id}") for run_id in ids.values()] == before
+    assert await listed(api, path) == [ids["node"]]
+    if redriven == "job":
+        _, result = await answer(api, "POST", "/v1/runs:redrive", json={"job_id": job_id})
+        assert (result["redriven"], result["refused"]) == (1, 0)
+    else:
+        assert (await answer(api, "POST", f"/v1/runs/{ids[redriven]}:redrive"))[0] == 200
+    backend.finish(ids["node"])
+    assert backend.run(ids["parent"]).state == "succeeded"

@@ -1,0 +1,12 @@
+# Report the disk usage of every node that has the tag role=web, each night. Start those members and workers with
+# `--allow-commands --tag role=web`. `horae run show RUN_ID` shows the result on each node.
+name: all-nodes-example
+schedule: "0 3 * * *"
+tz: UTC
+all_nodes: true
+run_on: {role: web}
+overlap_policy: skip # per node
+misfire_grace_s: 300 # how long a node may be down before its run fails
+target:
+  type: command
+  argv: [df, -h, /]

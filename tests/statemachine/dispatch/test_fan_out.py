@@ -1,0 +1,497 @@
+"""Jobs with `all_nodes`: one parent per tick, and one node run per matching node."""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.fuzz import invariants
+from statemachine.dispatch import fan_out
+from statemachine.history.retention import RetentionRule
+from statemachine.model.cluster_version import versioned_fields
+from statemachine.model.job_spec import Notify
+from statemachine.model.limits import FAN_OUT_MAX
+from statemachine.model.records import AttemptLease, AttemptOutcome, FanOut, Run, RunKind
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
+from statemachine.store.keys import node_run_id, parent_id_of, run_id_of
+from tests.support.planted_bugs import plant_bug
+from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, scratch_driver, tick
+from tests.support.statemachine.history import DEAD_RUN
+from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, set_team
+from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
+
+JOB = {"target": HttpTarget(url="http://a"), "all_nodes": True, "max_retries": 0, "misfire_grace_s": 5.0}
+TICK = run_id_of("A", NOW_MS)
+FAILED = AttemptOutcome.FAILED
+LEASE = AttemptLease(length_ms=1)
+NODES = ("n1", "n2", "w1")
+
+
+class Cluster:
+    """The members n1 and n2, and the worker w1. Only n1 renews its session, which moves the clock."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver, self.now_ms, self._renewals = driver, NOW_MS, count(1)
+        open_node(driver, "n1")
+        open_node(driver, "n2")
+        driver.own_all()
+        self.apply(worker_token(), open_worker("w1"))
+
+    def apply(self, *commands: c.Command) -> Outcome:
+        outcome = self.driver.apply(*(replace(command, now_ms=self.now_ms) for command in commands))
+        invariants.check(self.driver)
+        return outcome
+
+    def put(self, job_id: str = "A", **fields: Any) -> None:
+        assert self.apply(put_job(job_id, **(JOB | {"first_due_ms": NOW_MS} | fields))).reply.code == "ok"
+
+    def tick(self, due_ms: int = NOW_MS) -> Outcome:
+        return self.apply(fire(tick(due_ms, due_ms + 1000)), release(run_id_of("A", due_ms)))
+
+    def wait(self, seconds: int = 0) -> Outcome:
+        """Advance the cluster clock, and run the maintenance of a renewal."""
+        for step_ms in (0, *[1000] * seconds):
+            self.now_ms += step_ms
+            with self.driver.read_view() as view:
+                live = [session for session in view.sessions() if session.live]
+            number = next(self._renewals)
+            outcome = self.apply(
+                *(
+                    c.RenewSession(
+                        now_ms=0, node=s.node, incarnation=s.incarnation, renewal=number, draining=s.draining
+                    )
+                    for s in live
+                )
+            )
+        return outcome
+
+    def expire(self, node: str) -> None:
+        self.apply(expire(node, renewal=10**6))
+
+    def run(self, node: str, parent: str = TICK) -> Run:
+        return self.driver.run(node_run_id(parent, node))
+
+    def finish(self, *nodes: str, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED, parent: str = TICK) -> Outcome:
+        runs = [self.run(node, parent) for node in nodes]
+        return self.apply(*(replace(finish(run.run_id, outcome, run.token), detail="exit 1") for run in runs))
+
+    def states(self, parent: str = TICK) -> dict[str, str]:
+        runs = map(decode_run, self.driver.table("runs").values())
+        own = (run for run in runs if run.kind is RunKind.NODE and parent_id_of(run.run_id) == parent)
+        return {str(run.node): run.state.value for run in own}
+
+    def result(self, run_id: str = TICK) -> tuple[str, str | None]:
+        """Return the run's state and the code of its reason."""
+        run = self.driver.run(run_id)
+        return run.state.value, run.reason and run.reason.partition(":")[0]
+
+
+@pytest.fixture
+def cluster(driver: Driver) -> Cluster:
+    return Cluster(driver)
+
+
+@pytest.fixture
+def ticked(cluster: Cluster) -> Cluster:
+    cluster.put()
+    cluster.tick()
+    return cluster
+
+
+def release(run_id: str, token: int = 0) -> c.Release:
+    return c.Release(now_ms=NOW_MS, run_id=run_id, token=token)
+
+
+def redrive(run_id: str) -> c.Redrive:
+    return c.Redrive(now_ms=NOW_MS, run_id=run_id)
+
+
+def cancel(run_id: str) -> c.CancelRun:
+    return c.CancelRun(now_ms=NOW_MS, run_id=run_id)
+
+
+def drain(node: str) -> c.RenewSession:
+    return c.RenewSession(now_ms=NOW_MS, node=node, incarnation=1, renewal=0, draining=True)
+
+
+def claimed_by(outcome: Outcome) -> list[str]:
+    return sorted(node for node, _ in claims(outcome))
+
+
+# Which nodes run a tick
+
+
+def test_tick_runs_once_on_every_node_and_counts_once(cluster: Cluster) -> None:
+    cluster.put()
+    assert sorted(claims(cluster.tick())) == [(node, node_run_id(TICK, node)) for node in NODES]
+    repeated = cluster.tick()
+    assert (repeated.replies[0].codes, repeated.replies[1].code, claims(repeated)) == (
+        ("not_due",),
+        "illegal_state",
+        [],
+    )
+    cluster.finish("n1", "w1")
+    assert cluster.result() == ("running", None)
+    cluster.finish("n2")
+    cluster.wait()
+    assert cluster.result() == ("succeeded", None)
+    with cluster.driver.read_view() as view:
+        assert (view.job_stats("A").succeeded, view.job_stats("A").last_run_id) == (1, TICK)
+
+
+def test_only_nodes_with_the_tags_the_target_type_and_the_team_match(cluster: Cluster) -> None:
+    web = {"tags": {"role": "web"}}
+    open_node(cluster.driver, "n3", **web)
+    open_node(cluster.driver, "n4", kind_slots={"http": 0}, **web)
+    open_node(cluster.driver, "n5", slots=0, **web)
+    cluster.apply(worker_token("X", team="other"), worker_token("Y", tags={"gpu": "1"}), worker_token("Z"))
+    cluster.apply(open_worker("w2", **web), open_worker("w3", kind_slots={"http": 0}, **web))
+    cluster.apply(*(open_worker(f"w{token}", token_id=token, **web) for token in "XYZ"))
+    cluster.apply(c.RevokeToken(now_ms=NOW_MS, token_id="Z"))
+    cluster.put(run_on={"role": "web"})
+    assert claimed_by(cluster.tick()) == sorted(cluster.states()) == ["n3", "w2"]
+
+
+def test_worker_that_restarts_in_the_same_apply_is_included(cluster: Cluster) -> None:
+    cluster.put()
+    assert claimed_by(cluster.apply(open_worker("w1", 2), run_now("A", "x"))) == list(NODES)
+
+
+def test_tick_without_a_matching_node_is_dead_and_can_be_redriven(cluster: Cluster) -> None:
+    cluster.put(run_on={"role": "web"})
+    cluster.tick()
+    assert cluster.result() == ("dead", "no_matching_node")
+    open_node(cluster.driver, "n3", tags={"role": "web"})
+    assert claimed_by(cluster.apply(redrive(TICK))) == ["n3"]
+
+
+def test_removed_member_is_no_longer_expected(cluster: Cluster) -> None:
+    retire = c.RetireMember(now_ms=NOW_MS, node="n2", incarnation=1)
+    assert cluster.apply(retire).reply.code == "unknown_session"
+    cluster.expire("n2")
+    assert cluster.apply(retire).reply.code == "ok"
+    cluster.put()
+    cluster.tick()
+    assert sorted(cluster.states()) == ["n1", "w1"]
+
+
+def test_job_needs_cluster_version_3() -> None:
+    with scratch_driver(2) as driver:
+        assert driver.put(**JOB).code == "upgrade_required"
+
+
+# Failures
+
+
+def test_retry_stays_on_its_node_and_notifications_name_it(cluster: Cluster) -> None:
+    cluster.put(max_retries=1, notify=Notify(url="http://a", on=("failed", "dead", "recovered")))
+    cluster.tick()
+    cluster.finish("w1", outcome=FAILED)
+    assert claimed_by(cluster.apply(release(cluster.run("w1").run_id, 1))) == ["w1"]
+    cluster.finish("w1", outcome=FAILED)
+    cluster.finish("n1", "n2")
+    cluster.wait()
+    sent = [decode_notification(value) for value in cluster.driver.table("outbox").values()]
+    assert [(one.event, one.reason, one.detail) for one in sent] == [
+        ("failed", None, "node w1: exit 1"),
+        ("dead", "failed: on 1 of 3 nodes (w1: exit 1)", None),
+    ]
+
+
+@pytest.mark.parametrize("node", ["n2", "w1"])
+@pytest.mark.parametrize("is_mid_run", [False, True])
+def test_run_waits_for_its_node_to_restart(cluster: Cluster, node: str, is_mid_run: bool) -> None:
+    cluster.put()
+    if is_mid_run:
+        cluster.tick()
+    cluster.expire(node)
+    assert node not in claimed_by(cluster.wait(3) if is_mid_run else cluster.tick())
+    assert cluster.states()[node] == "queued"
+    back = open_node(cluster.driver, node, incarnation=2) if node == "n2" else cluster.apply(open_worker(node, 2))
+    assert claims(back) == [(node, node_run_id(TICK, node))]
+
+
+@pytest.mark.parametrize(
+    ("node", "fault", "result", "detail"),
+    [
+        ("n2", expire("n2"), ("dead", "node_unavailable"), "is down"),
+        ("n2", drain("n2"), ("dead", "node_unavailable"), "is draining"),
+        ("w1", expire("w1"), ("dead", "node_unavailable"), "is down"),
+        ("w1", renew_workers("w1", down=("http",)), ("dead", "node_unavailable"), "cannot run"),
+        ("w1", renew_workers("w1", wall_ms=1), ("dead", "node_unavailable"), "skewed"),
+        ("w1", renew_workers("w1", draining=True), ("cancelled", "node_left"), "shut down"),
+    ],
+)
+def test_run_ends_when_its_node_stays_unavailable(
+    cluster: Cluster, node: str, fault: c.Command, result: tuple[str, str], detail: str
+) -> None:
+    cluster.put()
+    cluster.apply(fault)
+    cluster.tick()
+    cluster.finish(*(other for other in NODES if other != node))
+    cluster.wait(4)
+    assert cluster.states()[node] == "queued"
+    cluster.wait(3)
+    assert cluster.result(cluster.run(node).run_id) == result and detail in str(cluster.run(node).reason)
+    assert cluster.result() == (("dead", "failed") if result[0] == "dead" else ("succeeded", "partial"))
+
+
+def test_run_on_a_node_that_has_long_been_down_is_dead_at_once(cluster: Cluster) -> None:
+    cluster.put()
+    cluster.expire("w1")
+    cluster.wait(7)
+    cluster.tick()
+    assert cluster.states() == {"n1": "claimed", "n2": "claimed", "w1": "dead"}
+
+
+def test_run_ends_when_its_worker_is_forgotten(ticked: Cluster) -> None:
+    ticked.expire("w1")
+    ticked.apply(c.ForgetWorkers(now_ms=NOW_MS, sessions=(("w1", 1),)))
+    ticked.wait(2)
+    run = ticked.run("w1")
+    assert (run.state, run.attempt, [attempt.outcome for attempt in run.attempts]) == ("dead", 1, ["lost"])
+
+
+def test_other_team_cannot_get_a_run_by_taking_over_the_worker_id(cluster: Cluster) -> None:
+    cluster.put()
+    cluster.apply(renew_workers("w1", draining=True), expire("w1"), worker_token("X", team="other"))
+    cluster.tick()
+    taken = cluster.apply(open_worker("w1", 2, token_id="X"))
+    assert (taken.reply.code, claims(taken), cluster.states()["w1"]) == ("ok", [], "dead")
+
+
+def test_busy_worker_gets_its_run_when_a_slot_is_free(cluster: Cluster) -> None:
+    cluster.put()
+    cluster.apply(*(run_now("A", nonce) for nonce in "xyz"))
+    cluster.wait(7)
+    [waiting] = [nonce for nonce in "xyz" if cluster.states(manual("A", nonce))["w1"] == "queued"]
+    done = from_worker("w1", finish(node_run_id(manual("A", "x"), "w1")))
+    assert claims(cluster.apply(done)) == [("w1", node_run_id(manual("A", waiting), "w1"))]
+
+
+def test_team_quota_applies_to_node_runs_and_not_to_the_parent(cluster: Cluster) -> None:
+    set_team(cluster.driver, max_concurrent=1)
+    cluster.put()
+    done = claimed_by(cluster.tick())
+    for _ in NODES[1:]:
+        done += claimed_by(cluster.finish(done[-1])) or claimed_by(cluster.apply(renew_workers("w1")))
+    assert sorted(done) == list(NODES)
+
+
+def test_reports_about_a_parent_are_fenced(ticked: Cluster) -> None:
+    complete = c.Complete(now_ms=NOW_MS, run_id=TICK, token=0, outcome=AttemptOutcome.SUCCEEDED)
+    assert [reply.code for reply in ticked.apply(finish(TICK, token=0), complete).replies] == ["fenced", "fenced"]
+
+
+# Overlap
+
+
+@pytest.mark.parametrize(
+    ("policy", "state", "is_stopped"),
+    [
+        ("allow", "claimed", False),
+        ("skip", "skipped", False),
+        ("queue_one", "queued", False),
+        ("replace", "queued", True),
+    ],
+)
+def test_overlap_policy_applies_per_node(cluster: Cluster, policy: str, state: str, is_stopped: bool) -> None:
+    second = run_id_of("A", NOW_MS + 1000)
+    cluster.put(overlap_policy=policy)
+    cluster.tick()
+    cluster.apply(fire(tick(NOW_MS + 1000, NOW_MS + 2000)))
+    cluster.finish("n1", "w1")
+    cluster.wait(1)
+    cluster.apply(release(second))
+    assert cluster.states(second) == {"n1": "claimed", "n2": state, "w1": "claimed"}
+    assert (cluster.run("n2").stop is not None) == is_stopped
+    assert claimed_by(cluster.finish("n2")) == (["n2"] if state == "queued" else [])
+
+
+def test_limit_that_an_update_adds_counts_the_runs_of_each_node(ticked: Cluster) -> None:
+    ticked.finish("n1")
+    ticked.put(version=2, overlap_policy="skip", first_due_ms=NOW_MS + 1000)
+    assert claimed_by(ticked.apply(run_now("A", "x"))) == ["n1"]
+
+
+def test_max_runs_counts_ticks_that_ran_on_any_node(cluster: Cluster) -> None:
+    cluster.put(max_runs=2, overlap_policy="skip")
+    cluster.tick()
+    cluster.tick(NOW_MS + 1000)
+    assert cluster.result(run_id_of("A", NOW_MS + 1000)) == ("skipped", "overlap")
+    cluster.finish(*NODES)
+    cluster.wait(2)
+    assert claimed_by(cluster.tick(NOW_MS + 2000)) == list(NODES)
+    assert not cluster.driver.table("due")
+
+
+# Operations
+
+
+def test_cancelling_the_parent_stops_all_nodes(ticked: Cluster) -> None:
+    ticked.finish("n1", outcome=FAILED)
+    ticked.expire("w1")
+    ticked.apply(cancel(TICK), cancel(TICK))
+    assert (ticked.states(), ticked.result()[0]) == ({"n1": "dead", "n2": "claimed", "w1": "cancelled"}, "running")
+    ticked.finish("n2")
+    assert ticked.result() == ("cancelled", "cancelled")
+    assert ticked.apply(redrive(ticked.run("n1").run_id)).reply.detail == "parent_ended"
+
+
+def test_parent_is_cancelled_if_all_its_node_runs_are(ticked: Cluster) -> None:
+    ticked.apply(*(cancel(node_run_id(TICK, node)) for node in NODES))
+    ticked.finish(*NODES)
+    assert ticked.result() == ("cancelled", "cancelled")
+
+
+def test_redrive_repeats_only_the_dead_node_runs(ticked: Cluster) -> None:
+    ticked.finish("n1", outcome=FAILED)
+    assert claimed_by(ticked.apply(redrive(ticked.run("n1").run_id))) == ["n1"]
+    ticked.finish("n1", "w1", outcome=FAILED)
+    ticked.finish("n2")
+    assert claimed_by(ticked.apply(redrive(TICK))) == ["n1", "w1"]
+    ticked.finish("n1")
+    ticked.finish("w1", outcome=FAILED)
+    assert ticked.driver.run(TICK).reason == "failed: on 1 of 3 nodes (w1: exit 1)"
+    assert claimed_by(ticked.apply(redrive(ticked.run("w1").run_id))) == ["w1"]
+    ticked.finish("w1")
+    ticked.wait()
+    assert ticked.result() == ("succeeded", None)
+
+
+def test_args_of_manual_runs_and_backfills_reach_the_node_runs(cluster: Cluster) -> None:
+    cluster.put(start_deadline_s=30.0, overlap_policy="skip", first_due_ms=NOW_MS + 1000)
+    start = c.StartBackfill(now_ms=NOW_MS, backfill_id="B", job_id="A", from_ms=1000, to_ms=3000, args=b"1")
+    step = c.StepBackfill(
+        now_ms=0,
+        backfill_id="B",
+        node="n1",
+        epoch=1,
+        job_version=1,
+        expected_ms=1000,
+        due_ms=(1000, 2000),
+        next_ms=None,
+    )
+    cluster.apply(start, step)
+    first, second = (run_id_of("A", due_ms, RunKind.BACKFILL, "B") for due_ms in (1000, 2000))
+    assert (cluster.run("n1", second).parked, cluster.run("n1", second).start_by_ms) == (True, None)
+    assert claimed_by(cluster.finish("n1", parent=first)) == ["n1"]
+    assert cluster.run("n1", second).start_by_ms == NOW_MS + 30_000
+    cluster.apply(replace(run_now("A", "x_y-z"), args=b"2"))
+    with cluster.driver.read_view() as view:
+        assert [view.node_run_args(node_run_id(one, "w1")) for one in (first, manual("A", "x_y-z"))] == [b"1", b"2"]
+        assert view.backfill_outstanding("B") == 2
+    cluster.apply(c.CancelBackfill(now_ms=NOW_MS, backfill_id="B"))
+    assert cluster.states(second) == {"n1": "claimed", "n2": "cancelled", "w1": "cancelled"}
+
+
+@pytest.mark.parametrize(
+    ("change", "result"),
+    [
+        (put_job(**JOB, version=2, timeout_s=1.0), ("scheduled", None)),
+        (put_job(**JOB, version=2, run_on={"a": "b"}), ("skipped", "superseded")),
+        (c.PauseJob(now_ms=NOW_MS, job_id="A"), ("skipped", "paused")),
+        (c.DeleteJob(now_ms=NOW_MS, job_id="A"), ("skipped", "superseded")),
+    ],
+)
+@pytest.mark.parametrize("is_parked", [False, True])
+def test_job_change_applies_to_waiting_node_runs(
+    cluster: Cluster, change: c.Command, result: tuple[str, str | None], is_parked: bool
+) -> None:
+    cluster.put(overlap_policy="queue_all")
+    cluster.apply(run_now("A", "x") if is_parked else drain("n2"))
+    cluster.tick()
+    assert cluster.apply(change).reply.code == "ok"
+    assert (cluster.result(cluster.run("n2").run_id), cluster.run("n2").node) == (result, "n2")
+
+
+@pytest.mark.parametrize("skip_missed", [False, True])
+def test_cluster_pause_holds_a_tick_back(cluster: Cluster, skip_missed: bool) -> None:
+    cluster.put()
+    cluster.apply(fire(tick(NOW_MS)), c.PauseCluster(now_ms=NOW_MS), release(TICK))
+    assert cluster.states() == {}
+    resumed = cluster.apply(c.ResumeCluster(now_ms=NOW_MS, skip_missed=skip_missed))
+    assert claimed_by(resumed) == ([] if skip_missed else list(NODES))
+
+
+def test_keep_runs_counts_parents(cluster: Cluster) -> None:
+    cluster.put(first_due_ms=NOW_MS + 60_000)
+    parents = []
+    for nonce in "xyz":
+        cluster.wait(1)
+        parents.append(cluster.apply(run_now("A", nonce)).reply.run_id)
+        cluster.finish(*NODES, parent=parents[-1])
+    with cluster.driver.read_view() as view:
+        expired = view.find_expired(view.job("A"), RetentionRule(0, 2), NOW_MS + 10**6).item
+    assert set(expired.run_ids) == {parents[0], *(node_run_id(parents[0], node) for node in NODES)}
+
+
+@pytest.mark.plants_bug
+def test_quarantine_ends_the_parent_and_its_waiting_node_runs(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.put("BAD")
+    cluster.apply(drain("n2"), run_now("BAD", "x"))
+    parent = manual("BAD", "x")
+    with monkeypatch.context() as patch:
+        plant_bug(patch, "statemachine.runs.unavailable.end_if_unavailable", "BAD")
+        cluster.apply(run_now("BAD", "y"))
+    cluster.wait(2)
+    cluster.finish("n1", "w1", parent=parent)
+    assert cluster.result(parent) == cluster.result(node_run_id(parent, "n2")) == ("dead", "quarantined")
+
+
+# Cost
+
+
+def test_large_tick_takes_several_applies_and_teams_take_turns(cluster: Cluster) -> None:
+    workers = 2 * FAN_OUT_MAX
+    cluster.apply(*(open_worker(f"x{number}") for number in range(workers)))
+    cluster.put()
+    cluster.put("B", team="u")
+    assert len(claims(cluster.apply(run_now("A", "x"), run_now("B", "x")))) == FAN_OUT_MAX
+    assert {run_id for _, run_id in claims(cluster.wait())} <= {
+        node_run_id(manual("B", "x"), node) for node in cluster.states(manual("B", "x"))
+    }
+    cluster.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
+    for _ in range(3):
+        cluster.wait()
+    assert len(cluster.states(manual("A", "x"))) == workers + len(NODES)
+    cluster.apply(cancel(manual("A", "x")))
+    assert len(cluster.driver.table("stops")) == FAN_OUT_MAX
+    cluster.wait()
+    cluster.wait()
+    assert len(cluster.driver.table("stops")) == workers + len(NODES)
+
+
+@pytest.mark.parametrize("limit", ["TEAM_NODE_RUNS_MAX", "TEAM_FAN_OUT_PER_S_MAX"])
+def test_team_at_its_limit_waits_without_delaying_others(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(fan_out, limit, len(NODES))
+    cluster.put()
+    cluster.put("B", team="u")
+    cluster.tick()
+    assert claims(cluster.apply(run_now("A", "x"))) == []
+    assert claimed_by(cluster.apply(run_now("B", "x"))) == list(NODES)
+    cluster.finish(*NODES)
+    cluster.wait(1)
+    assert sorted(cluster.states(manual("A", "x"))) == list(NODES)
+
+
+def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fan_out, "TEAM_NODE_RUNS_MAX", 1)
+    ticked.tick(NOW_MS + 1000)
+    ticked.wait(8)
+    assert ticked.result(run_id_of("A", NOW_MS + 1000)) == ("skipped", "misfire")
+
+
+@pytest.mark.parametrize("run", [DEAD_RUN, replace(DEAD_RUN, fan_out=FanOut()), replace(DEAD_RUN, attempt_lease=LEASE)])
+def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
+    assert {field.name for field in versioned_fields(Run)} == {"kind", "attempt_lease", "fan_out"}, "update encode_run"
+    assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
