@@ -51,8 +51,9 @@ function specsOf(schema, prefix, omitted, schemas = null) {
   const fields = Object.entries(schema.properties).filter(([name]) => !omitted.includes(name));
   return fields.flatMap(([name, field]) => {
     const nested = schemas && (field.anyOf ?? [field]).find((option) => option.$ref);
-    if (nested) return specsOf({ ...resolve(nested, schemas), required: [] }, `${prefix}${name}.`, [], schemas);
-    return specOf(prefix + name, field, schema.required.includes(name));
+    if (!nested) return specOf(prefix + name, field, schema.required.includes(name));
+    const inner = specsOf({ ...resolve(nested, schemas), required: [] }, `${prefix}${name}.`, [], schemas);
+    return inner.map((spec) => ({ ...spec, group: field.title }));
   });
 }
 

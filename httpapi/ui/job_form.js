@@ -45,7 +45,6 @@ export class JobForm {
 
   #layout({ jobId, cancelUrl, signal }) {
     const more = element("details", { class: "card" }, element("summary", {}, "More settings"), grid(this.more));
-    this.moreBox = more;
     this.preview = livePreview({ form: this, jobId, signal });
     return element(
       "form",
@@ -82,7 +81,7 @@ export class JobForm {
   }
 
   #targets() {
-    const groups = Object.entries(this.targets).map(([type, fields]) => [type, grid(fields)]);
+    const groups = Object.entries(this.targets).map(([type, fields]) => [type, targetGrid(fields)]);
     const adjust = () => groups.forEach(([type, group]) => (group.hidden = type !== this.type.value || !group.childElementCount));
     this.type.control.addEventListener("change", adjust);
     adjust();
@@ -111,14 +110,13 @@ export class JobForm {
     const field = fieldFor(this.fields, path);
     if (field === null) return false;
     field.showError(path === field.path ? message : `${path} ${message}`);
-    if (this.more.includes(field)) this.moreBox.open = true;
     return true;
   }
 
   /** Show the error summary and focus the first invalid field. `others` are errors without a field. */
   #showErrors(summary, others, mayBeSaved = false) {
     const invalid = this.fields.filter((field) => field.control.hasAttribute("aria-invalid"));
-    if (invalid.some((field) => this.more.includes(field))) this.moreBox.open = true;
+    for (const field of invalid) field.root.closest("details")?.setAttribute("open", "");
     this.summary.replaceChildren(
       element(
         "div",
@@ -144,6 +142,17 @@ function card(title, ...content) {
 
 function grid(fields) {
   return element("div", { class: "fields" }, fields.map((field) => field.root));
+}
+
+/** Lay out a target's fields. Those of a nested struct are collapsed unless the job uses it. */
+function targetGrid(fields) {
+  const inGroup = (group) => fields.filter((field) => field.spec.group === group);
+  const root = grid(inGroup(undefined));
+  for (const group of new Set(fields.map((field) => field.spec.group).filter(Boolean))) {
+    const open = Object.keys(bodyOf(inGroup(group)) ?? {}).length > 0;
+    root.append(element("details", { class: "wide", open }, element("summary", {}, group), grid(inGroup(group))));
+  }
+  return root;
 }
 
 function zones() {

@@ -54,9 +54,13 @@ def test_validation_errors_appear_at_their_fields(screen: Screen, node: NodeProc
 def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     target = {"type": "http", "url": "https://a.example", "headers": {"X-A": "1"}, "signing_secret": secret}
+    target["oauth2"] = {"token_url": "https://b.example", "client_id": "a", "client_secret": "${secret:a}"}
+    node.wait_until("OAuth2 is supported", lambda: node.call("GET", "/v1/cluster")["cluster_version"] >= 3, 20)
     job_id = node.create("changed", target=target, args={"kind": "daily"}, run_on={"zone": "a"})
     before = node.call("GET", f"/v1/jobs/{job_id}")
     screen.open(f"/ui/jobs/{job_id}/edit")
+    assert screen.field("OAuth2 client ID").get_attribute("value") == "a"
+    assert not screen.find("[name='target.aws.region']").is_displayed()
     screen.fill("Attempt timeout (s)", "90")
     screen.press("Save")
     screen.see("changed", "h1")
