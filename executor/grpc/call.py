@@ -88,7 +88,7 @@ async def _succeeded(messages: _Messages, response: bytes, output: OutputSink) -
     try:
         async with asyncio.timeout(DECODE_TIMEOUT_S):
             text = await messages.convert(response, is_response=True)
-    except (_Failed, OSError) as error:
+    except (_Failed, TimeoutError) as error:
         detail = one_line(f"the response cannot be shown as JSON: {str(error) or 'timed out'}")
     else:
         await write_paced(text, output.write)

@@ -10,6 +10,7 @@ import asyncio
 import socket
 import subprocess
 import sys
+from contextlib import AsyncExitStack
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -58,27 +59,45 @@ class Converters:
         self._slots = asyncio.Semaphore(PROCESSES_MAX)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._idle: list[_Process] = []
+        self._running: set[asyncio.Task[Converted]] = set()
 
     async def convert(self, conversion: Conversion) -> Converted:
-        """Run one conversion. Cancelling kills its process. Raises OSError if no process can be started."""
-        async with self._turns.setdefault(CURRENT_TEAM.get(), asyncio.Lock()), self._slots:
+        """Run one conversion.
+
+        Once started, it continues if the caller is cancelled. Otherwise a job whose timeout is shorter than the start
+        of a process would kill every new one.
+        """
+        async with AsyncExitStack() as held:
+            await held.enter_async_context(self._turns.setdefault(CURRENT_TEAM.get(), asyncio.Lock()))
+            await held.enter_async_context(self._slots)
+            task = asyncio.create_task(self._run(conversion, held.pop_all()))
+        self._running.add(task)
+        task.add_done_callback(self._running.discard)
+        return await asyncio.shield(task)
+
+    async def _run(self, conversion: Conversion, held: AsyncExitStack) -> Converted:
+        async with held, AsyncExitStack() as on_failure:
             while self._idle and self._idle[-1].has_exited():
                 await self._idle.pop().kill()
-            process = self._idle.pop() if self._idle else _Process()
+            try:
+                process = self._idle.pop() if self._idle else _Process()
+            except OSError as error:
+                return Converted(error=f"cannot start the process that converts JSON to protobuf: {error.strerror}")
+            on_failure.push_async_callback(process.kill)
             try:
                 converted = await process.convert(conversion)
-            except ConnectionError:
-                await process.kill()
+            except (OSError, msgspec.DecodeError):
                 limits = f"{MEMORY_BYTES_MAX >> 20} MiB of memory or {CPU_S_MAX:g} s of CPU time"
                 return Converted(error=f"the conversion between JSON and protobuf crashed or exceeded {limits}")
-            except BaseException:
-                await process.kill()
-                raise
+            on_failure.pop_all()
             self._idle.append(process)
             return converted
 
     async def close(self) -> None:
-        """Stop the idle processes. The caller cancels running conversions first."""
+        """Stop the processes. The caller cancels its calls of `convert` first."""
+        for task in self._running:
+            task.cancel()
+        await asyncio.gather(*self._running, return_exceptions=True)
         while self._idle:
             await self._idle.pop().kill()
 
@@ -93,8 +112,8 @@ class _Process:
             # Popen uses vfork, while the event loop's own subprocesses would copy the node's page tables.
             self._child = subprocess.Popen(
                 [sys.executable, "-m", MODULE],
-                stdin=theirs,
-                stdout=theirs,
+                stdin=theirs.fileno(),
+                stdout=theirs.fileno(),
                 stderr=subprocess.DEVNULL,
                 start_new_session=True,
             )

@@ -36,7 +36,7 @@ class Tunnel:
         """Why the tunnel could not connect or was closed. gRPC sees only a closed connection."""
 
     async def __aenter__(self) -> Self:
-        self._listener = socket.create_server(f"\0{self._name}", family=socket.AF_UNIX)  # type: ignore[arg-type]
+        self._listener = socket.create_server(f"\0{self._name}", family=socket.AF_UNIX)
         self._listener.setblocking(False)
         self._task = asyncio.create_task(self._serve())
         return self

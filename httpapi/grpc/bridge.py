@@ -38,15 +38,16 @@ class Call(AbstractStreamWriter):
         metadata: Any = context.invocation_metadata() or ()
         self._headers = [(key, value) for key, value in metadata if key in FORWARDED_METADATA]
         self.peername = unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")
-        self.on_chunk: Callable[[bytes], Awaitable[None]] = self.send
-        """Called with each chunk of the response body. By default, a chunk is a serialized message."""
+        self.on_chunk: Callable[[Call, bytes], Awaitable[None]] = Call.send
+        """Called with each chunk of the response body. By default, a chunk is a serialized message. It is not a bound
+        method, because a reference cycle would keep the call's memory until the next garbage collection."""
         self.is_aborted = False
         self.trailers: list[tuple[str, str]] = []
 
     async def run(self, handler: Handler) -> web.StreamResponse:
         """Call `handler` inside the middleware, with the route's role and limits. Errors become problem responses."""
         for middleware in reversed(self._app.middlewares):
-            handler = partial(middleware, handler=handler)  # type: ignore[call-arg]
+            handler = partial(middleware, handler=handler)
         return await handler(self.request())
 
     def request(
@@ -111,7 +112,7 @@ class Call(AbstractStreamWriter):
         self.is_aborted = True
 
     async def write(self, chunk: bytes | bytearray | memoryview) -> None:
-        await self.on_chunk(bytes(chunk))
+        await self.on_chunk(self, bytes(chunk))
 
     async def write_eof(self, chunk: bytes = b"") -> None:
         if chunk:

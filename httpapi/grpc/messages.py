@@ -71,7 +71,9 @@ def _declare(declared: DescriptorProto, message: Message, recorded: str) -> None
 def _declaration(name: str, number: int, kind: str) -> FieldDescriptorProto:
     typed: Json = {"type": "TYPE_MESSAGE", "type_name": f".{kind}"} if "." in kind else {"type": f"TYPE_{kind.upper()}"}
     json_name = re.sub(r"_(.)", lambda match: match[1].upper(), name)  # as protoc sets it
-    return FieldDescriptorProto(name=name, json_name=json_name, number=number, label="LABEL_OPTIONAL", **typed)
+    return FieldDescriptorProto(
+        name=name, json_name=json_name, number=number, label=FieldDescriptorProto.LABEL_OPTIONAL, **typed
+    )
 
 
 def new(message: Message) -> Any:
@@ -81,8 +83,8 @@ def new(message: Message) -> Any:
 
 def to_json(message: Message, source: Any, path: str = "") -> Json:
     """Return the fields that are set in a request, as the HTTP API names them. Raises Invalid."""
-    for unknown in unknown_fields.UnknownFieldSet(source):  # Ignoring it would run a job without one of its settings.
-        reason = f"has the unknown field number {unknown.field_number}; upgrade the node, or omit the field"
+    if unknown := unknown_fields.UnknownFieldSet(source):  # Ignoring it would run a job without one of its settings.
+        reason = f"has the unknown field number {unknown[0].field_number}; upgrade the node, or omit the field"
         raise _invalid(path.removesuffix("."), reason)
     given = {descriptor.name: value for descriptor, value in source.ListFields()}
     values = {
@@ -164,7 +166,7 @@ async def fill(message: Message, target: Any, values: Json) -> None:
     if message.tag is not None:
         values = {values[message.tag]: values}
     for member in message.fields:
-        value = values if member.shape == "inline" else values.get(member.key)
+        value: Any = values if member.shape == "inline" else values.get(member.key)
         if value is None:
             continue
         if isinstance(member.type, Message) and member.shape == "repeated":

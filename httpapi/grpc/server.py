@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from typing import Any
 
 import grpc
 from aiohttp import web
@@ -21,6 +22,7 @@ OPTIONS = (
     ("grpc.so_reuseport", 0),  # or a second node could bind the same port and receive half of the calls
     ("grpc.max_allowed_incoming_connections", CONNECTIONS_MAX),
     ("grpc.max_concurrent_streams", CALLS_PER_CONNECTION_MAX),
+    ("grpc.http.overload_protection", 0),  # It counts finished calls until they are freed, and so refuses valid ones.
     ("grpc.max_receive_message_length", BODY_BYTES_MAX),
     ("grpc.http2.bdp_probe", 0),  # keeps the receive window small, so unread messages cannot pile up
     ("grpc.server_handshake_timeout_ms", int(TLS_HANDSHAKE_S * 1000)),
@@ -63,7 +65,7 @@ def _credentials(key_pair: KeyPair) -> grpc.ServerCredentials:
     """Return credentials that pick up a reloaded certificate at the next handshake."""
     in_use = key_pair()
 
-    def reloaded() -> grpc.ServerCertificateConfiguration | None:
+    def reloaded() -> Any:
         nonlocal in_use
         previous, in_use = in_use, key_pair()
         return None if in_use == previous else grpc.ssl_server_certificate_configuration([in_use])

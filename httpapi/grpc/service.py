@@ -84,14 +84,14 @@ class Services(grpc.GenericRpcHandler):
         return data is not None
 
     async def _serve(self, method: Method, call: Call) -> grpc.Status | None:
-        exchange = _Exchange(method, call)
+        exchange = _Exchange(method)
 
         async def handler(request: web.Request) -> web.StreamResponse:
             message = messages.new(method.request)
             if not await self._receive(call, message, BODY_BYTES_MAX if method.operation.body else SMALL_BODY_BYTES):
                 raise Malformed("The call has no request message.")
             with self._memory.hold(message.ByteSize()):
-                return await exchange.respond(message)
+                return await exchange.respond(call, message)
 
         return exchange.status(await call.run(handler))
 
@@ -128,18 +128,18 @@ class Services(grpc.GenericRpcHandler):
 class _Exchange:
     """The translation of one call of the Horae service."""
 
-    def __init__(self, method: Method, call: Call) -> None:
-        self._method, self._call = method, call
+    def __init__(self, method: Method) -> None:
+        self._method = method
         self._values: Json | None = None
         """The fields of the request, once they have been passed to the route."""
         self._stream_problem: Json | None = None
 
-    async def respond(self, message: Any) -> web.StreamResponse:
+    async def respond(self, call: Call, message: Any) -> web.StreamResponse:
         """Call the route's handler and send its response, unless it is a problem or needs a large response's limits."""
-        method, call = self._method, self._call
+        method = self._method
         if method.is_streaming:
             call.on_chunk = self._send_event
-        response = await method.handler(self._request(messages.to_json(method.request, message)))
+        response = await method.handler(self._request(call, messages.to_json(method.request, message)))
         if not isinstance(response, web.Response) or response.status >= 400:
             return response
         call.trailers = [(name.lower(), response.headers[name]) for name in READ_HEADERS if name in response.headers]
@@ -149,12 +149,13 @@ class _Exchange:
             return web.Response(body=reply.SerializeToString())  # sent by the middleware that limits them
         return await _reply(call, reply)
 
-    def _request(self, values: Json) -> web.Request:
+    def _request(self, call: Call, values: Json) -> web.Request:
         method, rest = self._method, dict(values)
         if missing := [name for name in method.variables if not rest.get(name)]:
             raise Invalid(errors=[FieldError(path=name, message="is required") for name in missing])
         variables = {name: rest.pop(name) for name in method.variables}
-        query, headers = list(method.fixed.items()), {}
+        query = list(method.fixed.items())
+        headers: dict[str, str] = {}
         for parameter, member in method.parameters.items():
             value = rest.pop(member.key, "")
             if parameter.location == "header":
@@ -166,9 +167,9 @@ class _Exchange:
             assert isinstance(JOB.type, Message)
             messages.add_reset(JOB.type, body, path)
         self._values = values | rest
-        return self._call.request(variables, query, headers, method.operation.body and msgspec.json.encode(body))
+        return call.request(variables, query, headers, msgspec.json.encode(body) if method.operation.body else None)
 
-    async def _send_event(self, chunk: bytes) -> None:
+    async def _send_event(self, call: Call, chunk: bytes) -> None:
         if (event := sse.decoded(chunk)) is None:
             return
         if event.name == "error":
@@ -179,7 +180,7 @@ class _Exchange:
             values["output"] = sse.piece_of(event).data
         reply = messages.new(self._method.response)
         await messages.fill(self._method.response, reply, values)
-        await self._call.send(reply.SerializeToString())
+        await call.send(reply.SerializeToString())
 
     def status(self, response: web.StreamResponse) -> grpc.Status | None:
         """Return the call's status, given the response that left the middleware."""

@@ -58,6 +58,10 @@ async def attempt_under(rules: EgressRules, address: str) -> Outcome:
         await executor.close()
 
 
+def children() -> list[str]:
+    return Path("/proc/thread-self/children").read_text().split()
+
+
 def server_credentials(authority: Authority, name: str, *, wants_client: bool = False) -> grpc.ServerCredentials:
     certificate, key = authority.issue("server", name)
     pairs = [(key.read_bytes(), certificate.read_bytes())]
@@ -174,6 +178,18 @@ async def test_server_gets_the_deadline_and_the_cancellation(executor: GrpcExecu
             await running
         await ended.wait()
         assert (await attempt(executor, server.address, timeout_s=0.2))[0].kind == OutcomeKind.TIMED_OUT
+
+
+async def test_timeout_does_not_kill_a_starting_converter() -> None:
+    executor = GrpcExecutor(EgressRules())
+    try:
+        async with grpc_server() as server, asyncio.timeout(60):
+            await attempt(executor, server.address, timeout_s=0.01)
+            started = children()
+            assert (await attempt(executor, server.address))[0].kind == OutcomeKind.SUCCEEDED
+            assert children() == started
+    finally:
+        await executor.close()
 
 
 async def test_tls_verifies_the_name_and_sends_the_client_certificate(executor: GrpcExecutor, tmp_path: Path) -> None:

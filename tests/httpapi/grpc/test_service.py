@@ -14,7 +14,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from executor.http.egress import parse_networks
 from httpapi.grpc import messages
 from httpapi.grpc.methods import METHODS
-from httpapi.grpc.server import serving_grpc
+from httpapi.grpc.server import CALLS_PER_CONNECTION_MAX, serving_grpc
 from httpapi.middleware.authorization import Access
 from httpapi.web.proxy import ReverseProxy
 from tests.support.httpapi.backend import Backend
@@ -152,6 +152,12 @@ async def test_unknown_corrupt_and_oversized_messages_are_rejected(rpc: Api) -> 
     assert await failure(rpc.start("CreateJob", request.SerializeToString())) == (Code.INVALID_ARGUMENT, ["job"])
     assert await rpc.start("CreateJob", b"\xff").code() == Code.INVALID_ARGUMENT
     assert await rpc.start("CreateJob", bytes(2_000_000)).code() == Code.RESOURCE_EXHAUSTED
+
+
+async def test_calls_beyond_the_limit_of_a_connection_wait(rpc: Api) -> None:
+    await rpc("ListJobs")
+    calls = [rpc("GetJob", job_id="missing") for _ in range(3 * CALLS_PER_CONNECTION_MAX)]
+    assert {await call.code() for call in calls} == {Code.NOT_FOUND}
 
 
 async def test_log_is_read_and_followed(rpc: Api, backend: Backend) -> None:
