@@ -122,7 +122,7 @@ function settingsOf(job, open) {
 }
 
 function describeTarget(target) {
-  const descriptions = { http: `${target.method} ${target.url}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
+  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
   return element("span", {}, `${target.type}: `, element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? "")));
 }
 
