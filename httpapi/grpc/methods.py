@@ -135,6 +135,7 @@ METHODS = (
     Method("TriggerJob", jobs.route, jobs.run_now),
     Method("GetRun", runs.route, runs.show),
     Method("ListRuns", runs.route, runs.list_runs),
+    Method("ListNodeRuns", runs.route, runs.list_nodes),
     Method("ListDeadRuns", runs.route, runs.list_dead, fixed={"state": "dead"}),
     Method("CancelRun", runs.route, runs.cancel),
     Method("GetRunLog", logs.route, logs.show, fixed={"follow": "0"}, response=RunLog, summary="Get a run's log"),
