@@ -36,6 +36,9 @@ def enqueue_notification(ctx: ApplyContext, notification: Notification) -> bool:
     """Queue a notification for immediate delivery. Return False if the outbox is full."""
     number, pending = read_outbox(ctx.transaction, ctx.tables)
     team_pending = count_of(ctx, ctx.tables.outbox_counts, notification.team)
+    if team_pending >= OUTBOX_TEAM_MAX // 2 and _is_failing(ctx, notification):
+        ctx.count("notifications_failed")  # The rest of the team's share is kept for destinations that work.
+        return False
     if team_pending >= OUTBOX_TEAM_MAX or not within_share(held=team_pending, used=pending, capacity=OUTBOX_MAX):
         ctx.count("notifications_failed")
         _record_result(ctx, notification, "too many notifications are pending", None)
@@ -83,6 +86,12 @@ def read_failures(transaction: Any, tables: Tables, job_id: str) -> list[Notific
     """Return the last failure of each destination that the job's notifications do not reach, newest first."""
     value = transaction.get(job_id.encode(), db=tables.notification_failures)
     return [] if value is None else decode_notification_failures(value)
+
+
+def _is_failing(ctx: ApplyContext, notification: Notification) -> bool:
+    """Return whether an earlier notification of the job is being retried for the same entry of `notify.to`."""
+    failures = read_failures(ctx.transaction, ctx.tables, notification.job_id)
+    return any(item.destination == notification.to and item.retry_ms is not None for item in failures)
 
 
 def _record_result(ctx: ApplyContext, notification: Notification, error: str | None, retry_ms: int | None) -> None:

@@ -138,6 +138,20 @@ def test_a_full_outbox_is_reported_to_the_job(owned: Driver, monkeypatch: pytest
     assert failures(owned) == [(TO[1], "too many notifications are pending", True)]
 
 
+def test_a_failing_destination_leaves_room_for_the_others(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "OUTBOX_TEAM_MAX", 4)
+    owned.put("A", max_retries=0, notify=Notify(to=TO[::-1]))
+    for number in range(1, 7):
+        owned.apply(run_now("A", f"x{number}"))
+        owned.apply(finish(manual("A", f"x{number}"), FAILED))
+        owned.renew(renewal=number)
+        new = [notification for notification in pending(owned) if not notification.tries]
+        assert new[-1].to == TO[0]
+        for notification in new:
+            report(owned, notification, None if notification.to == TO[0] else "HTTP 404")
+    assert [notification.to for notification in pending(owned)] == [TO[1]] * 2
+
+
 def test_a_deleted_job_gets_no_failure_record(owned: Driver) -> None:
     die(owned, "A", notify=Notify(to=TO))
     owned.renew(renewal=1)
