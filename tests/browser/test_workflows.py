@@ -71,6 +71,20 @@ def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> N
     assert (after["timeout_s"], after["version"]) == (90, before["version"] + 1)
 
 
+def test_edit_adds_a_destination_and_keeps_a_masked_one(screen: Screen, node: NodeProcess) -> None:
+    job_id = node.create("alerting", notify={"to": ["slack://a/b/hunter2"]})
+    [masked] = node.call("GET", f"/v1/jobs/{job_id}")["notify"]["to"]
+    screen.open(f"/ui/jobs/{job_id}/edit")
+    screen.fill("Destinations", f"{masked}\nsyslog://x")
+    screen.press("Save")
+    screen.see("not a supported service", "[role=alert]")
+    screen.fill("Destinations", f"{masked}\n${{secret:pager}}")
+    screen.press("Save")
+    screen.see("alerting", "h1")
+    screen.see("Next run", "dl")
+    assert node.call("GET", f"/v1/jobs/{job_id}")["notify"]["to"] == [masked, "${secret:pager}"]
+
+
 def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("contested")
     screen.open(f"/ui/jobs/{job_id}/edit")

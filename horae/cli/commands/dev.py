@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from horae.cli.support.options import setting, target_options
+from horae.cli.support.options import setting, smtp_option, target_options
 from horae.server.execution import LOG_LEVELS
 
 SECRET_BYTES = 32
@@ -25,8 +25,9 @@ SHUTDOWN_TIMEOUT_S = 2.0
 )
 @setting("--http", help="API listen address. [default: 127.0.0.1:8101, or a free port]")
 @setting("--log-level", type=click.Choice(LOG_LEVELS), default="warning", help="Minimum level of log messages.")
+@smtp_option
 @target_options
-def dev(data_dir: Path | None, http: str | None, log_level: str, **targets: Any) -> None:
+def dev(data_dir: Path | None, http: str | None, log_level: str, **settings: Any) -> None:
     """Run a single local node for development.
 
     The node listens on loopback and needs no configuration. Its data persists across restarts.
@@ -44,7 +45,7 @@ def dev(data_dir: Path | None, http: str | None, log_level: str, **targets: Any)
     click.echo(f"In another terminal:\n  export HORAE_URL=http://{options['http']}")
     click.echo("  horae job create --name hello --schedule '@every 5s' --noop\n  horae run list hello\n")
     click.echo("Press Ctrl-C to stop. The data is kept.")
-    run(options | {"log_level": log_level} | targets)
+    run(options | {"log_level": log_level} | settings)
 
 
 def dev_options(directory: Path, http: str | None) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import click
 
 from horae.cli.support.config_file import config_options, print_settings
 from horae.cli.support.execution_options import FILE, execution_options
-from horae.cli.support.options import NumberRange, setting
+from horae.cli.support.options import NumberRange, setting, smtp_option
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
@@ -95,13 +95,7 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     help="URL at which clients reach the API and the dashboard through a reverse proxy, such as "
     "https://example.com/horae.",
 )
-@setting(
-    "--smtp-url",
-    metavar="URL",
-    help="Mail server for the e-mail addresses in notify.to, such as "
-    "mailtos://USER:PASSWORD@smtp.example.com:587?from=horae@example.com. Set a password in the environment or the "
-    "configuration file, where other users cannot see it.",
-)
+@smtp_option
 @setting(
     "--trusted-proxies",
     metavar="CIDR,…",

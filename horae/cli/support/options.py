@@ -107,3 +107,12 @@ def target_options(command: Command) -> Command:
 
 
 team_option = click.option("--team", help="Team that owns the job, if its name is ambiguous.")
+
+
+smtp_option = setting(
+    "--smtp-url",
+    metavar="URL",
+    help="Mail server for the e-mail addresses in notify.to, such as "
+    "mailtos://USER:PASSWORD@smtp.example.com:587?from=horae@example.com. Set a password in the environment or the "
+    "configuration file, where other users cannot see it.",
+)

@@ -7,6 +7,7 @@ import json
 import socket
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,10 +16,12 @@ from msgspec.structs import replace
 
 from executor.http.dialer import Dialer
 from executor.http.egress import EgressRules
+from executor.http.proxy import parse_proxy
 from node.alerts.destinations import EMAIL, SERVICES, service_of
 from node.alerts.message import Message, body_of, log_text
 from node.alerts.sender import AlertSender
 from tests.support.alerts import PAGERDUTY, SLACK, TEAMS, MailServer, Services, mail_server
+from tests.support.executor.proxy import tinyproxy
 from tests.support.executor.servers import FakeResolver
 
 pytestmark = pytest.mark.slow
@@ -121,6 +124,15 @@ async def test_egress_rules_apply_to_the_resolved_address(mail: MailServer) -> N
     for url in (SLACK, f"mailto://example.com:{mail.port}?smtp=rebound.example&from=a@example.com"):
         assert "is a loopback address" in str(await sender.send(url, MESSAGE))
     assert mail.messages == []
+
+
+async def test_mail_and_https_go_through_the_proxy(services: Services, mail: MailServer, tmp_path: Path) -> None:
+    with tinyproxy(tmp_path) as proxy:
+        rules = EgressRules(proxy=parse_proxy(proxy.url))
+        sender = AlertSender(Dialer(rules, FakeResolver("127.0.0.1")), mail.url)
+        urls = "ops@example.com", f"mmosts://chat.example.com:{services.port}/token"
+        assert await asyncio.gather(*(sender.send(url, MESSAGE) for url in urls)) == [None, None]
+        assert sorted(proxy.requests()) == sorted(f"CONNECT 127.0.0.1:{port}" for port in (mail.port, services.port))
 
 
 async def test_silent_server_times_out() -> None:
