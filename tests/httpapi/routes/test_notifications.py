@@ -61,6 +61,12 @@ async def test_invalid_test_request_is_rejected(api: TestClient, body: Any, stat
     assert (await api.post("/v1/notifications:test", json=body)).status == status
 
 
+@pytest.mark.parametrize("to", [URLS[0], {URLS[0]: 1}, [[URLS[0]]], [URLS[0] + "x" * 3000]])
+async def test_errors_about_the_type_or_size_do_not_repeat_the_url(api: TestClient, to: Any) -> None:
+    response = await api.post("/v1/jobs", json=JOB | {"notify": {"to": to}})
+    assert response.status == 422 and "hunter" not in await response.text()
+
+
 async def test_test_notifications_are_rate_limited(api: TestClient) -> None:
     responses = [await api.post("/v1/notifications:test", json={"to": ["a@b.c"]}) for _ in range(TESTS_BURST + 1)]
     assert [response.status for response in responses] == [200] * TESTS_BURST + [429]
