@@ -18,7 +18,12 @@ if TYPE_CHECKING:
 
 @click.group()
 def notify() -> None:
-    """Test notification destinations."""
+    """Test notification destinations.
+
+    \b
+    Example:
+      horae notify test nightly-report --team billing
+    """
 
 
 @notify.command()
