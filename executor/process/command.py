@@ -84,10 +84,10 @@ class CommandRunner:
         user, team = assignment.target.get("user") or self._own_user.name, CURRENT_TEAM.get()
         if is_allowed(user, team, self._users, self._own_user):
             return None
-        return (
-            f"this node does not allow team {team} to run commands as {user}; change target.user or run_on, or start "
-            f"the node with --allow-users {user}@{team}"
-        )
+        denial = f"this node does not allow team {team} to run commands as {user}"
+        if user == self._own_user.name:
+            return f"{denial}; set target.user to a user that the node's --allow-users lists for the team"
+        return f"{denial}; change target.user or run_on, or start the node with --allow-users {user}@{team}"
 
     async def _kill_rest(self, child: Child, assignment: Assignment) -> bool:
         """Have the reaper kill the attempt's processes, or else find them by their mark. Return False if it hangs."""

@@ -188,7 +188,10 @@ def _wait_for_all(command: int, control: int, signals: int) -> int:
         if request == TERMINATE:
             _signal_descendants(signal.SIGTERM)
         if request == b"" or KILL_SIGNAL in received or kill_again_s is not None:
-            _signal_descendants(signal.SIGKILL)
+            if kill_again_s is None and code is None:  # usually enough, and faster when hundreds are killed together
+                _send_signal(-command, signal.SIGKILL)
+            else:
+                _signal_descendants(signal.SIGKILL)
             first_s, longest_s = KILL_AGAIN_S
             kill_again_s = min(2 * kill_again_s, longest_s) if kill_again_s else first_s
 
@@ -208,8 +211,12 @@ def _signal_descendants(number: signal.Signals) -> None:
             group = os.getpgid(pid)
             targets.add(pid if group == os.getpid() else -group)  # a command that is starting has no group yet
     for target in targets:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(target, number)
+        _send_signal(target, number)
+
+
+def _send_signal(target: int, number: signal.Signals) -> None:
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.kill(target, number)
 
 
 def _signal_pipe() -> int:

@@ -116,13 +116,13 @@ def test_commands_run_as_other_users_with_the_units_capabilities(machine: System
         sed -i '1a allow_users = "daemon"' /etc/horae/horae.toml
         systemctl daemon-reload; systemctl restart horae
     """)
-    machine.wait_until("the node is ready", lambda: machine.run(f"{HORAE} job list").returncode == 0)
     script = "id -un; grep -E 'Cap(Prm|Amb)' /proc/self/status; test -r /etc/horae/secret || echo denied"
     (machine.root / "usr/local/bin/job").write_text(f"#!/bin/sh\n{script}\n(setsid env -i sleep 600 &)\n")
 
     def log_of(user: str) -> list[str]:
         options = f"--command job --user {user} --timeout 2 --max-retries 0"
-        machine.output(f"{HORAE} job create --name {user} --schedule '@every 1d' {options}")
+        create = f"{HORAE} job create --name {user} --schedule '@every 1d' {options}"
+        machine.wait_until("the node accepts the job", lambda: machine.run(create).returncode == 0)
         run_id = json.loads(machine.output(f"{HORAE} job run {user}"))["run_id"]
         machine.wait_until("the run times out", lambda: "timed_out" in machine.run(f"{HORAE} run show {run_id}").stdout)
         assert machine.run("pgrep -x sleep -u daemon,horae").returncode == 1
