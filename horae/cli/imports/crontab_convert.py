@@ -149,6 +149,8 @@ def _notes(entry: Entry, crontab: Crontab, job: Mapping[str, Any]) -> Iterator[s
     user = job["target"].get("user")
     yield f"needs a node with --allow-users {user}" if user else "runs as the node's user; pass --user to change that"
     yield from (f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if variables.get(name))
+    for name in sorted(entry.trimmed):
+        yield f"{name}: trailing blanks or inner quotes were removed, as in Debian's cron; cronie keeps them"
     yield from _matching(LINE_NOTES, entry.text)
     yield from _matching(SCHEDULE_NOTES, entry.schedule)
     if job["schedule"] != entry.schedule:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 LINE_LENGTH_MAX = 8 * 1024
 FIELDS = 5
@@ -26,6 +26,8 @@ class Entry:
     command: str = ""
     stdin: str = ""
     environment: dict[str, str] = field(default_factory=dict)
+    trimmed: frozenset[str] = frozenset()
+    """Variables whose values cronie would read differently; see `_trim`."""
     error: str | None = None
     """Reason why the line cannot be read."""
 
@@ -33,6 +35,7 @@ class Entry:
 def read_crontab(text: str, *, is_system: bool) -> Iterator[Entry]:
     """Yield the entries of a crontab in order. With `is_system`, each has a user field, as in /etc/crontab."""
     environment: dict[str, str] = {}
+    trimmed: frozenset[str] = frozenset()
     # splitlines() would also split a command at a form feed or a Unicode line separator.
     for number, raw in enumerate(text.split("\n"), 1):
         line = raw.removesuffix("\r").lstrip(BLANKS)
@@ -41,12 +44,14 @@ def read_crontab(text: str, *, is_system: bool) -> Iterator[Entry]:
         if len(line) > LINE_LENGTH_MAX:
             yield Entry(line=number, text=line[:40] + "…", error=f"line is longer than {LINE_LENGTH_MAX} characters")
         elif (assignment := _ASSIGNMENT.fullmatch(line)) is None:
-            yield _entry(number, line, is_system, environment)
+            yield replace(_entry(number, line, is_system), environment=environment, trimmed=trimmed)
         elif (value := _value(assignment["value"].strip(BLANKS))) is None:
             error = "a quoted value must end at its closing quote; comments need their own line"
             yield Entry(line=number, text=assignment["name"] + "=…", error=error)
         else:
-            environment = environment | {assignment["name"].strip("\"'"): value}
+            name = assignment["name"].strip("\"'")
+            environment = environment | {name: _trim(value)}
+            trimmed = trimmed - {name} if environment[name] == value else trimmed | {name}
 
 
 def _value(text: str) -> str | None:
@@ -57,7 +62,13 @@ def _value(text: str) -> str | None:
     return value if closed and not rest else None
 
 
-def _entry(number: int, text: str, is_system: bool, environment: dict[str, str]) -> Entry:
+def _trim(value: str) -> str:
+    """Remove trailing blanks and a second pair of quotes, as Debian's cron does despite crontab(5)."""
+    value = value.rstrip(BLANKS)
+    return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"" else value
+
+
+def _entry(number: int, text: str, is_system: bool) -> Entry:
     # A leading dash only disables cron's own logging.
     entry = text.removeprefix("-")
     words_before = (1 if entry.startswith("@") else FIELDS) + is_system
@@ -68,9 +79,7 @@ def _entry(number: int, text: str, is_system: bool, environment: dict[str, str])
         return Entry(line=number, text=text, error=f"expected {parts}")
     user = words.pop() if is_system else None
     schedule = " ".join(words)
-    return Entry(
-        line=number, text=text, schedule=schedule, user=user, command=command, stdin=stdin, environment=environment
-    )
+    return Entry(line=number, text=text, schedule=schedule, user=user, command=command, stdin=stdin)
 
 
 def _split_input(text: str) -> tuple[str, str]:

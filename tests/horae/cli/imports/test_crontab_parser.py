@@ -24,7 +24,8 @@ def test_entry_inherits_preceding_variables() -> None:
     text = 'A=1\n* * * * * x\n B = \' 2 \'  \n"C"="a=b"\nA=\n* * * * * y\n'
     first, second = read_crontab(text, is_system=False)
     assert first.environment == {"A": "1"}
-    assert second.environment == {"A": "", "B": " 2 ", "C": "a=b"}
+    assert second.environment == {"A": "", "B": " 2", "C": "a=b"}
+    assert second.trimmed == {"B"}
 
 
 def test_assignment_inside_a_command_is_not_a_variable() -> None:
