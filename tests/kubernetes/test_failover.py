@@ -37,16 +37,8 @@ async def client(cluster: LocalCluster) -> AsyncIterator[Client]:
         yield opened
 
 
-async def wait_upgraded(client: Client) -> None:
-    async def is_upgraded() -> bool:
-        return bool((await client.cluster())["cluster_version"] >= 3)
-
-    await until("the cluster accepts kubernetes targets", is_upgraded, 30)
-
-
 async def start(client: Client, **fields: Any) -> Json:
     """Start a run that lasts until `finish`, and return it once its pod has written to the log."""
-    await wait_upgraded(client)
     target = {"type": "kubernetes", "namespace": "default", "job_template": job_template(SCRIPT)}
     spec = {"name": "held", "schedule": RARE_SCHEDULE, "tz": "UTC", "target": target, "timeout_s": 600} | fields
     run = await client.run_job((await client.create_job(spec))["job_id"])
@@ -170,7 +162,6 @@ async def test_timeout_counts_from_the_first_start_and_a_retry_gets_a_new_job(tm
 
 async def test_a_new_worker_takes_over_from_a_dead_one(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster, Client(cluster.urls["n1"]) as client:
-        await wait_upgraded(client)
         (tmp_path / "token").write_text((await client.create_token("workers", role="worker"))["token"])
         cluster.start_worker("w1", tmp_path / "token", flags=kubernetes_flags())
         run = await start(client, max_retries=0)

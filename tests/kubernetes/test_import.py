@@ -43,11 +43,6 @@ async def test_imported_cron_job_runs_unchanged_and_never_overlaps(tmp_path: Pat
         LocalCluster(tmp_path, flags=("--kubeconfig", os.environ["KUBECONFIG"])) as cluster,
         Client(server := ",".join(cluster.urls.values())) as client,
     ):
-
-        async def is_upgraded() -> bool:
-            return bool((await client.cluster())["cluster_version"] >= 3)
-
-        await until("the cluster accepts kubernetes targets", is_upgraded, 30)
         command = (sys.executable, "-m", "horae", "k8s", "import", "-", "--server", server)
         [imported] = json.loads(await asyncio.to_thread(run, *command, stdin=exported))["items"]
         started = [await client.run_job(imported["job_id"]) for _ in range(3)]

@@ -252,10 +252,10 @@ def _go_integer(loader: _Loader, node: yaml.ScalarNode) -> int:
 
 
 for _tag, _pattern, _first in (
-    ("bool", r"yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF", "yYnNoO"),
-    ("int", r"[-+]?(0x[0-9a-fA-F]+|0o[0-7]+|[0-9][0-9_]*)", "-+0123456789"),
+    ("bool", r"yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF", list("yYnNoO")),
+    ("int", r"[-+]?(0x[0-9a-fA-F]+|0o[0-7]+|[0-9][0-9_]*)", list("-+0123456789")),
 ):
-    _KubernetesLoader.add_implicit_resolver(f"tag:yaml.org,2002:{_tag}", re.compile(f"(?:{_pattern})\\Z"), list(_first))
+    _KubernetesLoader.add_implicit_resolver(f"tag:yaml.org,2002:{_tag}", re.compile(f"(?:{_pattern})\\Z"), _first)
 _KubernetesLoader.add_constructor("tag:yaml.org,2002:int", _go_integer)
 
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable
-from contextlib import (
-    nullcontext,
-)
+from contextlib import nullcontext
 from typing import TypeVar
 
 from node.base.clock import Clock
@@ -40,6 +39,8 @@ from statemachine.reader import StateReader
 T = TypeVar("T")
 
 WRITE_TIMEOUT_S = 10.0
+VERSION_WAIT_S = 5.0
+VERSION_POLL_S = 0.05
 CLIENT_BYTES_MAX = 512 * 1024
 """Maximum bytes of client commands in the Raft log's queue. The rest wait outside it, where tenants take turns."""
 NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
@@ -55,8 +56,11 @@ class Proposer:
         self._clock = clock
         self._client_lane = SharedLimit("pending changes", CLIENT_BYTES_MAX)
 
-    async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT) -> AnyReply:
-        """Propose a command and return the state machine's reply. Raise HoraeError if there is none."""
+    async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT, may_wait: bool = True) -> AnyReply:
+        """Propose a command and return the state machine's reply. Raise HoraeError if there is none.
+
+        With `may_wait`, a command that needs a newer cluster version waits a few seconds for it.
+        """
         try:
             data = encode_command(_with_caller(command))
             deadline_s = self._clock.monotonic() + WRITE_TIMEOUT_S
@@ -70,8 +74,23 @@ class Proposer:
         if reply.code == "token_required":
             raise Unauthorized
         if reply.code == "upgrade_required":
+            if may_wait and await self._wait_for_version(newest_feature(command).version):
+                return await self.propose(command, lane=lane, may_wait=False)  # The rejection changed nothing.
             raise self._upgrade_required(command)
         return reply
+
+    async def _wait_for_version(self, version: int) -> bool:
+        """Wait until the cluster has `version`, as a new one soon does. Return False at once if a node is too old."""
+        deadline_s = self._clock.monotonic() + VERSION_WAIT_S
+        while self._clock.monotonic() < deadline_s and not self._reader.closed:
+            with self._reader.read_view() as view:
+                if view.cluster_version() >= version:
+                    return True
+                versions = newest_versions(view.sessions(), self._log.status.members)
+            if any(0 < newest < version for newest in versions.values()):
+                break
+            await asyncio.sleep(VERSION_POLL_S)
+        return False
 
     def _upgrade_required(self, command: Command) -> UpgradeRequired:
         """Return the error that names the command's newest feature and the nodes that do not support it."""

@@ -24,6 +24,7 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request, session_of
+from tests.support.node.leader import open_session
 from tests.support.statemachine.driver import set_version
 
 
@@ -217,3 +218,19 @@ async def test_schedule_that_older_nodes_cannot_parse_is_rejected_during_an_upgr
             await write
     set_version(idle.log.machine, 3)
     assert (await jobs.create(stepped)).created
+
+
+async def test_new_field_waits_for_a_new_cluster_to_raise_its_version(idle: LiveNode) -> None:
+    set_version(idle.log.machine, 1)
+    creating = asyncio.create_task(idle.service.jobs.create(job_request(all_nodes=True)))
+    while not idle.log.commands:  # noqa: ASYNC110
+        await asyncio.sleep(0.01)
+    set_version(idle.log.machine)
+    assert (await creating).created
+
+
+async def test_new_field_is_rejected_while_a_member_is_outdated(idle: LiveNode) -> None:
+    set_version(idle.log.machine, 2)
+    idle.log.apply([open_session("n1", version_max=2)])
+    with pytest.raises(Conflict, match="Upgrade these nodes first: n1"):
+        await idle.service.jobs.create(job_request(all_nodes=True))
