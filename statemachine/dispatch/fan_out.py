@@ -57,7 +57,7 @@ def fan_out(ctx: ApplyContext) -> None:
     """Continue the pending work of parent runs."""
     if not ctx.transaction.stat(ctx.tables.fan_outs)["entries"]:
         return
-    budget, served = FAN_OUT_MAX, set()
+    budget, served = FAN_OUT_MAX, set[bytes]()
     start = ctx.transaction.get(_TURN, b"", db=ctx.tables.rotation)
     while budget > 0 and len(served) < FAN_OUT_TEAMS_MAX:
         key = _first_from(ctx, start) or _first_from(ctx, b"")

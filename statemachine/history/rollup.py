@@ -18,12 +18,12 @@ from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
 from statemachine.model.notification_rules import events_of, has_output, with_notified
-from statemachine.model.records import Attempt, Job, JobStats, Notification, RollupEntry, RunState
+from statemachine.model.records import Attempt, Job, JobStats, Notification, RollupEntry, Run, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import decode_stats, encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
-from statemachine.store.keys import job_id_of
+from statemachine.store.keys import job_id_of, node_run_id
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import Tables
@@ -106,6 +106,13 @@ def _attempt_of(ctx: ApplyContext, entry: RollupEntry) -> Attempt | None:
     return next((attempt for attempt in attempts if attempt.attempt <= entry.attempt), None)
 
 
+def _failed_node_run(ctx: ApplyContext, entry: RollupEntry) -> Run | None:
+    """Return the first dead node run if the entry is the result of a dead parent."""
+    run = ctx.run(entry.run_id) if entry.state is RunState.DEAD else None
+    nodes = () if run is None or run.fan_out is None else run.fan_out.failures
+    return ctx.run(node_run_id(entry.run_id, min(nodes))) if nodes else None
+
+
 def _per_destination(
     ctx: ApplyContext, notify: Notify, webhook: Notification, entry: RollupEntry
 ) -> list[Notification]:
@@ -113,6 +120,11 @@ def _per_destination(
     if not notify.to:
         return [webhook]
     alert = replace(webhook, url="", signing_secret=None, is_whole_log="output" in notify.on)
+    if (failed := _failed_node_run(ctx, entry)) is not None:  # A parent has no log, so show that of a failed node.
+        alert, entry = (
+            replace(alert, run_id=failed.run_id),
+            replace(entry, run_id=failed.run_id, attempt=failed.attempt),
+        )
     if (attempt := _attempt_of(ctx, entry)) is not None:
         alert = replace(alert, attempt=attempt.attempt, node=attempt.node, log_bytes=attempt.log_bytes)
     return [webhook] * bool(notify.url) + [replace(alert, to=destination) for destination in notify.to]

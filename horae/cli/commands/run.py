@@ -119,7 +119,7 @@ def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
 
     async def work(client: Client) -> Json:
         found = await client.run(run_id)
-        return found | {"node_runs": await _node_runs(client, run_id)} if "nodes" in found else found
+        return {**found, "node_runs": await _node_runs(client, run_id)} if "nodes" in found else found
 
     show_or_watch(server, work, output, _run_fields, watch=watch)
 
@@ -366,7 +366,7 @@ def _node_table(runs: Sequence[Json]) -> str:
 
 
 def _run_fields(item: Json) -> str:
-    item = item | {"nodes": _node_counts(item)} if "nodes" in item else item
+    item = {**item, "nodes": _node_counts(item)} if "nodes" in item else item
     head = fields([(name, value) for name, value in item.items() if name not in ("attempts", "node_runs")])
     if item.get("node_runs"):
         return f"{head}\n\n{_node_table(item['node_runs'])}"

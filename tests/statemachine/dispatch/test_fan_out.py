@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from itertools import count
 from typing import Any
 
@@ -14,13 +15,13 @@ from statemachine.history.retention import RetentionRule
 from statemachine.model.cluster_version import versioned_fields
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FAN_OUT_MAX
-from statemachine.model.records import AttemptLease, AttemptOutcome, FanOut, Run, RunKind
+from statemachine.model.records import FINAL_STATES, AttemptLease, AttemptOutcome, FanOut, Run, RunKind
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
 from statemachine.store.keys import node_run_id, parent_id_of, run_id_of
 from tests.support.planted_bugs import plant_bug
-from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, open_session, put_job, scratch_driver, tick
 from tests.support.statemachine.history import DEAD_RUN
 from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, set_team
 from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
@@ -200,6 +201,20 @@ def test_retry_stays_on_its_node_and_notifications_name_it(cluster: Cluster) -> 
     assert [(one.event, one.reason, one.detail) for one in sent] == [
         ("failed", None, "node w1: exit 1"),
         ("dead", "failed: on 1 of 3 nodes (w1: exit 1)", None),
+    ]
+
+
+def test_alerts_have_the_log_of_the_failed_node_and_the_output_of_each(cluster: Cluster) -> None:
+    cluster.put(notify=Notify(to=("ops@example.com",), on=("dead", "output")))
+    cluster.tick()
+    cluster.apply(replace(finish(cluster.run("n1").run_id), log_bytes=5))
+    cluster.finish("n2")
+    cluster.finish("w1", outcome=FAILED)
+    cluster.wait()
+    sent = [decode_notification(value) for value in cluster.driver.table("outbox").values()]
+    assert [(one.event, one.node, one.run_id) for one in sent] == [
+        ("output", "n1", node_run_id(TICK, "n1")),
+        ("dead", "w1", node_run_id(TICK, "w1")),
     ]
 
 
@@ -444,6 +459,72 @@ def test_quarantine_ends_the_parent_and_its_waiting_node_runs(
     cluster.wait(2)
     cluster.finish("n1", "w1", parent=parent)
     assert cluster.result(parent) == cluster.result(node_run_id(parent, "n2")) == ("dead", "quarantined")
+
+
+def test_node_run_can_finish_after_its_parent_is_gone(ticked: Cluster) -> None:
+    with ticked.driver.machine.begin(write=True) as transaction:
+        transaction.delete(TICK.encode(), db=transaction.tables.runs)
+    assert ticked.driver.apply(finish(ticked.run("n1").run_id)).reply.code == "ok"
+
+
+def test_repair_restores_the_row_of_a_parent_that_has_work(ticked: Cluster) -> None:
+    ticked.apply(c.PauseCluster(now_ms=NOW_MS), run_now("A", "x"))
+    [key] = ticked.driver.table("fan_outs")
+    with ticked.driver.machine.begin(write=True) as transaction:
+        transaction.delete(key, db=transaction.tables.fan_outs)
+    items = tuple(c.RepairItem(table="runs", key=run_id.encode()) for run_id in (TICK, manual("A", "x")))
+    assert ticked.apply(c.Repair(now_ms=NOW_MS, items=items)).reply.codes == (c.HEALTHY, "missing")
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 40))])
+def test_every_run_ends_after_random_commands(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """`Cluster.apply` checks the invariants. Two nodes per apply make every step take several."""
+    monkeypatch.setattr(fan_out, "FAN_OUT_MAX", 2)
+    rng, driver = random.Random(seed), cluster.driver
+    cluster.put(first_due_ms=None)
+
+    def runs() -> list[Run]:
+        return [decode_run(value) for value in driver.table("runs").values()]
+
+    def advance(run: Run, outcome: AttemptOutcome) -> c.Command:
+        return (
+            finish(run.run_id, outcome, run.token)
+            if run.session and run.state == "claimed"
+            else release(run.run_id, run.token)
+        )
+
+    for number in range(150):
+        run, node = rng.choice(runs() or [DEAD_RUN]), rng.choice(("n2", "w1"))
+        with driver.read_view() as view:
+            version, session = view.job("A").version + 1, view.session(node)
+        changes = {
+            "all_nodes": rng.random() < 0.8,
+            "overlap_policy": rng.choice(("allow", "skip", "queue_one", "queue_all", "replace")),
+            "run_on": rng.choice(({}, {}, {}, {"a": "b"})),
+            "max_retries": rng.choice((0, 1)),
+            "start_deadline_s": rng.choice((None, 2.0)),
+        }
+        reopen = open_worker(node, number + 2) if node == "w1" else open_session(node, number + 2, slots=2, ahead=2)
+        command = rng.choice(
+            [
+                *[advance(run, rng.choice((FAILED, AttemptOutcome.SUCCEEDED)))] * 8,
+                *[run_now("A", str(number)), redrive(run.run_id), reopen] * 2,
+                cancel(run.run_id),
+                c.Withdraw(now_ms=0, run_id=run.run_id, token=run.token),
+                put_job(**(JOB | changes), version=version, first_due_ms=None),
+                expire(node, session.incarnation, 10**6),
+            ]
+        )
+        cluster.apply(command)
+        if rng.random() < 0.1:
+            cluster.wait(1)
+    cluster.apply(c.DeleteJob(now_ms=0, job_id="A"))
+    for _ in range(100):
+        if not (unfinished := [run for run in runs() if run.state not in FINAL_STATES]):
+            break
+        cluster.apply(*(advance(run, AttemptOutcome.SUCCEEDED) for run in unfinished))
+        cluster.wait(1)
+    assert unfinished == []
 
 
 # Cost
