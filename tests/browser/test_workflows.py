@@ -124,7 +124,7 @@ def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: No
     screen.open(f"/ui/runs/{node.run(node.create('everywhere', target=target, all_nodes=True, max_retries=0))}")
     screen.see("0 of 1 succeeded", "dl")
     screen.see("exit code 3", "tbody")
-    screen.click("tbody tr td a")
+    screen.click("tbody a")
     screen.see("from the node", ".log")
     screen.see("run on all nodes", "dl a")
 

@@ -71,7 +71,7 @@ MUTANTS: dict[str, Mutant] = {
     "completion-not-fenced": Mutant(
         "statemachine.runs.async_completion:_attempted_run", "run.token != command.token or ", ""
     ),
-    "token-reused": Mutant("statemachine.dispatch.dispatcher:claim", "token_floor) + 1", "token_floor, 1)"),
+    "token-reused": Mutant("statemachine.runs.lifecycle:next_token", "token_floor) + 1", "token_floor, 1)"),
     "lease-never-lapses": Mutant(
         "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "True", LEASES
     ),
@@ -137,7 +137,7 @@ MUTANTS: dict[str, Mutant] = {
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
     "redrive-repeats-attempt": Mutant(
-        "statemachine.runs.redrive:_restart", "attempt=run.attempt + 1,", "attempt=run.attempt,"
+        "statemachine.runs.redrive:restart", "attempt=run.attempt + 1,", "attempt=run.attempt,"
     ),
     "cancel-lost-on-finish": Mutant(
         "statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"
