@@ -40,7 +40,7 @@ def jobs_page() -> str:
     for name in (kind.__name__ for kind in get_args(Target) if kind.__struct_fields__):
         [tag] = schemas[name]["properties"]["type"]["enum"]
         parts += [f"\n### {tag}\n", *_fields(name, schemas, without=("type",))]
-    parts += ["\n## notify\n", "Webhook settings for run events. See [Notifications](notifications.md).\n"]
+    parts += ["\n## notify\n", "Messages and webhooks for run events. See [Notifications](notifications.md).\n"]
     parts += _fields("Notify", schemas)
     return "\n".join(parts) + "\n"
 

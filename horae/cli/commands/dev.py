@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from horae.cli.support.options import setting, smtp_option, target_options
+from horae.cli.support.options import grpc_option, setting, smtp_option, tag_option, target_options
 from horae.server.execution import LOG_LEVELS
 
 SECRET_BYTES = 32
@@ -25,6 +25,8 @@ SHUTDOWN_TIMEOUT_S = 2.0
 )
 @setting("--http", help="API listen address. [default: 127.0.0.1:8101, or a free port]")
 @setting("--log-level", type=click.Choice(LOG_LEVELS), default="warning", help="Minimum level of log messages.")
+@grpc_option
+@tag_option
 @smtp_option
 @target_options
 def dev(data_dir: Path | None, http: str | None, log_level: str, **settings: Any) -> None:

@@ -9,7 +9,7 @@ import click
 
 from horae.cli.support.config_file import config_options, print_settings
 from horae.cli.support.execution_options import FILE, execution_options
-from horae.cli.support.options import NumberRange, setting, smtp_option
+from horae.cli.support.options import NumberRange, grpc_option, setting, smtp_option
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
@@ -70,12 +70,7 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 )
 @setting("--node-id", required=True, help="Unique ID of this node. Must appear in --peers.")
 @setting("--http", default="127.0.0.1:8101", help="API listen address. Use 0.0.0.0 or [::] for all interfaces.")
-@setting(
-    "--grpc-listen",
-    metavar="HOST:PORT",
-    help="Also serve the gRPC API at this address, with the same tokens and TLS certificate. Needs horae[grpc]. "
-    "[default: off]",
-)
+@grpc_option
 @setting("--raft", default="127.0.0.1:7101", help="Raft listen address. Use 0.0.0.0 or [::] for all interfaces.")
 @setting(
     "--advertise-http",
@@ -140,7 +135,7 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     "--auth",
     type=click.Choice(AUTH_MODES),
     help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need permission for "
-    "command and container targets (`horae team set --target-types`). 'none' allows requests without a token, unless "
+    "targets other than http (`horae team set --target-types`). 'none' allows requests without a token, unless "
     "any node has ever enabled tokens. "
     "[default: none if --http, --advertise-http and --public-url are on loopback, otherwise tokens]",
 )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from horae.cli.support.options import Command, NumberRange, parse_tags, setting, target_options
+from horae.cli.support.options import Command, NumberRange, setting, tag_option, target_options
 from horae.server.execution import CONTAINER_SLOTS_DEFAULT, LOG_FORMATS, LOG_LEVELS
 from node.base.config import (
     AHEAD_DEFAULT,
@@ -80,14 +80,7 @@ _OPTIONS = (
         type=click.IntRange(0, NODE_SLOTS_MAX),
         help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots]",
     ),
-    setting(
-        "--tag",
-        "tags",
-        multiple=True,
-        metavar="NAME=VALUE",
-        callback=lambda context, parameter, texts: parse_tags("--tag", texts),
-        help="Node tag that jobs can select with run_on. Can be repeated.",
-    ),
+    tag_option,
     setting(
         "--ahead",
         type=click.IntRange(0, AHEAD_MAX),

@@ -109,6 +109,20 @@ def target_options(command: Command) -> Command:
 team_option = click.option("--team", help="Team that owns the job, if its name is ambiguous.")
 
 
+tag_option = setting(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=lambda context, parameter, texts: parse_tags("--tag", texts),
+    help="Node tag that jobs can select with run_on. Can be repeated.",
+)
+grpc_option = setting(
+    "--grpc-listen",
+    metavar="HOST:PORT",
+    help="Also serve the gRPC API at this address, with the same tokens and TLS certificate. Needs horae[grpc]. "
+    "[default: off]",
+)
 smtp_option = setting(
     "--smtp-url",
     metavar="URL",

@@ -227,3 +227,8 @@ def test_dev_passes_target_options_to_the_node(served: list[ServeSettings], tmp_
     assert (served[0].allow_commands, served[0].docker_socket) == (True, "/d.sock")
     horae("dev", "--data-dir", str(tmp_path))
     assert (served[1].allow_commands, served[1].docker_socket) == (False, None)
+
+
+def test_dev_accepts_tags_and_a_grpc_address(served: list[ServeSettings], tmp_path: Path) -> None:
+    horae("dev", "--data-dir", str(tmp_path), "--tag", "role=web", "--grpc-listen", "127.0.0.1:9101")
+    assert (served[0].tags, served[0].grpc_listen) == ({"role": "web"}, "127.0.0.1:9101")
