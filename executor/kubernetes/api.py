@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 import aiohttp
 import msgspec
@@ -25,8 +25,17 @@ REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=35, sock_connect=5)
 STREAM_TIMEOUT = aiohttp.ClientTimeout(sock_connect=5, sock_read=300)
 """A stream that stays silent is opened again, because its connection may be dead."""
 CREDENTIALS_TIMEOUT_S = 60.0
+PAGE_ITEMS = 100
+PAGE_PAUSE_S = 0.1
+"""Together these limit the memory and CPU time that a Job with very many pods takes from the node."""
 
 Json = dict[str, Any]
+Item = TypeVar("Item")
+
+
+class _Page(msgspec.Struct, Generic[Item]):
+    metadata: Json
+    items: list[Item] | None = None
 
 
 class Rejected(Exception):
@@ -54,9 +63,19 @@ class KubernetesApi:
 
     async def call(self, method: str, path: str, body: Json | None = None, **query: str) -> Json:
         """Return the object in the response. The body of a PATCH is a merge patch."""
-        with _as_unavailable():
-            async with await self._send(method, path, query, body, REQUEST_TIMEOUT) as response:
-                return msgspec.json.decode(await response.read(), type=Json)
+        return await self._fetch(method, path, query, body, Json)
+
+    async def list_all(self, path: str, item_type: type, **selector: str) -> list[Json]:
+        """Return a collection, read in pages. Only the keys of `item_type`, a TypedDict, are kept."""
+        items: list[Json] = []
+        query = selector | {"limit": str(PAGE_ITEMS)}
+        while True:
+            page = await self._fetch("GET", path, query, None, _Page[item_type])  # type: ignore[valid-type]
+            items += page.items or ()
+            if not page.metadata.get("continue"):
+                return items
+            query["continue"] = page.metadata["continue"]
+            await asyncio.sleep(PAGE_PAUSE_S)
 
     @contextlib.asynccontextmanager
     async def stream(self, path: str, **query: str) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -70,6 +89,11 @@ class KubernetesApi:
         loading, self._loading = self._loading, None
         if loading is not None and not loading.cancel() and not loading.cancelled() and loading.exception() is None:
             await loading.result()[1].close()
+
+    async def _fetch(self, method: str, path: str, query: dict[str, str], body: Json | None, kind: type[Item]) -> Item:
+        with _as_unavailable():
+            async with await self._send(method, path, query, body, REQUEST_TIMEOUT) as response:
+                return msgspec.json.decode(await response.read(), type=kind)
 
     async def _send(
         self, method: str, path: str, query: dict[str, str], body: Json | None, timeout: aiohttp.ClientTimeout
@@ -126,7 +150,7 @@ def _error_of(status: int, body: bytes) -> Exception:
         message = f"HTTP {status}"
     if status in (401, 429):
         return NotDelivered(one_line(f"the Kubernetes API server refused the request: {message}"))
-    if 400 <= status < 500 and status != 408:
+    if 400 <= status < 500 and status not in (408, 410):  # 410: the pages of a list have expired
         return Rejected(status, message)
     return Unavailable(one_line(f"the Kubernetes API server failed: {message}"))
 

@@ -176,7 +176,7 @@ class JobAttempt:
         subject = next(filter(status.has_no_sandbox, active), None) if active else job
         if obstacle is None and subject is not None:
             selector = f"involvedObject.uid={subject['metadata']['uid']},type=Warning"
-            obstacle = status.event_obstacle(await self._list("events", fieldSelector=selector))
+            obstacle = status.event_obstacle(await self._list("events", status.Event, fieldSelector=selector))
         if obstacle is not None or active:  # Kubernetes removes the pod at its deadline, and the cause must stay known.
             self._obstacle = obstacle
         if obstacle is not None:
@@ -199,17 +199,16 @@ class JobAttempt:
             return None
 
     async def _list_pods(self) -> list[Json]:
-        pods = await self._list("pods", labelSelector=f"{ATTEMPT_LABEL}={self._name}")
+        pods = await self._list("pods", status.Pod, labelSelector=f"{ATTEMPT_LABEL}={self._name}")
         return sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"])
 
-    async def _list(self, resource: str, **selector: str) -> list[Json]:
+    async def _list(self, resource: str, item_type: type, **selector: str) -> list[Json]:
         """List pods or events. Without permission, the attempt still has a result, but no logs or reasons."""
         try:
-            found = await self._api.call("GET", f"/api/v1/namespaces/{self._namespace}/{resource}", None, **selector)
+            return await self._api.list_all(f"/api/v1/namespaces/{self._namespace}/{resource}", item_type, **selector)
         except Rejected as error:
             self._note_once(resource, str(error))
             return []
-        return found.get("items") or []
 
     async def _call(self, method: str, path: str, body: Json | None = None) -> Json:
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.text import one_line
@@ -13,6 +13,40 @@ Json = dict[str, Any]
 _STARTING = ("ContainerCreating", "PodInitializing", "CrashLoopBackOff")
 """Reasons for a waiting container that are no error of their own."""
 _PERMANENT = ("InvalidImageName", "ErrImageNeverPull")
+
+
+class _Metadata(TypedDict, total=False):
+    name: str
+    namespace: str
+    uid: str
+    resourceVersion: str
+    creationTimestamp: str
+    deletionTimestamp: str
+
+
+class _Container(TypedDict, total=False):
+    name: str
+    restartPolicy: str
+
+
+class _PodSpec(TypedDict, total=False):
+    initContainers: list[_Container]
+
+
+class Pod(TypedDict, total=False):
+    """The parts of a pod that Horae reads. The rest repeats the template, which may be large, in every pod."""
+
+    metadata: _Metadata
+    spec: _PodSpec
+    status: Json
+
+
+class Event(TypedDict, total=False):
+    """The parts of an event that Horae reads."""
+
+    reason: str
+    message: str
+    lastTimestamp: str | None
 
 
 class Failure(NamedTuple):

@@ -16,8 +16,10 @@ import yaml
 from msgspec.structs import replace
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, Remote, Unavailable
+from executor.kubernetes import api
 from executor.kubernetes.attempt import Limits
 from executor.kubernetes.executor import KubernetesExecutor
+from executor.kubernetes.status import Pod
 from tests.support.cluster.conditions import until
 from tests.support.kubectl import BUSYBOX_IMAGE, Json, job_template, kubectl, objects
 
@@ -132,6 +134,19 @@ async def test_logs_of_init_containers_sidecars_and_retries(executor: Kubernetes
     assert restarted.text == "first\nsecond\n"
     await long_line.outcome()
     assert long_line.text == "x" * 200_000 + "\nend\n"
+
+
+async def test_pods_are_read_in_pages_and_without_their_template(
+    executor: KubernetesExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(api, "PAGE_ITEMS", 2)
+    attempt = start(executor, job_template("echo up #" + "x" * 100_000, parallelism=3, completions=3))
+    assert (await attempt.outcome()).kind is OutcomeKind.SUCCEEDED
+    assert attempt.text.count("up\n") == 3
+    client = api.KubernetesApi(Path(os.environ["KUBECONFIG"]))
+    pods = await client.list_all("/api/v1/namespaces/default/pods", Pod, labelSelector=f"horae/attempt={attempt.name}")
+    await client.close()
+    assert len(pods) == 3 and len(json.dumps(pods)) < 20_000
 
 
 async def test_exit_reasons(executor: KubernetesExecutor) -> None:
