@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from node.alerts.destinations import EMAIL, Service, check_parameters, service_of
+from node.alerts.destinations import EMAIL, NTFY, Service, check_parameters, service_of
 from node.alerts.message import body_of, title_of
 from node.alerts.protocol import PACKET_BYTES_MAX, TIMEOUT_S, Connect, Done, Send
 
@@ -108,6 +108,9 @@ def load_plugin(service: Service, request: Send) -> Any:
     kind = getattr(importlib.import_module(f"apprise.plugins.{module}"), name)
     url, message = request.url.replace("/#", "/%23"), request.message
     settings = kind.parse_native_url(url) if url.startswith("https://") else kind.parse_url(url)
+    if service is NTFY and not settings["qsd"].get("mode"):
+        # Apprise would guess the mode. If it guesses `cloud`, the log goes to a public topic on ntfy.sh.
+        settings = kind.parse_url(f"{url}{'&' if '?' in url else '?'}mode=private")
     check_parameters(service, settings["qsd"])  # again, in case Apprise splits the URL differently
     settings |= {"include_image": False, "avatar": False, "overflow": "truncate"}
     if service is EMAIL:

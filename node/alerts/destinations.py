@@ -28,6 +28,7 @@ class Service(NamedTuple):
 
 
 EMAIL = Service(("mailto", "mailtos"), "email.NotifyEmail", "text", "from name to reply smtp mode")
+NTFY = Service(("ntfy", "ntfys"), "ntfy.NotifyNtfy", "text", "to mode auth token priority")
 SERVICES = (
     EMAIL,
     Service(("slack",), "slack.NotifySlack", "slack", "to mode token footer timestamp", r"hooks\.slack(-gov)?\.com"),
@@ -43,7 +44,7 @@ SERVICES = (
     Service(("gchat",), "google_chat.NotifyGoogleChat", "markdown", "key token thread", r"chat\.googleapis\.com"),
     Service(("mmost", "mmosts"), "mattermost.NotifyMattermost", "markdown", "channel channels to botname"),
     Service(("tgram",), "telegram.NotifyTelegram", "html", "to topic thread silent"),
-    Service(("ntfy", "ntfys"), "ntfy.NotifyNtfy", "text", "to mode auth token priority"),
+    NTFY,
     Service(("gotify", "gotifys"), "gotify.NotifyGotify", "text", "priority"),
     Service(("pover",), "pushover.NotifyPushover", "text", "to priority sound interval expire"),
 )
@@ -54,6 +55,7 @@ _ADDRESS = re.compile(r"\w[\w.+=-]{0,63}@[a-z0-9]([a-z0-9.-]{0,200}[a-z0-9])?", 
 _URL = re.compile(r"(?P<scheme>[a-z]+)://(?=.)(?P<host>[^/?#:@]*)[^?]*(\?(?P<query>.*))?")
 _MASK = re.compile(r"[a-z]+://\*{8}[0-9a-f]{8}")
 _PASSWORD = re.compile(r":[^/?]*@|[?&;]pass(word)?=[^&;]*", re.IGNORECASE)
+_NTFY_TOPIC = re.compile(r"ntfys?://[^/?]+(/[^/?]|.*[?&;](to=|mode=cloud))")
 _PARAMETER_NAME = re.compile(r"[a-z_]{1,12}")
 
 
@@ -96,6 +98,8 @@ def service_of(destination: str) -> Service:
         is_webhook = url["scheme"] == "https" and re.fullmatch(service.webhook_hosts or "(?!)", url["host"])
         if is_webhook or url["scheme"] in service.schemes:
             check_parameters(service, _parameter_names(url["query"] or ""))
+            if service is NTFY and not _NTFY_TOPIC.match(destination):
+                raise ValueError("must name a server and a topic, such as ntfys://ntfy.sh/TOPIC")
             return service
     raise ValueError(f"is not a supported service; use one of {', '.join(SCHEMES)}, or notify.url for a webhook")
 

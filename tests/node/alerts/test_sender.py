@@ -74,6 +74,16 @@ async def test_push_message_has_the_end_of_the_log(services: Services, url: str)
     assert b"the last line" in body.replace(b"+", b" ")
 
 
+async def test_ntfy_message_never_falls_back_to_the_public_server(services: Services) -> None:
+    sender = AlertSender(services)
+    urls = "ntfys://chat.example.com?to=alerts", "ntfys://chat.example.com:port/alerts"
+    sent, mistyped = await asyncio.gather(*(sender.send(url, MESSAGE) for url in urls))
+    assert sent is None and "is not valid for ntfy://" in str(mistyped)
+    assert len(services.bodies("chat.example.com")) == len(services.requests) == 1
+    with pytest.raises(ValueError, match="must name a server and a topic"):
+        service_of("ntfy://alerts")
+
+
 @pytest.mark.parametrize("style", ["text", "markdown", "slack", "card", "html"])
 def test_body_fits_the_limit_of_the_service(style: Any) -> None:
     body = body_of(MESSAGE, style, 1000)
