@@ -97,8 +97,13 @@ class Proposer:
         version, path = newest_feature(command)
         with self._reader.read_view() as view:
             versions = newest_versions(view.sessions(), self._log.status.members)
-        outdated = ", ".join(sorted(node for node, newest in versions.items() if newest < version))
-        remedy = f"Upgrade these nodes first: {outdated}." if outdated else "The upgrade is finishing; retry shortly."
+            if outdated := ", ".join(sorted(node for node, newest in versions.items() if newest < version)):
+                remedy = f"Upgrade these nodes first: {outdated}."
+            elif any(worker.live and worker.version_max < version for worker in view.workers()):
+                # They are not named, because they may belong to another team.
+                remedy = "Upgrade or stop the workers of older releases first; see `horae cluster workers`."
+            else:
+                remedy = "The upgrade is finishing; retry shortly."
         message = f"requires cluster version {version}"
         if not path:
             return UpgradeRequired(f"This operation {message}. {remedy}")

@@ -26,6 +26,7 @@ from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request, session_of
 from tests.support.node.leader import open_session
 from tests.support.statemachine.driver import set_version
+from tests.support.statemachine.workers import open_worker, worker_token
 
 
 async def test_created_job_is_immediately_readable_and_listed(idle: LiveNode) -> None:
@@ -227,6 +228,17 @@ async def test_new_field_waits_for_a_new_cluster_to_raise_its_version(idle: Live
         await asyncio.sleep(0.01)
     set_version(idle.log.machine)
     assert (await creating).created
+
+
+async def test_new_field_is_rejected_while_a_worker_is_outdated(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.core.proposer.VERSION_WAIT_S", 0)
+    set_version(idle.log.machine, 2)
+    old_worker = worker_token(), open_worker("w1", version_max=2)
+    idle.log.apply([open_session("n1", version_max=3), *map(encode_command, old_worker)])
+    with pytest.raises(Conflict, match="Upgrade or stop the workers"):
+        await idle.service.jobs.create(job_request(all_nodes=True))
 
 
 async def test_new_field_is_rejected_while_a_member_is_outdated(idle: LiveNode) -> None:
