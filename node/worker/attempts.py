@@ -48,6 +48,7 @@ from node.worker.slots import Slots
 from node.worker.target_secrets import SecretMissing, SecretResolver
 from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptSpan, AttemptTracer
+from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.commands import AbandonCause
@@ -139,7 +140,7 @@ class Attempts:
         self._tracer = tracer
         self._secrets = secrets
         self._missing_grant = missing_grant
-        self._denials: dict[tuple[str, str, str | None], str | None] = {}
+        self._denials: dict[GrantKey, str | None] = {}
         """Results of `missing_grant` by team, target type and namespace, during one step."""
         self._instant: deque[ClaimedAttempt] = deque()
         self._backlog = Backlog(self._slots)
@@ -386,7 +387,7 @@ class Attempts:
         """Return why this node or the attempt's team may not run its target type, or None."""
         if attempt.kind not in self._executors:
             return describe_missing(attempt.kind)
-        key = attempt.team, attempt.kind, attempt.definition.target.get("namespace")
+        key = grant_key(attempt.definition.job)
         if key not in self._denials:
             self._denials[key] = self._missing_grant(attempt.definition.job)
         return self._denials[key]

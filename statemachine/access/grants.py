@@ -15,6 +15,8 @@ explicit grant, because a command can read the cluster secret and a container by
 """
 ALL_NAMESPACES = "*"
 
+GrantKey = tuple[str, type, str | None]
+
 
 def requires_tokens(transaction: Any, tables: Tables) -> bool:
     """Return whether every node must authenticate its callers."""
@@ -24,6 +26,12 @@ def requires_tokens(transaction: Any, tables: Tables) -> bool:
 def require_tokens(transaction: Any, tables: Tables) -> None:
     """Turn authentication on for the whole cluster. Restarting a node with other flags does not turn it off."""
     transaction.put(TOKENS_REQUIRED_KEY, b"1", db=tables.meta)
+
+
+def grant_key(job: Job) -> GrantKey:
+    """Return everything in a job that `missing_grant` depends on, as a key for caching its result."""
+    target = job.target
+    return job.team, type(target), target.namespace if isinstance(target, KubernetesTarget) else None
 
 
 def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:

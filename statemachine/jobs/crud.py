@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from statemachine.access.grants import missing_grant
+from statemachine.access.grants import GrantKey, grant_key, missing_grant
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
 from statemachine.jobs.new_jobs import NewJobs
@@ -50,7 +50,7 @@ def create_jobs(ctx: ApplyContext, command: CreateJobs) -> CreateJobsReply:
 def _create_all(ctx: ApplyContext, creates: Sequence[PutJob]) -> list[JobReply]:
     checked = [(create, _malformed(create)) for create in creates]
     new_jobs = NewJobs(ctx, [create.job for create, error in checked if error is None])
-    granted: set[tuple[str, type]] = set()
+    granted: set[GrantKey] = set()
     replies = [
         error or _early_reply(ctx, create, granted) or _create(ctx, create, new_jobs) for create, error in checked
     ]
@@ -65,12 +65,12 @@ def _malformed(command: PutJob) -> JobReply | None:
     return None if error is None else JobReply(code="malformed", detail=error)
 
 
-def _early_reply(ctx: ApplyContext, command: PutJob, granted: set[tuple[str, type]]) -> JobReply | None:
-    """Return the reply to a repeated or rejected command, or None. `granted` caches the teams' allowed target types."""
+def _early_reply(ctx: ApplyContext, command: PutJob, granted: set[GrantKey]) -> JobReply | None:
+    """Return the reply to a repeated or rejected command, or None. `granted` caches the grants that were found."""
     job = command.job
     if command.idempotency_key is not None and (reply := replay_idempotent(ctx, job.team, command)):
         return reply
-    if (grant := (job.team, type(job.target))) not in granted:
+    if (grant := grant_key(job)) not in granted:
         if denial := missing_grant(ctx.transaction, ctx.tables, job):
             return JobReply(code="target_not_granted", detail=denial)
         granted.add(grant)

@@ -106,3 +106,11 @@ def test_kubernetes_needs_a_grant_for_the_namespace(driver: Driver) -> None:
     require_tokens(driver)
     assert namespaces(is_set=False) == set()
     assert namespaces("*") == {"a", "b"}
+
+
+def test_each_job_of_a_batch_needs_its_own_namespace(driver: Driver) -> None:
+    driver.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", target_types=("kubernetes",), namespaces=("a",))))
+    targets = {name: KubernetesTarget(namespace=name.lower(), job_template={}) for name in "AB"}
+    creates = tuple(put_job(name, team="t", target=target) for name, target in targets.items())
+    replies = driver.apply(c.CreateJobs(now_ms=NOW_MS, creates=creates)).reply.replies
+    assert [reply.code for reply in replies] == ["ok", "target_not_granted"]
