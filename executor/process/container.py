@@ -55,8 +55,8 @@ class ContainerRunner:
         if plan.uses_host_network and not self._allow_host_network:
             return failure(plan, "the host network is disabled on this node; start it with --allow-host-network")
         try:
-            await self._images.ensure(plan, progress)
-            code = await self._run_container(plan, output, progress)
+            image_id = await self._images.ensure(plan, progress)
+            code = await self._run_container(plan, image_id, output, progress)
             return outcome_of(plan, code, await self._engine.state(plan.name))
         except (CannotRun, DockerError, DockerUnavailable, OSError) as error:
             return failure(plan, str(error))
@@ -77,12 +77,13 @@ class ContainerRunner:
     async def close(self) -> None:
         await self._engine.close()
 
-    async def _run_container(self, plan: ContainerPlan, output: OutputSink, progress: Progress) -> int:
+    async def _run_container(self, plan: ContainerPlan, image_id: str, output: OutputSink, progress: Progress) -> int:
         """Create and start the container, copy its output and return its exit code."""
         name = plan.name
         async with contextlib.AsyncExitStack() as running, contextlib.AsyncExitStack() as starting:
             mounts = await starting.enter_async_context(self._mounts.checked(plan.mounts, CURRENT_TEAM.get(), progress))
-            await self._engine.create(name, {**plan.body, "HostConfig": plan.body["HostConfig"] | {"Mounts": mounts}})
+            host_config = plan.body["HostConfig"] | {"Mounts": mounts}
+            await self._engine.create(name, {**plan.body, "Image": image_id, "HostConfig": host_config})
             stream = await running.enter_async_context(self._engine.attached(name))
             tasks = [asyncio.create_task(_copy(stream, output))]
             try:

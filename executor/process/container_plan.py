@@ -30,7 +30,7 @@ class ContainerPlan:
     given: Mapping[str, str] = field(repr=False)
     """The job's own variables."""
     body: Mapping[str, Any] = field(repr=False)
-    """The body of the engine's create request, without the mounts."""
+    """The body of the engine's create request, without the image and the mounts."""
 
 
 def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
@@ -51,7 +51,6 @@ def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
         registry_auth=target.get("registry_auth"),
         given=given,
         body={
-            "Image": target["image"],
             "Entrypoint": list(target.get("entrypoint") or ()) or None,
             "Cmd": list(target.get("command") or ()) or None,
             "Env": [f"{name}={value}" for name, value in environment.items()],

@@ -32,22 +32,32 @@ class Images:
         self._directory = directory
         self._pulls: list[Pull] = []
 
-    async def ensure(self, plan: ContainerPlan, progress: Progress) -> None:
-        """Pull the image if the pull policy requires it, or to prove that the team has access. Raises CannotRun."""
+    async def ensure(self, plan: ContainerPlan, progress: Progress) -> str:
+        """Return the ID of the image to run, since its name may refer to another one by then. Raises CannotRun.
+
+        The image is pulled if the pull policy requires it, or to prove that the team has access.
+        """
         image_id = await self._engine.image_id(plan.image)
         if image_id is not None:
             for pull in [pull for pull in self._pulls if image_id not in pull.before]:
                 await self._record(pull)  # it may have brought this image a moment ago
-        if plan.pull == "never":
-            if image_id is not None and not self._may_use(image_id, plan):
+        is_usable = image_id is not None and self._may_use(image_id, plan)
+        if plan.pull == "never" and image_id is not None and not is_usable:
+            # The engine accepts a prefix of an ID. Confirming it would reveal the ID digit by digit, and with the ID,
+            # any registry can claim to serve the image.
+            if not image_id.partition(":")[2].startswith(plan.image.rpartition("sha256:")[2]):
                 raise CannotRun(
                     f"the image {plan.image} is private; set target.registry_auth, and target.pull to missing"
                 )
-        elif plan.pull == "always" or image_id is None or not self._may_use(image_id, plan):
+            image_id = None
+        elif plan.pull == "always" or (plan.pull == "missing" and not is_usable):
             progress.delay_hint = "; pulling its image may be too slow"
             await (self._pull_private(plan) if plan.registry_auth else self._engine.pull(plan.image))
             if (image_id := await self._engine.image_id(plan.image)) and (self._directory / image_id).exists():
                 self._proof(image_id, plan).touch()
+        if image_id is None:
+            raise CannotRun(f"No such image: {plan.image}")
+        return image_id
 
     def _may_use(self, image_id: str, plan: ContainerPlan) -> bool:
         return not (self._directory / image_id).exists() or self._proof(image_id, plan).exists()

@@ -71,7 +71,11 @@ async def test_cached_private_image_needs_the_teams_own_credentials(
             ({"image": image}, "no basic auth credentials"),
             ({"image": image, "registry_auth": f"{USER}:wrong"}, "unauthorized"),
             ({"image": image, "pull": "never"}, "is private"),
-            ({"image": image_id, "pull": "never"}, "is private"),
+            # A guessed ID must look like a wrong one.
+            *(
+                ({"image": image_id[start:end], "pull": "never"}, "No such image")
+                for start, end in ((0, None), (7, 15))
+            ),
         ]:
             outcome = await run(restarted, "blue", **fields)
             assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
@@ -118,3 +122,20 @@ async def test_path_is_not_mounted_while_another_container_can_replace_it(
     (tmp_path / "shared/go").touch()
     assert await writing == SUCCEEDED
     assert "--allow-mounts" in ((await victim).detail or "")
+
+
+async def test_waiting_container_does_not_get_an_image_that_another_team_pulls(
+    container: InProcessExecutor, image: str, output: RecordedOutput, tmp_path: Path
+) -> None:
+    CURRENT_TEAM.set("blue")
+    hold = "echo up; until [ -e go ]; do sleep 0.05; done"
+    writer = shell(hold, mounts=[f"{tmp_path}/shared:/data"], workdir="/data", token=1)
+    writing = asyncio.create_task(container.run(writer, output))
+    await output.wait_for(b"up")
+    fields = {"image": image, "pull": "never", "mounts": [f"{tmp_path}/shared/inner:/data"], "token": 2}
+    thief = asyncio.create_task(run(container, "blue", **fields))
+    await asyncio.wait([thief], timeout=0.5)
+    assert await run(container, "red", image=image, registry_auth=f"{USER}:{PASSWORD}") == SUCCEEDED
+    (tmp_path / "shared/go").touch()
+    assert await writing == SUCCEEDED
+    assert (await thief).detail == f"No such image: {image}"
