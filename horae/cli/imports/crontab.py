@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.imports.entry import Scope
+from horae.cli.imports.entry import Scope, file_path
 from horae.cli.imports.options import ImportOptions, import_options
 from horae.cli.support.options import parse_tags
 from horae.cli.support.output import sanitize
@@ -135,12 +135,11 @@ def _read(file: str, options: ImportOptions, user: str | None, is_system: bool) 
     from horae.cli.support.manifests import ManifestError, read_text
 
     try:
-        text = read_text(file)
+        text = read_text(file, errors="replace")  # Old crontabs have comments in Latin-1.
     except ManifestError as error:
         raise click.UsageError(str(error)) from None
-    # Links are not resolved, so that a link to the current release keeps its identity.
-    path, update_error = os.path.abspath(file), None  # noqa: PTH100
-    if file == STANDARD_INPUT or path.startswith(("/dev/stdin", "/dev/fd/", "/proc/")) or not Path(file).is_file():
+    path, update_error = file_path(file), None
+    if path is None:
         path = STANDARD_INPUT + (user or "")
         if options.source is None:
             if options.prune:

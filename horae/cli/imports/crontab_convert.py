@@ -90,6 +90,8 @@ def _errors(entry: Entry) -> Iterator[str]:
     first, *rest = entry.command.split()
     if entry.schedule.lower() == "@reboot":
         yield "@reboot is not supported, because a cluster does not boot; keep the line in cron, or use a systemd unit"
+    if any("\ufffd" in text for text in (entry.text, *entry.environment, *entry.environment.values())):
+        yield "the line or a variable above it is not valid UTF-8; convert the file with iconv"
     if first.startswith("-"):
         yield "options before the command are not supported; remove them"
     if re.fullmatch(r"[\d*?][\d*/,-]*", first):
@@ -138,6 +140,7 @@ def _target(entry: Entry, user: str | None) -> dict[str, Any]:
         "env": {name: escape_references(text) for name, text in variables.items()},
         "stdin": escape_references(entry.stdin),
         "user": user,
+        "allow_daemons": True,
     }
     return {name: value for name, value in target.items() if value}
 

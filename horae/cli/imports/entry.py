@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
     from horae.cli.apply.diff import Change
+
+DEFAULT_CLUSTER = "default"
+"""The --source of Kubernetes and Dkron jobs that were imported without one."""
 
 Result = Literal["created", "updated", "unchanged", "conflict", "disappeared", "pruned", "refused", "not_tried"]
 
@@ -36,6 +41,8 @@ class Imported:
     errors: list[str] = field(default_factory=list)
     update_error: str | None = None
     """Set if unrelated inputs can share the source. The entry is rejected with it instead of updating a job."""
+    origin: str | None = None
+    """The absolute path of its file. Despite `update_error`, a file may update or prune the jobs that came from it."""
     former_name: str | None = None
     """Start of the name that release 0.2.0, which recorded no source, gave to the entry's job."""
     description: str = ""
@@ -44,6 +51,16 @@ class Imported:
     @property
     def where(self) -> str:
         return f"{self.file}:{self.line}"
+
+
+def file_path(file: str) -> str | None:
+    """Return the absolute path of an input, or None for a pipe.
+
+    Links are not resolved, so that a link to the current release keeps its identity.
+    """
+    path = os.path.abspath(file)  # noqa: PTH100
+    is_pipe = file == "-" or path.startswith(("/dev/stdin", "/dev/fd/", "/proc/")) or not Path(file).is_file()
+    return None if is_pipe else path
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

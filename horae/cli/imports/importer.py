@@ -8,9 +8,9 @@ from collections.abc import Sequence
 import click
 
 from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
-from horae.cli.imports.entry import Imported, Outcome, Scope
+from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope, file_path
 from horae.cli.imports.options import ImportOptions
-from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates
+from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates, origin_key
 from horae.cli.imports.report import report
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.output import sanitize
@@ -45,6 +45,24 @@ def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: st
         click.echo(f"Nothing to import: no {noun} found.", err=True)
     if any(item.result in ("refused", "conflict") for item in outcomes):
         raise SystemExit(CommandFailed.exit_code)
+
+
+def run_cluster_import(imported: Sequence[Imported], options: ImportOptions, *, noun: str) -> None:
+    """Import entries that are identified by their name in a cluster, as `run_import` does.
+
+    Without --source, two inputs may come from different clusters, so each can change only its own jobs.
+    """
+    for entry in imported:
+        entry.origin = file_path(entry.file)
+        entry.aliases = [origin_key(entry.origin, entry.key)] if entry.origin else []
+        if options.source is None:
+            if options.prune and entry.origin is None:
+                raise click.UsageError("--prune requires --source to identify input that is read from a pipe.")
+            entry.update_error = (
+                "that job may come from another cluster. "
+                f"Pass --source {DEFAULT_CLUSTER} to update it, or another --source to add a second one"
+            )
+    run_import(imported, options, noun=noun)
 
 
 def _validate(imported: Sequence[Imported], scope: Scope, now_ms: int) -> list[Outcome]:

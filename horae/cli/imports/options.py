@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from horae.cli.imports.entry import DEFAULT_CLUSTER
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import output_option
 
@@ -24,6 +25,11 @@ class ImportOptions:
     on_conflict: str
     prune: bool
     yes: bool
+
+    @property
+    def cluster(self) -> str | None:
+        """The part of a source's name that tells clusters apart."""
+        return None if self.source == DEFAULT_CLUSTER else self.source
 
 
 _OPTIONS = (

@@ -31,6 +31,16 @@ def manifest_of(entry: Imported, name: str | None) -> dict[str, Any]:
     return entry.body | {"name": name, "source": source}
 
 
+def origin_key(origin: str, key: str) -> str:
+    """Return the alias that records which file an entry was read from."""
+    return digest([origin, key])
+
+
+def _is_from(job: Json, origins: Iterable[str | None]) -> bool:
+    key, *aliases = job["source"]["keys"]
+    return any(origin_key(origin, key) in aliases for origin in origins if origin)
+
+
 def name_duplicates(outcomes: Sequence[Outcome]) -> None:
     """Add a suffix to all new jobs that want the same name, so that their order does not matter."""
     new = [item for item in outcomes if item.job is None and item.result != "refused"]
@@ -93,11 +103,12 @@ class Reconciler:
         teams = {item.team for item in outcomes} | ({scope.team} if scope.sources else set())
         keys = {(entry.source, entry.key) for entry in entries}
         shared = {entry.source for entry in entries} - complete
+        origins = {entry.origin for entry in entries}
         outcomes += [
             Outcome(entry=None, team=job["team"], name=job["name"], result="disappeared", job=job)
             for job in left
             if job["team"] in teams
-            and job["source"]["name"] not in shared
+            and (job["source"]["name"] not in shared or _is_from(job, origins))
             and (job["source"]["name"], job["source"]["keys"][0]) not in keys
         ]
         await _for_each(valid, self._save)
@@ -165,7 +176,8 @@ class Reconciler:
         assert entry is not None and job is not None
         desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
         source = desired.request["source"]
-        if entry.update_error is not None and source["digests"] != job["source"]["digests"]:
+        may_update = entry.update_error is None or _is_from(job, [entry.origin])
+        if not may_update and source["digests"] != job["source"]["digests"]:
             item.result, item.errors = "refused", [f"differs from job {item.name}; {entry.update_error}"]
             return
         if desired.has_secret:
@@ -176,7 +188,8 @@ class Reconciler:
             item.result = "conflict"
             return
         if not self.options.dry_run:
-            if merged.patch or source["digests"] != job["source"]["digests"] or entry.key != job["source"]["keys"][0]:
+            is_moved = entry.key != job["source"]["keys"][0] or (may_update and source["keys"] != job["source"]["keys"])
+            if merged.patch or source["digests"] != job["source"]["digests"] or is_moved:
                 removed = dict.fromkeys(job["source"]["digests"])
                 patch = merged.patch | {"source": source | {"digests": removed | source["digests"]}}
                 job = await self.client.patch_job(job["job_id"], patch, version=job["version"])

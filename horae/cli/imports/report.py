@@ -62,12 +62,12 @@ def _name(item: Outcome) -> str:
 
 def _notes(valid: Valid) -> Iterator[str]:
     has_one_file = len({entry.file for _, entry in valid}) == 1
-    places: dict[str, list[str]] = {}
+    places: dict[str, dict[str, None]] = {}
     for _, entry in valid:
         for note in entry.notes:
-            places.setdefault(note, []).append(str(entry.line) if has_one_file else entry.where)
+            places.setdefault(note, {})[str(entry.line) if has_one_file else entry.where] = None
     for note, found in places.items():
-        shown = ", ".join(found[:PLACES_SHOWN]) + (", …" if len(found) > PLACES_SHOWN else "")
+        shown = ", ".join(list(found)[:PLACES_SHOWN]) + (", …" if len(found) > PLACES_SHOWN else "")
         yield f"{click.style('note', fg='yellow')} ({'line ' * has_one_file}{sanitize(shown)}): {sanitize(note)}"
 
 

@@ -84,8 +84,8 @@ def _files(place: str, is_recursive: bool) -> Iterator[str]:
     yield from map(str, files)
 
 
-def read_text(file: str) -> str:
-    """Read a file, or standard input for '-'. Raises ManifestError."""
+def read_text(file: str, errors: str = "strict") -> str:
+    """Read a file, or standard input for '-'. `errors` is as for `bytes.decode`. Raises ManifestError."""
     try:
         if file == STANDARD_INPUT:
             data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
@@ -94,7 +94,7 @@ def read_text(file: str) -> str:
                 data = opened.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
             raise ManifestError(f"{file}: file is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
-        return data.decode("utf-8-sig")
+        return data.decode("utf-8-sig", errors)
     except OSError as error:
         raise ManifestError(f"{file}: {(error.strerror or str(error)).lower()}") from None
     except UnicodeDecodeError:

@@ -56,9 +56,10 @@ class DkronJob(msgspec.Struct, forbid_unknown_fields=True):
 def convert_job(document: Document, settings: Settings) -> Imported:
     """Convert a document to a job, or to the reason why it cannot be imported."""
     fields = document.body if isinstance(document.body, dict) else {}
-    name = str(fields.get("name", "?"))
+    name = str(fields.get("name") or "")
     source = ":".join(filter(None, ("dkron", settings.cluster)))
-    imported = Imported(file=document.file, line=document.lines.get("", 1), text=f"job {name}", source=source, key=name)
+    line = document.lines.get("", 1)
+    imported = Imported(file=document.file, line=line, text=f"job {name or '?'}", source=source, key=name)
     definition = {field: value for field, value in fields.items() if value is not None and field not in _STATUS_FIELDS}
     try:
         imported.body = _convert(msgspec.convert(definition, DkronJob), settings, imported.notes)

@@ -58,7 +58,7 @@ def import_manifests(
       horae k8s import cronjob.yaml --dry-run
       kubectl get cronjobs -A -o yaml | horae k8s import - --source prod
     """
-    from horae.cli.imports.importer import run_import
+    from horae.cli.imports.importer import run_cluster_import
     from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
     from horae.cli.support.manifests import read_manifests
 
@@ -67,7 +67,7 @@ def import_manifests(
     documents, read_errors = read_manifests(files, is_recursive=recursive, is_kubernetes=True)
     if read_errors:
         raise click.UsageError("\n".join(read_errors))
-    settings = Settings(tz=tz, team=team, namespace=namespace, cluster=options.source, target=target, is_lossy=lossy)
+    settings = Settings(tz=tz, team=team, namespace=namespace, cluster=options.cluster, target=target, is_lossy=lossy)
     imported = []
     for document in documents:
         job = convert_cronjob(document, settings)
@@ -75,7 +75,7 @@ def import_manifests(
             click.echo(f"skipped {document.at('')}: {sanitize(_kind(document.body))} is not a CronJob", err=True)
         else:
             imported.append(job)
-    run_import(imported, options, noun="CronJobs")
+    run_cluster_import(imported, options, noun="CronJobs")
 
 
 def _kind(body: Any) -> str:

@@ -43,7 +43,8 @@ def convert_cronjob(document: Document, settings: Settings) -> Imported | None:
     if members.pop("apiVersion", None) not in VERSIONS:
         reader.reject("apiVersion", f"must be {VERSIONS[0]}")
     job, namespace = _metadata(reader, reader.mapping(members.pop("metadata", None), "metadata"), settings)
-    imported.key, imported.text = job["name"], f"CronJob {job['name']}"
+    imported.key = "" if job["name"] == "?" else job["name"]
+    imported.text = f"CronJob {job['name']}"
     imported.source = ":".join(filter(None, ("kubernetes", settings.cluster, namespace)))
 
     spec = reader.mapping(members.pop("spec", None), "spec")

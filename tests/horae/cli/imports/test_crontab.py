@@ -42,6 +42,7 @@ def test_imported_jobs_preserve_cron_behaviour(horae: Horae, file: Path) -> None
     assert backup["target"]["argv"] == ["/bin/bash", "-c", "/opt/backup.sh --full"]
     assert backup["target"]["env"] == {"PATH": "/usr/bin:/bin", "MAILTO": "root", "SHELL": "/bin/bash", "HOME": "/srv"}
     assert (backup["target"]["user"], backup["delivery"]) == ("root", "at_most_once")
+    assert backup["target"]["allow_daemons"]
     assert "no mail is sent to root" in result.stderr
     assert (backup["schedule"], backup["tz"], backup["team"]) == ("0 2 * * *", "Europe/Berlin", "ops")
     assert (backup["timeout_s"], backup["max_retries"], backup["overlap_policy"]) == (366 * 86_400, 0, "allow")
@@ -171,3 +172,10 @@ def test_empty_crontab_and_invalid_random_delay_are_reported(horae: Horae) -> No
     assert "Nothing to import" in horae("crontab", "import", "-", "--tz", "UTC", input="# none\n").stderr
     broken = "RANDOM_DELAY=soon\n@daily x\n"
     assert "minutes" in horae("crontab", "import", "-", "--tz", "UTC", input=broken, exit_code=1).stderr
+
+
+def test_invalid_utf8_rejects_only_the_entries_that_it_affects(horae: Horae, file: Path) -> None:
+    file.write_bytes("# café\n@daily good\n@daily ls café\nDIR=café\n@daily ls $DIR\n".encode("latin-1"))
+    result = horae("crontab", "import", str(file), "--tz", "UTC", exit_code=1)
+    assert [item["result"] for item in json.loads(result.stdout)["items"]] == ["created", "refused", "refused"]
+    assert result.stderr.count("not valid UTF-8") == 2
