@@ -13,7 +13,7 @@ const OVERRIDES = {
   "notify.on": { hint: "One per line: dead, failed, recovered, late, skipped or output. The default is dead and recovered." },
   "notify.to": { hint: "One per line: an e-mail address, an Apprise URL or ${secret:NAME}. Leave this section empty to use the team's settings." },
   "target.url": { mode: "url" },
-  "target.job_template": { kind: "json", rows: 16 },
+  "target.job_template": { kind: "json", rows: 16, hint: "A CronJob's jobTemplate as JSON, as printed by kubectl get cronjob NAME -o jsonpath={.spec.jobTemplate}." },
 };
 
 const KINDS = { string: "text", integer: "number", number: "number", boolean: "flag", array: "lines", object: "pairs" };

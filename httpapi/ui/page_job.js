@@ -93,6 +93,7 @@ function factsCard(job, settings) {
     ["Schedule", scheduleLines(job)],
     ["Time zone", job.tz],
     ["Target", describeTarget(job.target)],
+    ...optionalFacts(job),
     ["Attempts", `up to ${job.max_retries + 1}, ${job.timeout_s} s timeout`],
     ["Delivery", job.delivery.replaceAll("_", " ")],
     ["Priority", String(job.priority)],
@@ -121,8 +122,17 @@ function settingsOf(job, open) {
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }
 
+/** Return the facts that most jobs do not have: placement, user and import source. */
+function optionalFacts(job) {
+  const tags = Object.entries(job.run_on).map(([name, value]) => `${name}=${value}`).join(", ");
+  const nodes = `${job.all_nodes ? "all nodes" : "one node"}${tags && ` with ${tags}`}`;
+  const facts = [["Runs on", (job.all_nodes || tags) && nodes], ["User", job.target.user], ["Imported from", job.source?.name]];
+  return facts.filter(([, value]) => value);
+}
+
 function describeTarget(target) {
-  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
+  const images = target.job_template?.spec?.template?.spec?.containers?.map((container) => container.image).join(", ");
+  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, kubernetes: `${images} in ${target.namespace}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
   return element("span", {}, `${target.type}: `, element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? "")));
 }
 

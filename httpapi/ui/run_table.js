@@ -37,7 +37,9 @@ export function runRow(run) {
 export function reasonOf(run) {
   const last = run.attempts.at(-1);
   const detail = last && last.outcome !== "succeeded" ? (last.detail ?? (last.status === null ? null : `status ${last.status}`)) : null;
-  return [run.reason?.replaceAll("_", " "), detail].filter(Boolean).join(": ") || null;
+  // Only the leading code is reworded. The text after it may name settings and tags.
+  const reason = run.reason?.replace(/^\w+/, (code) => code.replaceAll("_", " "));
+  return [reason, detail].filter(Boolean).join(": ") || null;
 }
 
 function millis(ms) {

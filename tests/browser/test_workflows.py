@@ -118,6 +118,14 @@ def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, t
     assert screen.driver.execute_script("return document.querySelectorAll('main img').length") == 0  # type: ignore[no-untyped-call]
 
 
+def test_job_and_waiting_run_show_the_required_tags(screen: Screen, node: NodeProcess) -> None:
+    job_id = node.create("placed", run_on={"disk_type": "ssd"})
+    screen.open(f"/ui/jobs/{job_id}")
+    screen.see("one node with disk_type=ssd", "dl")
+    screen.open(f"/ui/runs/{node.run(job_id)}")
+    screen.see("no live node has the tags disk_type=ssd", "dl")
+
+
 def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: NodeProcess) -> None:
     node.wait_until("all_nodes is supported", lambda: node.call("GET", "/v1/cluster")["cluster_version"] >= 3, 20)
     target = {"type": "command", "argv": ["sh", "-c", "echo from the node; exit 3"]}

@@ -73,7 +73,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
 @click.option("-l", "--label", metavar="NAME[=VALUE]", help="Filter by label.")
 @click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Filter by state.")
 @click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
-@click.option("--source", help="Show the jobs that were imported from this source.")
+@click.option("--source", help="Show the jobs imported from this full source name, such as kubernetes:prod:default.")
 @click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
 @page_options()
 @watch_option

@@ -62,13 +62,17 @@ def _name(item: Outcome) -> str:
 
 def _notes(valid: Valid) -> Iterator[str]:
     has_one_file = len({entry.file for _, entry in valid}) == 1
+    # A line does not identify an entry in compact JSON, which Dkron's API returns.
+    by_name = len({entry.where for _, entry in valid}) < len(valid)
+    prefix = "line " if has_one_file and not by_name else ""
     places: dict[str, dict[str, None]] = {}
-    for _, entry in valid:
+    for item, entry in valid:
+        place = item.name if by_name else str(entry.line) if has_one_file else entry.where
         for note in entry.notes:
-            places.setdefault(note, {})[str(entry.line) if has_one_file else entry.where] = None
+            places.setdefault(note, {})[place] = None
     for note, found in places.items():
         shown = ", ".join(list(found)[:PLACES_SHOWN]) + (", …" if len(found) > PLACES_SHOWN else "")
-        yield f"{click.style('note', fg='yellow')} ({'line ' * has_one_file}{sanitize(shown)}): {sanitize(note)}"
+        yield f"{click.style('note', fg='yellow')} ({prefix}{sanitize(shown)}): {sanitize(note)}"
 
 
 def _results(outcomes: Sequence[Outcome], counts: dict[str, int], *, is_dry_run: bool) -> Iterator[str]:
@@ -80,7 +84,7 @@ def _results(outcomes: Sequence[Outcome], counts: dict[str, int], *, is_dry_run:
         if item.result != "created":
             yield from format_diff(item.conflicts or item.changes)
         if item.kept:
-            yield f"  edits kept: {sanitize(', '.join(item.kept))}"
+            yield f"  kept as in Horae: {sanitize(', '.join(item.kept))}"
     parts = [f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count]
     yield ("dry run, nothing changed: " if is_dry_run else "") + (", ".join(parts) or "no entries")
 

@@ -252,7 +252,8 @@ def _target(targets: dict[str, list[Flag]], given: Json) -> Json:
     # --command selects a command target only without --image, for which it is an ordinary flag.
     selected = [kind for kind in selected if not any(names[kind][0] in names[other][1:] for other in selected)]
     if len(selected) != 1:
-        raise click.UsageError(f"Specify exactly one of {', '.join(own[0] for own in names.values())}.")
+        selectors = ", ".join(own[0] if own[0] == f"--{kind}" else f"{own[0]} ({kind})" for kind, own in names.items())
+        raise click.UsageError(f"Select the target type with exactly one of {selectors}.")
     [kind] = selected
     for name in given:
         owners = [other for other in names if name in names[other]]

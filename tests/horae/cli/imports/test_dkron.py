@@ -159,3 +159,9 @@ def test_difference_in_behaviour_is_noted(fields: dict[str, Any], note: str) -> 
 )
 def test_job_without_an_equivalent_is_rejected(fields: dict[str, Any], error: str) -> None:
     assert [text[: len(error)] for text in read(**fields).errors] == [error]
+
+
+def test_notes_name_the_jobs_that_share_a_line(horae: Horae) -> None:
+    listed = [LISTED, LISTED | {"name": "everywhere", "tags": {}}]
+    shown = horae("dkron", "import", "-", "--dry-run", input=json.dumps(listed))
+    assert "note (report): tags: start nodes with --tag role=web" in shown.stderr

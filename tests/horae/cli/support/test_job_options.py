@@ -115,9 +115,9 @@ def test_secrets_are_read_from_files(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("flags", "mentioned"),
     [
-        ("", "--url, --image, --command, --namespace, --grpc, --noop"),
-        ("--url http://a --image a", "--url, --image, --command, --namespace, --grpc, --noop"),
-        ("--noop --command ls", "--url, --image, --command, --namespace, --grpc, --noop"),
+        ("", "exactly one of --url .*--namespace .kubernetes., --grpc, --noop"),
+        ("--url http://a --image a", "exactly one of --url .*--namespace .kubernetes., --grpc, --noop"),
+        ("--noop --command ls", "exactly one of --url .*--namespace .kubernetes., --grpc, --noop"),
         ("--url http://a --env A=b", "^--env .*--image.*--command"),
         ("--command ls --network none", "^--network .*--image"),
         ("--image a --cwd /srv", "^--cwd .*--command"),
