@@ -124,12 +124,12 @@ def known_zone(name: str) -> Zone:
     found = zone(name)
     if found is not None:
         return found
-    reason = f"{quoted(name)} is not an IANA time zone" if name else "a time zone is required"
+    reason = f"{quoted(name)} is not an IANA time zone, such as Europe/Berlin" if name else "a time zone is required"
     raise InvalidSchedule(field="tz", reason=reason, suggestion=_suggest_zone(name))
 
 
-def _suggest_zone(name: str) -> str:
-    """Suggest a zone for a UTC offset, an abbreviation, a city or a misspelled name. Default to UTC."""
+def _suggest_zone(name: str) -> str | None:
+    """Suggest a zone for a UTC offset, an abbreviation, a city or a misspelled name, or UTC if there is no name."""
     offset = _OFFSET.fullmatch(name[:INSTANT_CHARACTERS_MAX].strip().replace("\N{MINUS SIGN}", "-"))
     if offset is not None:
         return _with_offset(int(f"{offset[1]}1") * (60 * int(offset[2]) + int(offset[3] or 0)))
@@ -140,15 +140,15 @@ def _suggest_zone(name: str) -> str:
     for form in _typo_variants(normalized):
         if form in spellings:
             return spellings[form]
-    return "UTC"
+    return None if name else "UTC"
 
 
-def _with_offset(minutes: int) -> str:
+def _with_offset(minutes: int) -> str | None:
     """Return a zone with this UTC offset. `Etc/` names have an inverted sign: Etc/GMT-2 is UTC+2."""
     hours, rest = divmod(minutes, 60)
     if rest == 0 and hours and -12 <= hours <= 14:
         return f"Etc/GMT{-hours:+}"
-    return _FRACTIONAL_OFFSETS.get(minutes, "UTC")
+    return _FRACTIONAL_OFFSETS.get(minutes) if minutes else "UTC"
 
 
 @lru_cache(maxsize=1)

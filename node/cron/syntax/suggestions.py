@@ -127,8 +127,8 @@ def _line_guesses(line: str) -> Iterator[str]:
         yield from _many_fields_guesses(fields)
     elif len(fields) == len(KINDS):
         yield from _five_fields_guesses(fields)
-    elif fields:
-        yield " ".join(fields + ["*"] * (len(KINDS) - len(fields)))
+    elif set(fields) == {"*"}:  # Otherwise the meaning depends on which fields are missing.
+        yield "* * * * *"
 
 
 def _five_fields_guesses(fields: list[str]) -> Iterator[str]:

@@ -235,7 +235,8 @@ INVALID_EXPRESSIONS = [
     ("0 0 12 * * ?", None, "seconds", "0 12 * * ?"),
     ("0 0 12 * * ? *", None, "seconds", "0 12 * * ?"),
     ("0 2 * * * /usr/bin/report --all", None, "fields", "0 2 * * *"),
-    ("30 2", None, "got 2", "30 2 * * *"),
+    ("30 2 * *", None, "got 4", None),
+    ("* * * *", None, "got 4", "* * * * *"),
     ("whenever", None, "got 1", None),
     ("", None, "got 0", None),
     ("daily", None, "got 1", "@daily"),
@@ -394,7 +395,8 @@ def test_expression_length_limit_is_inclusive() -> None:
 def test_missing_or_unknown_zone_is_rejected(tz: str) -> None:
     error = rejection("0 0 * * *", tz)
     assert error.field == "tz"
-    compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=error.suggestion), "job")
+    if error.suggestion is not None:
+        compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=error.suggestion), "job")
 
 
 @pytest.mark.parametrize(
@@ -409,7 +411,7 @@ def test_missing_or_unknown_zone_is_rejected(tz: str) -> None:
         ("Europe/Barlin", "Europe/Berlin"),
         ("PST", "America/Los_Angeles"),
         ("utc", "UTC"),
-        ("Nowhere", "UTC"),
+        ("Nowhere", None),
         ("Europe-Berlin", "Europe/Berlin"),
         # Etc/GMT-2 is UTC+2: the sign is inverted.
         ("UTC+2", "Etc/GMT-2"),
@@ -419,14 +421,14 @@ def test_missing_or_unknown_zone_is_rejected(tz: str) -> None:
         ("utc+5:45", "Asia/Kathmandu"),
         ("\u22125", "Etc/GMT+5"),
         ("UTC+00:00", "UTC"),
-        ("UTC+15", "UTC"),
+        ("UTC+15", None),
         ("etc/gmt+2", "Etc/GMT+2"),
-        ("Etc/GMT+15", "UTC"),
+        ("Etc/GMT+15", None),
         ("AEDT", "Australia/Sydney"),
         ("China", "Asia/Shanghai"),
     ],
 )
-def test_closest_zone_is_suggested(tz: str, suggestion: str) -> None:
+def test_closest_zone_is_suggested(tz: str, suggestion: str | None) -> None:
     assert rejection("0 0 * * *", tz).suggestion == suggestion
 
 

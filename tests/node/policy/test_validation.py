@@ -149,7 +149,7 @@ def test_past_run_at_is_accepted_only_within_the_misfire_grace() -> None:
         ({"schedule": "0 25 * * *"}, "schedule", "0-23"),
         ({"schedule": ["0 2 * * *", "61 * * * *"]}, "schedule[1]", "0-59"),
         ({"schedule": []}, "schedule", "run_at"),
-        ({"tz": "Mars/Olympus"}, "tz", 'try "'),
+        ({"tz": "Mars/Olympus"}, "tz", "such as Europe/Berlin"),
         ({"tz": ""}, "tz", 'try "'),
         (once("tomorrow"), "run_at", "RFC 3339"),
         (once("2027-01-01T00:00:00Z", starts_at="2026-12-01T00:00:00Z"), "starts_at", "recurring"),
