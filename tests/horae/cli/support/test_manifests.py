@@ -138,10 +138,10 @@ VALUES = st.recursive(
 @given(VALUES)
 @example(["0E0", "089", "1e3"])
 def test_dumped_yaml_round_trips(value: Any) -> None:
-    from horae.cli.support.manifests import _yaml_bodies
+    from horae.cli.support.manifests import _Loader, _yaml_bodies
 
     text = dump_yaml({"name": value})
-    [(body, _)] = list(_yaml_bodies("x", text))
+    [(body, _)] = list(_yaml_bodies("x", text, _Loader))
     assert json.dumps(body) == json.dumps({"name": value})
     assert list(yaml.safe_load(text)) == ["name"]
 
