@@ -497,6 +497,9 @@ def _check_reply(job_id: str, reply: AnyReply) -> None:
         raise NotFound.of("job", job_id)
     if reply.code == "name_taken":
         raise Conflict.of_field("name", "another job of the team has this name")
+    if reply.code == "runs_active":
+        message = "all_nodes cannot change while a run is active, as the next could overlap it; pause the job and wait"
+        raise Conflict.of_field("all_nodes", message)
     if reply.code == "unknown_calendar":
         message = f"there is no calendar {reply.detail}; create it with PUT /v1/calendars/{reply.detail}"
         raise Invalid(errors=[FieldError(path="exclude_calendars", message=message)])

@@ -19,7 +19,7 @@ from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget
-from statemachine.runs.overlap import mark_active_runs
+from statemachine.runs.overlap import has_active_runs, mark_active_runs
 from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
@@ -135,6 +135,8 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         return JobReply(code="malformed", detail="the team of a job cannot be changed")
     if before.name != job.name and job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None:
         return JobReply(code="name_taken")
+    if before.all_nodes != job.all_nodes and has_concurrency_limit(job) and has_active_runs(ctx, job.job_id):
+        return JobReply(code="runs_active")  # Overlap is checked per job or per node, so new runs would not see them.
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
     clear_next_due(ctx, before)

@@ -244,7 +244,7 @@ class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarant
 
 class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
     """code: ok | existing | idempotency_conflict | name_taken | version_conflict | unknown_job | jobs_limit |
-    clock_off."""
+    runs_active | clock_off."""
 
     job_id: str | None = None
     version: int | None = None
@@ -1053,6 +1053,7 @@ ERROR_CODES = {
     "jobs_limit": "the team has reached its job limit",
     "teams_limit": "the cluster has reached its team limit",
     "name_taken": "another job of the team has this name",
+    "runs_active": "all_nodes cannot change while runs count towards the job's concurrency limit",
     "unknown_backfill": "no such backfill",
     "backfills_limit": "the limit on running backfills is reached",
     "backlog": "too many runs are waiting",

@@ -94,11 +94,20 @@ def _node_scopes(ctx: ApplyContext, job_id: str) -> Iterator[str]:
 
 def abort_parked(ctx: ApplyContext, job_id: str) -> None:
     """Abort the parked runs of a quarantined job."""
-    for prefix in (parked_prefix(job_id), job_id.encode() + b"@"):
+    for prefix in _scope_prefixes(job_id):
         for key, _ in list(_scan_prefix(ctx, ctx.tables.parked, prefix)):
             ctx.items += 1
             ctx.transaction.delete(key, db=ctx.tables.parked)
             abort_run(ctx, key.partition(SEPARATOR)[2][U64.size :].decode())
+
+
+def has_active_runs(ctx: ApplyContext, job_id: str) -> bool:
+    """Return whether a run counts towards the job's concurrency limit, in any scope."""
+    return any(any(_scan_prefix(ctx, ctx.tables.active_by_job, prefix)) for prefix in _scope_prefixes(job_id))
+
+
+def _scope_prefixes(job_id: str) -> tuple[bytes, bytes]:
+    return parked_prefix(job_id), job_id.encode() + b"@"
 
 
 def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> None:

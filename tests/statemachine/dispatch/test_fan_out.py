@@ -334,6 +334,20 @@ def test_limit_that_an_update_adds_counts_the_runs_of_each_node(ticked: Cluster)
     assert claimed_by(ticked.apply(run_now("A", "x"))) == ["n1"]
 
 
+@pytest.mark.parametrize("all_nodes", [True, False])
+def test_job_with_a_limit_switches_all_nodes_only_between_runs(cluster: Cluster, all_nodes: bool) -> None:
+    cluster.put(overlap_policy="skip", all_nodes=all_nodes)
+    cluster.tick()
+    fields = JOB | {"all_nodes": not all_nodes, "overlap_policy": "skip", "first_due_ms": NOW_MS + 1000}
+    update = put_job("A", version=2, **fields)
+    assert cluster.apply(update).reply.code == "runs_active"
+    if all_nodes:
+        cluster.finish(*NODES)
+    else:
+        cluster.apply(finish(TICK, AttemptOutcome.SUCCEEDED, cluster.driver.run(TICK).token))
+    assert cluster.apply(update).reply.code == "ok"
+
+
 def test_max_runs_counts_ticks_that_ran_on_any_node(cluster: Cluster) -> None:
     cluster.put(max_runs=2, overlap_policy="skip")
     cluster.tick()
