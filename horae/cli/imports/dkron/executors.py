@@ -59,7 +59,7 @@ def _shell(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], fl
         argv = _take(config, "command", _words, 'a program and quoted arguments; for shell syntax, set "shell": "true"')
     pairs = [pair.partition("=") for pair in config.pop("env", "").split(",")]
     env = {name: escape_references(value) for name, has_value, value in pairs if has_value}
-    target: dict[str, Any] = {"type": "command", "argv": argv, "env": env}
+    target: dict[str, Any] = {"type": "command", "argv": argv, "env": env, "allow_daemons": True}
     notes.append("commands do not inherit the environment or the working directory of Dkron's agent")
     if "cwd" in config:
         target["cwd"] = config.pop("cwd")

@@ -102,6 +102,7 @@ def test_shell_settings_are_converted() -> None:
         "type": "command",
         "argv": ["/bin/sh", "-c", "a | b"],
         "env": {"A": "1=2", "B": "$${secret:x}", "ENV_JOB_NAME": "report"},
+        "allow_daemons": True,
         "cwd": "/srv",
         "stdin": "hi",
         "user": "backup",
