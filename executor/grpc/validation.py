@@ -36,7 +36,7 @@ def check_grpc(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
     for key, value in (target.get("metadata") or {}).items():
         if (error := _metadata_error(key, value)) is not None:
             yield f"target.metadata.{key}", error
-    if (descriptor_set := target.get("descriptor_set")) is not None and not decode_base64(descriptor_set):
+    if (descriptor_set := target.get("descriptor_set")) is not None and not _is_descriptor_set(descriptor_set):
         yield "target.descriptor_set", "must be the output of protoc --include_imports --descriptor_set_out, in base64"
     if target.get("tls") is not None:
         if target.get("plaintext"):
@@ -50,6 +50,11 @@ def decode_base64(text: str) -> bytes | None:
         return base64.b64decode("".join(text.split()), validate=True)
     except ValueError:
         return None
+
+
+def _is_descriptor_set(text: str) -> bool:
+    """Check the first byte too, the tag of `FileDescriptorSet.file`, because many words and paths are valid base64."""
+    return (decode_base64(text) or b"").startswith(b"\x0a")
 
 
 def _is_json(text: str) -> bool:

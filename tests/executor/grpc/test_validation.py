@@ -17,7 +17,7 @@ TARGET = {"type": "grpc", "address": "reports.example.com:443", "rpc": "reports.
         {},
         {"address": "[::1]:50051", "plaintext": True},
         {"request": '{"key": "${secret:a}"}', "metadata": {"Authorization": "${secret:a}", "x-bin": "${secret:a}"}},
-        {"descriptor_set": "AAAA\nAAAA\n"},
+        {"descriptor_set": "CgMK\nAWE=\n"},
     ],
 )
 def test_valid_target(fields: dict[str, Any]) -> None:
@@ -40,6 +40,7 @@ def test_valid_target(fields: dict[str, Any]) -> None:
         ("request", "{kind: daily}"),
         ("request", '{"days": ${secret:a}}'),
         ("descriptor_set", "reports.proto"),
+        ("descriptor_set", "/etc/reports"),
         ("descriptor_set", ""),
         *(("metadata", {key: "1"}) for key in ("Horae-Fence-Token", "idempotency-key", "grpc-timeout", ":path", "te")),
         ("metadata", {"a": "line\nbreak"}),
