@@ -55,7 +55,24 @@ _ADDRESS = re.compile(r"\w[\w.+=-]{0,63}@[a-z0-9]([a-z0-9.-]{0,200}[a-z0-9])?", 
 _URL = re.compile(r"(?P<scheme>[a-z]+)://(?=.)(?P<host>[^/?#:@]*)[^?]*(\?(?P<query>.*))?")
 _MASK = re.compile(r"[a-z]+://\*{8}[0-9a-f]{8}")
 _PASSWORD = re.compile(r":[^/?]*@|[?&;]pass(word)?=[^&;]*", re.IGNORECASE)
-_NTFY_TOPIC = re.compile(r"ntfys?://[^/?]+(/[^/?]|.*[?&;](to=|mode=cloud))")
+_PATH = r"[^/?]+/+[^/?]"
+_USER = r"[^/?]+@[^/?]|.*[?&;]user="
+_REQUIRED_PARTS = {
+    "slack": (r"([^/?]*@)?(xo|\w+/+\w+/+\w)|.*[?&;]token=", "a bot token or three webhook tokens", "slack://A/B/C"),
+    "workflows": (_PATH, "a host, a workflow and a signature", "workflows://HOST/ID/SIGNATURE"),
+    "pagerduty": (_USER, "an integration key", "pagerduty://INTEGRATION_KEY@horae"),
+    "discord": (_PATH, "a webhook and its token", "discord://ID/TOKEN"),
+    "gchat": (rf"{_PATH}|.*[?&;]token=", "a space, a key and a token", "gchat://SPACE/KEY/TOKEN"),
+    "mmost": (_PATH, "a server and a token", "mmosts://HOST/TOKEN"),
+    "tgram": (r".*\d(:|%3[aA])[\w-]", "a bot token", "tgram://123456:TOKEN/CHAT_ID"),
+    "ntfy": (r"[^/?]+(/[^/?]|.*[?&;](to=|mode=cloud))", "a server and a topic", "ntfys://ntfy.sh/TOPIC"),
+    "gotify": (_PATH, "a server and a token", "gotifys://HOST/TOKEN"),
+    "pover": (_USER, "a user key and a token", "pover://USER_KEY@TOKEN"),
+}
+"""By a service's first scheme: a pattern for the text after `://`, the parts that it requires, and an example.
+
+The patterns find missing parts. They are lenient, because Apprise checks the details when it sends.
+"""
 _PARAMETER_NAME = re.compile(r"[a-z_]{1,12}")
 
 
@@ -98,8 +115,8 @@ def service_of(destination: str) -> Service:
         is_webhook = url["scheme"] == "https" and re.fullmatch(service.webhook_hosts or "(?!)", url["host"])
         if is_webhook or url["scheme"] in service.schemes:
             check_parameters(service, _parameter_names(url["query"] or ""))
-            if service is NTFY and not _NTFY_TOPIC.match(destination):
-                raise ValueError("must name a server and a topic, such as ntfys://ntfy.sh/TOPIC")
+            if not is_webhook:
+                _check_parts(service, destination.partition("://")[2])
             return service
     raise ValueError(f"is not a supported service; use one of {', '.join(SCHEMES)}, or notify.url for a webhook")
 
@@ -111,6 +128,14 @@ def check_parameters(service: Service, names: Iterable[str]) -> None:
         if name and name not in allowed:
             shown = f"the parameter {name}" if _PARAMETER_NAME.fullmatch(name) else "a parameter"
             raise ValueError(f"has {shown}, which is not allowed; {service.schemes[0]}:// accepts {', '.join(allowed)}")
+
+
+def _check_parts(service: Service, rest: str) -> None:
+    """Raise ValueError if the text after `://` lacks a part that the service needs."""
+    if service.schemes[0] in _REQUIRED_PARTS:
+        pattern, parts, example = _REQUIRED_PARTS[service.schemes[0]]
+        if not re.match(pattern, rest):
+            raise ValueError(f"must name {parts}, such as {example}")
 
 
 def _parameter_names(query: str) -> Iterator[str]:

@@ -29,6 +29,30 @@ def test_dangerous_destination_is_rejected_without_being_repeated(destination: s
     assert "hunter2" not in str(raised.value)
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        *("slack://[", "slack://hunter2/b", "tgram://hunter2", "pagerduty://hunter2", "pover://hunter2"),
+        *("discord://hunter2", "gchat://hunter2", "workflows://hunter2", "mmosts://hunter2/", "gotify://hunter2"),
+    ],
+)
+def test_incomplete_url_is_rejected_with_an_example(url: str) -> None:
+    with pytest.raises(ValueError, match=r"^must name .*, such as \w+://") as raised:
+        service_of(url)
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        *("slack://xoxb-1-a/#ops", "slack://bot@T1/B2/c3", "slack://ops?token=T1/B2/c3", "tgram://bot1:a-b/2"),
+        *("discord://bot@1/a", "gchat://space?key=a&token=b", "workflows://h:443/id?sig=a", "pover://token?user=a"),
+    ],
+)
+def test_alternative_form_of_a_url_is_accepted(url: str) -> None:
+    assert url.partition(":")[0] in service_of(url).schemes
+
+
 def test_masks_identify_urls_when_the_list_is_edited() -> None:
     stored = ["slack://a/b/one", "slack://a/b/two", "ops@example.com", "${secret:x}"]
     shown = [masked(destination) for destination in stored]

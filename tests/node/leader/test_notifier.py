@@ -346,8 +346,8 @@ async def test_stuck_destinations_delay_neither_other_destinations_nor_other_tea
     idle.log.apply(
         [encode_command(RaiseVersion(now_ms=now_ms, version=version, members=("n1",))) for version in (2, 3)]
     )
-    create_dead_runs(idle, *"ABCDEF", url="", to=tuple(f"slack://{number}" for number in range(10)), team="hostile")
-    create_dead_runs(idle, *"GHIJKL", to=("slack://stuck", "ops@example.com"))
+    create_dead_runs(idle, *"ABCDEF", url="", to=tuple(f"slack://a/b/{number}" for number in range(10)), team="hostile")
+    create_dead_runs(idle, *"GHIJKL", to=("slack://a/b/stuck", "ops@example.com"))
     receiver, alerts = Receiver(), StuckAlerts()
     loop = loop_of(idle, receiver, alerts=alerts)
     running = asyncio.create_task(loop.run())
