@@ -14,6 +14,7 @@ DEFAULT_TARGET_TYPES: tuple[TargetType, ...] = ("http",)
 explicit grant, because a command can read the cluster secret and a container bypasses the egress rules.
 """
 ALL_NAMESPACES = "*"
+_NAMESPACE_DENIED = "may not use the namespace"
 
 GrantKey = tuple[str, type, str | None]
 
@@ -32,6 +33,11 @@ def grant_key(job: Job) -> GrantKey:
     """Return everything in a job that `missing_grant` depends on, as a key for caching its result."""
     target = job.target
     return job.team, type(target), target.namespace if isinstance(target, KubernetesTarget) else None
+
+
+def denied_field(denial: str) -> str:
+    """Return the path of the job field that a message of `missing_grant` is about."""
+    return "target.namespace" if _NAMESPACE_DENIED in denial else "target.type"
 
 
 def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:
@@ -57,6 +63,6 @@ def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:
     if ALL_NAMESPACES in namespaces or job.target.namespace in namespaces:
         return None
     return (
-        f"team {job.team} may not use the namespace {job.target.namespace}; an admin can grant it with "
+        f"team {job.team} {_NAMESPACE_DENIED} {job.target.namespace}; an admin can grant it with "
         f"`horae team set {job.team} --namespaces {','.join((*namespaces, job.target.namespace))}`"
     )

@@ -28,6 +28,7 @@ from node.interface import (
 from node.interface.errors import TargetNotGranted, UpgradeRequired
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
+from statemachine.access.grants import denied_field
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model.cluster_version import newest_feature
 from statemachine.model.limits import NAME_LENGTH_MAX, WORD_LENGTH_MAX
@@ -121,7 +122,7 @@ def expect_ok(reply: AnyReply) -> None:
     if reply.code == "malformed":  # validation should have caught it
         raise Invalid(reply.detail)
     if reply.code == "target_not_granted":
-        raise TargetNotGranted.of_field("target.type", str(reply.detail))
+        raise TargetNotGranted.of_field(denied_field(str(reply.detail)), str(reply.detail))
     if reply.code == "clock_off":
         raise Unavailable(
             "Nothing was changed: this node's clock differs too much from the cluster's. "

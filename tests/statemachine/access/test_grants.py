@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from statemachine.access.grants import denied_field
 from statemachine.model.records import ANONYMOUS, AttemptOutcome, Team
 from statemachine.model.targets import (
     CommandTarget,
@@ -106,6 +107,13 @@ def test_kubernetes_needs_a_grant_for_the_namespace(driver: Driver) -> None:
     require_tokens(driver)
     assert namespaces(is_set=False) == set()
     assert namespaces("*") == {"a", "b"}
+
+
+def test_denial_names_its_field(driver: Driver) -> None:
+    driver.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", target_types=("kubernetes",), namespaces=())))
+    targets = COMMAND, KubernetesTarget(namespace="a", job_template={})
+    denials = [driver.apply(put_job("A", team="t", target=target)).reply.detail for target in targets]
+    assert [denied_field(denial) for denial in denials] == ["target.type", "target.namespace"]
 
 
 def test_each_job_of_a_batch_needs_its_own_namespace(driver: Driver) -> None:
