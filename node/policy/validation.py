@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import compress
 from operator import attrgetter, itemgetter, ne
-from typing import Any, NoReturn, get_args
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -30,7 +30,7 @@ from node.cron.schedule import (
 from node.interface import FieldError, Invalid
 from node.policy.plans import Plan
 from statemachine.model.fields import ErrorAt, limit_errors
-from statemachine.model.job_spec import JobRequest, JobSpec, Notify, NotifyEvent
+from statemachine.model.job_spec import JobRequest, JobSpec, Notify
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
@@ -164,8 +164,6 @@ def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[
     elif notify.on and not notify.to:
         yield "notify.url", "is required unless notify.to is set, for example https://alerts.example/horae"
     yield from _destination_errors(notify.to)
-    if len(set(notify.on)) == len(get_args(NotifyEvent)):
-        yield "notify.on", "has more than 5 events; omit `dead`, because `failed` also covers dead runs"
     if len(set(notify.on)) != len(notify.on):
         yield "notify.on", "lists an event twice"
 

@@ -11,6 +11,8 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from msgspec import NODEFAULT
 
+from statemachine.model.cluster_version import since
+
 ErrorAt = tuple[str, str]
 """A field path such as `target.url`, and an error message."""
 
@@ -37,7 +39,8 @@ def doc(description: str, title: str | None = None, **limits: float) -> msgspec.
 
     `title` is the label in the dashboard's form. The limits are `le` with `ge` or `gt` for numbers, `min_length` and
     `max_length` for strings, `min_items` and `max_items` for lists, `max_entries` for maps, and `item_length` for the
-    strings inside a list or map.
+    strings inside a list or map. A value that `since` adds to a list does not count towards `max_items`, so that older
+    cluster versions keep their limit.
 
     The limits are deliberately not msgspec constraints, which are enforced while decoding. A stored record must stay
     readable if a limit changes, and the API reports limit errors together with schedule and target errors.
@@ -77,7 +80,8 @@ def _checks(kind: type[msgspec.Struct]) -> tuple[list[_Field], list[_Field], Cal
             inner, *annotations = get_args(field.type)
             meta = next((item for item in annotations if isinstance(item, msgspec.Meta)), msgspec.Meta())
             if meta.extra:
-                check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra)
+                added = [value for item in annotations if isinstance(item, since) for value in item.values]
+                check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra, added)
                 checks.append((position, field.name, defaults[-1], check))
             elif any(hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)):
                 checks.append((position, field.name, defaults[-1], _check_struct))
@@ -103,7 +107,7 @@ def _range_check(le: float, ge: float = 0, gt: float | None = None) -> _Check:
     return check
 
 
-def _size_check(limits: Mapping[str, int]) -> _Check:
+def _size_check(limits: Mapping[str, int], uncounted: list[str]) -> _Check:
     least = limits.get("min_length") or limits.get("min_items", 0)
     most = limits.get("max_length") or limits.get("max_items") or limits["max_entries"]
     item_length = limits.get("item_length")
@@ -115,7 +119,7 @@ def _size_check(limits: Mapping[str, int]) -> _Check:
         elif isinstance(value, str):
             if size > most and "max_length" in limits:  # `max_items` does not limit a string given instead of a list
                 errors.append((path, f"is longer than {most} characters"))
-        elif size > most:
+        elif size > most and size - sum(item in value for item in uncounted) > most:
             errors.append((path, f"has more than {most} entries"))
         elif item_length and size:
             if isinstance(value, dict):

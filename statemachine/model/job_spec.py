@@ -62,11 +62,11 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     """Notification settings."""
 
     on: Annotated[
-        tuple[NotifyEvent, ...], doc("Events to send notifications for.", "Events", max_items=5), since(3, "output")
-    ] = (
-        "dead",
-        "recovered",
-    )
+        tuple[NotifyEvent, ...],
+        doc("Events to send notifications for.", "Events", max_items=5),
+        since(3, "output"),
+        msgspec.Meta(extra_json_schema={"maxItems": 6}),  # `output` does not count towards `max_items`.
+    ] = ("dead", "recovered")
     to: Annotated[
         tuple[str, ...],
         doc(

@@ -1,12 +1,13 @@
 """Limits declared on struct fields."""
 
 import math
-from typing import Annotated, Any
+from typing import Annotated, Any, get_args
 
 import msgspec
 import pytest
 
 from statemachine.model.fields import doc, limit_errors
+from statemachine.model.job_spec import Notify, NotifyEvent
 
 
 class Inner(msgspec.Struct):
@@ -40,3 +41,10 @@ class Outer(msgspec.Struct):
 )
 def test_every_value_outside_its_limits_is_reported(fields: dict[str, Any], paths: list[str]) -> None:
     assert [path for path, _ in limit_errors(Outer(**fields))] == paths
+
+
+def test_all_events_are_accepted_and_older_versions_keep_their_limit() -> None:
+    events = get_args(NotifyEvent)
+    assert limit_errors(Notify(on=events)) == []
+    assert msgspec.json.schema(Notify)["$defs"]["Notify"]["properties"]["on"]["maxItems"] == len(events)
+    assert limit_errors(Notify(on=("dead",) * 6)) == [("on", "has more than 5 entries")]
