@@ -39,7 +39,7 @@ FOLDER = ROOT / "tests" / "statemachine" / "testdata"
 FILES = sorted(FOLDER.glob("*.txt"))
 RUN_FIELDS = (
     *("state", "reason", "attempt", "token", "node", "ahead", "parked", "stop", "retry_at_ms", "count", "until_ms"),
-    *("lease", "attempts"),
+    *("lease", "attempts", "fan_out"),
 )
 
 
@@ -129,6 +129,10 @@ def show_outbox(view: ReadView) -> Iterator[str]:
     yield from (format_record(notification) for notification in notifications) if notifications else ["empty"]
 
 
+def show_failures(view: ReadView, job_id: str) -> Iterator[str]:
+    yield from [format_record(failure) for failure in view.notification_failures(job_id)] or ["none"]
+
+
 def show_timers(view: ReadView) -> Iterator[str]:
     for at_ms, _, run_id, entry in view.timers_until(2**47 - 1):
         yield f"{at_ms} {format_value(run_id)} {format_record(entry)}"
@@ -175,6 +179,8 @@ QUERIES: dict[str, Callable[..., Iterator[str]]] = {
     "deadlines": show_deadlines,
     "teams": show_teams,
     "outbox": show_outbox,
+    "failures": show_failures,
+    "source": lambda view, source: iter([" ".join(view.job_index().by_source(source)) or "none"]),
     "next": lambda view, job_id: iter([format_value(view.next_run_ms(job_id))]),
     "calendars": lambda view: iter([format_record(calendar) for calendar in view.calendars()]),
     "backfills": lambda view, job_id: iter([format_record(backfill) for backfill in view.backfills_of(job_id)]),

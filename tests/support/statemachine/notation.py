@@ -4,8 +4,10 @@
     put_job A team=t first_due_ms=5000         a job id, then fields of Job or PutJob
     fire n1 A@5000:5000>6000                   the owner, then JOB@EXPECTED:STEP,...>NEXT for each item
     finish A@5000 token=1 outcome=succeeded    A@5000 is job A's run due at 5000; A@5000-mx is a manual run
+    cancel_run A@5000/n2                       the node run of A@5000 on n2
 
 A STEP is DUE or DUE/RELEASE, followed by "!" for a catch-up run, or FROM-UNTIL*COUNT!REASON for a skipped range.
+Lists are written as `a,b` and maps as `key:value,key:value`. A target is `noop`, `http` or `kubernetes:NAMESPACE`.
 """
 
 from __future__ import annotations
@@ -16,15 +18,20 @@ from typing import Any
 
 import msgspec
 
-from statemachine.model.job_spec import Notify
+from statemachine.model.job_spec import JobSource, Notify
 from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Team
-from statemachine.model.targets import NoopTarget
+from statemachine.model.targets import HttpTarget, KubernetesTarget, NoopTarget, Target
 from statemachine.protocol import commands as c
-from statemachine.store.keys import parse_run_id
+from statemachine.store.keys import node_run_id, parent_id_of, parse_run_id
+from tests.support.statemachine.workers import open_worker, worker_token
 
 COMMANDS = {command.__struct_config__.tag: command for command in c.Command.__subclasses__()}
 RUN_ID = re.compile(r"\b([0-9a-f]{12})-(\w+(-\w+)?)")
-SHORT_RUN_ID = re.compile(r"(\w+)@(\d+)(-\w+)?")
+SHORT_RUN_ID = re.compile(r"(\w+)@(\d+)(-\w+)?(?:/(\w+))?")
+NODES = ("n1", "n2", "n3", "n4", "w1", "w2")
+"""The nodes whose node runs are shown by name. The id of a node run has only a digest of the name."""
+LIST_FIELDS = ("exclude_calendars", "notify", "notify_to", "target_types", "namespaces")
+MAP_FIELDS = ("tags", "run_on")
 
 
 # Parsing
@@ -33,7 +40,7 @@ SHORT_RUN_ID = re.compile(r"(\w+)@(\d+)(-\w+)?")
 def parse_command(line: str, now_ms: int) -> c.Command:
     tag, *words = line.split()
     names = [word for word in words if "=" not in word]
-    fields = {key: _value(text) for key, text in (word.split("=", 1) for word in words if "=" in word)}
+    fields = {key: _field(key, text) for key, text in (word.split("=", 1) for word in words if "=" in word)}
     return _PARSERS.get(tag, _plain)(tag, names, {"now_ms": now_ms} | fields)
 
 
@@ -42,8 +49,15 @@ def long_run_id(short: str) -> str:
     match = SHORT_RUN_ID.fullmatch(short)
     if match is None:
         return short
-    job_id, due_ms, suffix = match.groups()
-    return f"{int(due_ms):012x}-{job_id}{suffix or ''}"
+    job_id, due_ms, suffix, node = match.groups()
+    run_id = f"{int(due_ms):012x}-{job_id}{suffix or ''}"
+    return run_id if node is None else node_run_id(run_id, node)
+
+
+def _field(key: str, text: str) -> Any:
+    if key in MAP_FIELDS:
+        return dict(pair.split(":") for pair in text.split(","))
+    return tuple(text.split(",")) if key in LIST_FIELDS else _value(text)
 
 
 def _value(text: str) -> Any:
@@ -69,7 +83,7 @@ def _finish(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
 
 def _start(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
     if "lease" in fields:
-        fields["lease"] = AttemptLease(length_ms=fields["lease"])
+        fields["lease"] = AttemptLease(length_ms=fields["lease"], remote=fields.pop("remote", None))
     return _plain(tag, names, {"started_ms": fields["now_ms"]} | fields)
 
 
@@ -86,14 +100,23 @@ def _put_job(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
         fields["skip"] = _fire_skip(fields["skip"])
     own_names = ("now_ms", "idempotency_key", "expected_version", "skip")
     own = {name: fields.pop(name) for name in own_names if name in fields}
-    if "exclude_calendars" in fields:
-        fields["exclude_calendars"] = tuple(fields["exclude_calendars"].split(","))
     digest = str(fields.pop("body", "")).encode()
     if "notify" in fields:
-        fields["notify"] = Notify(on=tuple(fields["notify"].split(",")), url="http://u")
+        to = fields.pop("notify_to", ())
+        fields["notify"] = Notify(on=fields["notify"], to=to, url="" if to else "http://u")
+    if "source" in fields:
+        fields["source"] = JobSource(name=fields["source"], keys=("k",))
+    target = _target(fields.pop("target", "noop"))
     usual = {"name": names[0].lower(), "team": "t", "created_ms": own["now_ms"], "updated_ms": own["now_ms"]}
-    job = Job(job_id=names[0], target=NoopTarget(), **(usual | fields))
+    job = Job(job_id=names[0], target=target, **(usual | fields))
     return c.PutJob(job=job, body_digest=digest, **({"expected_version": job.version - 1} | own))
+
+
+def _target(text: str) -> Target:
+    kind, _, namespace = text.partition(":")
+    if kind == "kubernetes":
+        return KubernetesTarget(namespace=namespace, job_template={"spec": {}})
+    return {"noop": NoopTarget(), "http": HttpTarget(url="http://a")}[kind]
 
 
 def _put_team(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
@@ -195,6 +218,8 @@ _PARSERS = {
     "detach": _start,
     "complete": _complete,
     "assign_buckets": _assign_buckets,
+    "worker_token": lambda tag, names, fields: worker_token(*names, **fields),
+    "open_worker": lambda tag, names, fields: open_worker(*names, **fields),
 }
 
 
@@ -253,4 +278,8 @@ def _short_run_id(match: re.Match[str]) -> str:
     if key is None:
         return match[0]
     suffix = match[0].partition(key.job_id)[2]
+    if suffix.startswith("-n"):
+        parent_id = parent_id_of(match[0])
+        [node] = [node for node in NODES if node_run_id(parent_id, node) == match[0]]
+        return f"{format_value(parent_id)}/{node}"
     return f"{key.job_id}@{key.due_ms}{suffix}"
