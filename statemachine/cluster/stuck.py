@@ -30,6 +30,7 @@ from statemachine.store.keys import (
     overlap_scope,
     parked_prefix,
     run_id_of,
+    scope_prefixes,
     session_prefix,
     split_due_key,
     split_session_key,
@@ -200,8 +201,8 @@ def _last_progress_ms(inspector: Inspector, job: Job) -> int:
 
 
 def _has_parked(inspector: Inspector, job_id: str) -> bool:
-    cursor, prefix = inspector.transaction.cursor(db=inspector.tables.parked), parked_prefix(job_id)
-    return bool(cursor.set_range(prefix)) and bool(cursor.key().startswith(prefix))
+    cursor = inspector.transaction.cursor(db=inspector.tables.parked)
+    return any(cursor.set_range(prefix) and cursor.key().startswith(prefix) for prefix in scope_prefixes(job_id))
 
 
 def _check_job(inspector: Inspector, key: bytes) -> Defect | None:

@@ -28,7 +28,7 @@ from statemachine.runs.early_release import may_release_early
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
-from statemachine.runs.overlap import parked_ids
+from statemachine.runs.overlap import parked_keys_of_job
 from statemachine.runs.skips import collides, is_valid_skip, record_skip
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
@@ -90,7 +90,7 @@ def _is_ahead_of(clock_ms: int | None, item: FireItem) -> bool:
 
 def _is_backlogged(ctx: ApplyContext, job_id: str) -> bool:
     """Return whether catch-up must wait because the job has too many parked runs."""
-    return sum(1 for _ in islice(parked_ids(ctx, job_id), CATCH_UP_PARKED_MAX + 1)) > CATCH_UP_PARKED_MAX
+    return sum(1 for _ in islice(parked_keys_of_job(ctx, job_id), CATCH_UP_PARKED_MAX + 1)) > CATCH_UP_PARKED_MAX
 
 
 def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:

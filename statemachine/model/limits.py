@@ -112,7 +112,7 @@ BACKFILL_SLICE_MAX = 64
 BACKFILL_OUTSTANDING_MAX = 64
 """Unfinished runs per backfill."""
 CATCH_UP_PARKED_MAX = 64
-"""Catch-up pauses while a job has more parked runs than this."""
+"""Catch-up pauses while a job has more parked runs than this, on all nodes together."""
 CALENDARS_MAX = 1000
 CALENDAR_NAME_LENGTH_MAX = 64
 CALENDAR_SPANS_MAX = 2000

@@ -25,7 +25,7 @@ from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import SEPARATOR, U64, overlap_scope, parked_prefix
+from statemachine.store.keys import SEPARATOR, U64, node_scopes_prefix, overlap_scope, parked_prefix, scope_prefixes
 from statemachine.store.recent_runs import is_over_budget, newest_runs
 
 REPLACED = "replaced"
@@ -88,26 +88,28 @@ def _job_id_of(scope: str) -> str:
 
 def _node_scopes(ctx: ApplyContext, job_id: str) -> Iterator[str]:
     """Yield the scopes of the job's parked node runs."""
-    for key, _ in _scan_prefix(ctx, ctx.tables.parked, job_id.encode() + b"@"):
+    for key, _ in _scan_prefix(ctx, ctx.tables.parked, node_scopes_prefix(job_id)):
         yield key.partition(SEPARATOR)[0].decode()
 
 
 def abort_parked(ctx: ApplyContext, job_id: str) -> None:
     """Abort the parked runs of a quarantined job."""
-    for prefix in _scope_prefixes(job_id):
-        for key, _ in list(_scan_prefix(ctx, ctx.tables.parked, prefix)):
-            ctx.items += 1
-            ctx.transaction.delete(key, db=ctx.tables.parked)
-            abort_run(ctx, key.partition(SEPARATOR)[2][U64.size :].decode())
+    for key in list(parked_keys_of_job(ctx, job_id)):
+        ctx.items += 1
+        ctx.transaction.delete(key, db=ctx.tables.parked)
+        abort_run(ctx, key.partition(SEPARATOR)[2][U64.size :].decode())
+
+
+def parked_keys_of_job(ctx: ApplyContext, job_id: str) -> Iterator[bytes]:
+    """Yield the job's keys in `parked`, including those of its node runs."""
+    for prefix in scope_prefixes(job_id):
+        for key, _ in _scan_prefix(ctx, ctx.tables.parked, prefix):
+            yield key
 
 
 def has_active_runs(ctx: ApplyContext, job_id: str) -> bool:
     """Return whether a run counts towards the job's concurrency limit, in any scope."""
-    return any(any(_scan_prefix(ctx, ctx.tables.active_by_job, prefix)) for prefix in _scope_prefixes(job_id))
-
-
-def _scope_prefixes(job_id: str) -> tuple[bytes, bytes]:
-    return parked_prefix(job_id), job_id.encode() + b"@"
+    return any(any(_scan_prefix(ctx, ctx.tables.active_by_job, prefix)) for prefix in scope_prefixes(job_id))
 
 
 def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> None:

@@ -214,6 +214,16 @@ def parked_prefix(scope: str) -> bytes:
     return scope.encode() + SEPARATOR
 
 
+def node_scopes_prefix(job_id: str) -> bytes:
+    """Return the prefix that the scopes of a job's node runs share in `parked` and `active_by_job`."""
+    return job_id.encode() + b"@"
+
+
+def scope_prefixes(job_id: str) -> tuple[bytes, bytes]:
+    """Return the prefixes that together cover all scopes of a job."""
+    return parked_prefix(job_id), node_scopes_prefix(job_id)
+
+
 def parked_key(scope: str, release_ms: int, run_id: str) -> bytes:
     return parked_prefix(scope) + U64.pack(release_ms) + run_id.encode()
 

@@ -590,3 +590,17 @@ def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monke
 def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
     assert {field.name for field in versioned_fields(Run)} == {"kind", "attempt_lease", "fan_out"}, "update encode_run"
     assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
+
+
+def test_catch_up_waits_for_parked_node_runs(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def catch_up(due_ms: int) -> c.Fire:
+        return fire(tick(due_ms, due_ms + 1, runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms, catch_up=True),)))
+
+    monkeypatch.setattr("statemachine.jobs.fire.CATCH_UP_PARKED_MAX", 2)
+    cluster.put(misfire_policy="catch_up", first_due_ms=0)
+    for due_ms in (0, 1):
+        cluster.apply(catch_up(due_ms), release(run_id_of("A", due_ms)))
+    assert len(cluster.driver.table("parked")) == len(NODES)
+    assert cluster.apply(catch_up(2)).reply.codes == ("backlog",)
+    cluster.finish("n1", parent=run_id_of("A", 0))
+    assert cluster.apply(catch_up(2)).reply.codes == ("ok",)
