@@ -209,7 +209,9 @@ class Cluster(BaseService):
         revoked = 0
         while True:
             with await self._reads.open() as (view, _):
-                run_ids = tuple(run_id for run_id, _ in islice(view.claims_of(node, DISCONNECTED), REAP_SLICE_MAX))
+                runs = (view.run(run_id) for run_id, _ in view.claims_of(node, DISCONNECTED))
+                # A Kubernetes Job keeps running, and its claim stays here until a node can take it over.
+                run_ids = tuple(islice((run.run_id for run in runs if run and not run.is_remote), REAP_SLICE_MAX))
             command = ExpireLeases(
                 now_ms=self._clock.wall_ms(),
                 node=node,

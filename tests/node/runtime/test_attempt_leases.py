@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from chaos.sim.supervisor import ScriptedCommands, Supervisor
 from executor.base.interface import Assignment, Executor, Outcome, OutputSink
 from node.base.config import NodeConfig
 from node.interface import CommandTarget, Conflict, HttpTarget, JobRequest, Run
+from statemachine.model.targets import KubernetesTarget
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
 HOLDER = "n3"
@@ -41,8 +42,24 @@ class IgnoresSigterm(ScriptedCommands):
             return await running
 
 
+class EndlessJobs:
+    """A RemoteExecutor whose attempts never end."""
+
+    def new_handle(self, target: Mapping[str, Any], job_name: str) -> str:
+        return f"{target['namespace']}/{job_name}"
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        return await asyncio.Future[Outcome]()
+
+    def release(self, run_id: str, handle: str) -> None:
+        pass
+
+    async def close(self) -> None:
+        pass
+
+
 class Cluster(MemoryCluster):
-    """A cluster whose nodes also run commands."""
+    """A cluster whose nodes also run commands and Kubernetes Jobs."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
@@ -55,7 +72,8 @@ class Cluster(MemoryCluster):
         self.command_executor = ScriptedCommands
 
     def _executors(self, node: str) -> dict[str, Executor]:
-        return {"http": Target(node, self), "command": self.command_executor(self.supervisors[node])}
+        commands = self.command_executor(self.supervisors[node])
+        return {"http": Target(node, self), "command": commands, "kubernetes": EndlessJobs()}
 
     def begin(self, kind: str, takes_s: float, *, after_s: float = 2.0, **fields: Any) -> Run:
         """Start a run, let it run for `after_s`, and return it."""
@@ -64,8 +82,8 @@ class Cluster(MemoryCluster):
             if kind == "command"
             else HttpTarget(url=f"http://target/{round(takes_s * 1000)}")
         )
-        fields = {"name": "long", "run_on": {"host": HOLDER}, "max_retries": 0} | fields
-        job = JobRequest(schedule="@every 1d", timeout_s=7200, target=target, **fields)
+        fields = {"name": "long", "run_on": {"host": HOLDER}, "max_retries": 0, "target": target} | fields
+        job = JobRequest(schedule="@every 1d", timeout_s=7200, **fields)
         created = self.call(lambda service: service.jobs.create(job))
         assert created is not None
         run = self.call(lambda service: service.jobs.run_now(created.job_id))
@@ -279,3 +297,15 @@ def test_purge_releases_the_runs_of_a_removed_node(cluster: Cluster, monkeypatch
     assert [cluster.wait_for(leader.service.cluster.purge(HOLDER)) for _ in range(2)] == [3, 0]
     assert [(cluster.latest(run).state, cluster.outcomes(run)) for run in runs] == [("queued", ["lease_expired"])] * 3
     assert HOLDER not in claims()
+
+
+def test_purge_leaves_kubernetes_jobs_for_a_takeover(cluster: Cluster) -> None:
+    pod = {"restartPolicy": "Never", "containers": [{"name": "main"}]}
+    target = KubernetesTarget(namespace="shop", job_template={"spec": {"template": {"spec": pod}}})
+    run = cluster.begin("kubernetes", 3600, target=target)
+    cluster.crash(HOLDER, 1000)
+    cluster.run(8)
+    leader = cluster.nodes["n1"].node
+    assert leader is not None
+    assert cluster.wait_for(leader.service.cluster.purge(HOLDER)) == 0
+    assert (cluster.latest(run).state, cluster.outcomes(run)) == ("running", [])
