@@ -53,7 +53,7 @@ class JobFilter:
             and (self.text is None or self.text.casefold() in job.name.casefold())
             and all(name in job.labels and value in (None, job.labels[name]) for name, value in self.labels)
             and self.state in (None, job_state(job))
-            and self.target in (None, job.target.__struct_config__.tag)
+            and self.target in (None, job.target_type)
             and (self.source is None or (job.source is not None and self.source in job.source.filters()))
         )
 

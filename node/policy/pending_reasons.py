@@ -22,7 +22,12 @@ UNPLACEABLE_COUNTED_MAX = 10_000
 NEEDS_READ_MAX = 1_000
 START_REPORTED_MS = 2_000
 """A run still marked as claimed this long after its release is really waiting: a start would be reported by now."""
-_ENABLED_BY = {"command": "allow_commands", "container": "docker_socket", "kubernetes": "kubernetes"}
+_HOW_TO_ENABLE = {
+    "command": "enable them with the node setting allow_commands",
+    "container": "enable them with the node setting docker_socket",
+    "kubernetes": "enable them with the node setting kubernetes",
+    "grpc": "install horae[grpc] on one",
+}
 _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 
@@ -76,8 +81,7 @@ class LiveNodes:
             return f"no live node has the tags {_format_tags(run_on)}" if run_on else "no node is live"
         where = f" with the tags {_format_tags(run_on)}" if run_on else ""
         if all(session.kind_slots.get(kind) == 0 for session in with_tags):
-            hint = f" (enable them with the node setting {_ENABLED_BY[kind]})" if kind in _ENABLED_BY else ""
-            hint = " (install horae[grpc] on one)" if kind == "grpc" else hint
+            hint = f" ({_HOW_TO_ENABLE[kind]})" if kind in _HOW_TO_ENABLE else ""
             return f"no live node{where} runs targets of type {kind}{hint}"
         if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
             return f"no live node{where} can run targets of type {kind} at the moment"

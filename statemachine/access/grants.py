@@ -42,7 +42,7 @@ def denied_field(denial: str) -> str:
 
 def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:
     """Return an error message if the job's team may not use its target, else None. `noop` needs no grant."""
-    target_type = job.target.__struct_config__.tag
+    target_type = job.target_type
     if target_type == "noop":
         return None
     record = transaction.get(job.team.encode(), db=tables.teams)
@@ -53,7 +53,7 @@ def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:
     if granted is not None and target_type not in granted:
         return (
             f"team {job.team} may not use {target_type} targets; an admin can grant them with "
-            f"`horae team set {job.team} --target-types {','.join((*granted, str(target_type)))}`"
+            f"`horae team set {job.team} --target-types {','.join((*granted, target_type))}`"
         )
     if not isinstance(job.target, KubernetesTarget):
         return None

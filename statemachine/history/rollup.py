@@ -121,13 +121,12 @@ def _per_destination(
         return [webhook]
     alert = replace(webhook, url="", signing_secret=None, is_whole_log="output" in notify.on)
     if (failed := _failed_node_run(ctx, entry)) is not None:  # A parent has no log, so show that of a failed node.
-        alert, entry = (
-            replace(alert, run_id=failed.run_id),
-            replace(entry, run_id=failed.run_id, attempt=failed.attempt),
-        )
+        alert = replace(alert, run_id=failed.run_id)
+        entry = replace(entry, run_id=failed.run_id, attempt=failed.attempt)
     if (attempt := _attempt_of(ctx, entry)) is not None:
         alert = replace(alert, attempt=attempt.attempt, node=attempt.node, log_bytes=attempt.log_bytes)
-    return [webhook] * bool(notify.url) + [replace(alert, to=destination) for destination in notify.to]
+    alerts = [replace(alert, to=destination) for destination in notify.to]
+    return [webhook, *alerts] if notify.url else alerts
 
 
 def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, entry: RollupEntry) -> Notification:

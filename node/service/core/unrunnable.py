@@ -23,8 +23,7 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:
         live = LiveNodes(view)
         async for job in in_turns(islice(view.jobs_after(after_id=after), JOBS_CHECKED_MAX)):
             checked, after = checked + 1, job.job_id
-            kind = str(job.target.__struct_config__.tag)
-            reason = live.unmet_requirement(job.team, job.run_on, kind) or view.missing_grant(job)
+            reason = live.unmet_requirement(job.team, job.run_on, job.target_type) or view.missing_grant(job)
             if reason is not None and job.paused_ms is None and view.next_run_ms(job.job_id) is not None:
                 found.append(UnrunnableJob(job_id=job.job_id, team=job.team, name=job.name, reason=reason))
         has_more = next(view.jobs_after(after_id=after), None) is not None
