@@ -222,7 +222,7 @@ class Run(Record, frozen=True, kw_only=True):
     attempts_max: int = 1
     """The number of the last attempt allowed. Each lost attempt raises it by one."""
     token: int = 0
-    """Fencing token: 0 before the first claim, and incremented by each claim."""
+    """Fencing token: 0 before the first claim, and incremented by each claim or takeover."""
     node: str | None = None
     """The holder of the current or last claim. In a node run, always its node."""
     session: int | None = None
