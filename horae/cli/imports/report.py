@@ -67,7 +67,7 @@ def _notes(valid: Valid) -> Iterator[str]:
     prefix = "line " if has_one_file and not by_name else ""
     places: dict[str, dict[str, None]] = {}
     for item, entry in valid:
-        place = item.name if by_name else str(entry.line) if has_one_file else entry.where
+        place = str(item.name) if by_name else str(entry.line) if has_one_file else entry.where
         for note in entry.notes:
             places.setdefault(note, {})[place] = None
     for note, found in places.items():
