@@ -69,7 +69,9 @@ class KubernetesExecutor:
                 continue
             except Rejected as error:
                 if error.status != 404:
-                    logger.warning("failed to set the TTL of the Job of run %s: %s", run_id, error)
+                    logger.warning(
+                        "failed to set the Job's TTL for run %s: %s", run_id, error, extra={"run_id": run_id}
+                    )
             return
 
     async def _shorten_ttl(self, run_id: str, path: str) -> None:

@@ -69,7 +69,7 @@ async def test_exceeding_the_rate_returns_429_with_retry_after(
     backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
-    monkeypatch.setattr(rate_limit, "_loop_time_s", Clock())
+    monkeypatch.setattr(rate_limit, "loop_time_s", Clock())
     async with serve(backend, requests_per_s=0.25) as api:
         assert (await api.get("/v1/jobs")).status == 200
         rejected = await api.post("/v1/jobs", json={})
