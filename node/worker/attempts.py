@@ -40,6 +40,7 @@ from executor.base.interface import (
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
 from node.base.clock import Clock
+from node.base.isolation import contain
 from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.buffered_log import AttemptLogs, BufferedLog
@@ -488,4 +489,7 @@ class Attempts:
         while (report_s := self.next_report_s()) is not None and report_s <= now_s:
             running = self._running[self._unreported.popitem(last=False)[0]]
             running.log.open()
-            self._sink.still_running(running.attempt, running.started_ms)
+            try:
+                self._sink.still_running(running.attempt, running.started_ms)
+            except Exception as error:  # The attempt continues, and its result is still reported.
+                contain("attempt", f"run {running.attempt.claim.run_id}", error)

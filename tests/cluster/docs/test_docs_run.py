@@ -8,6 +8,7 @@ from itertools import product
 from pathlib import Path
 
 from bench.harness.local_cluster import LocalCluster
+from tests.support.alerts import mail_server
 from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
@@ -86,7 +87,10 @@ def script_of(page: str, folder: Path) -> str:
 
 async def test_documented_commands_run(tmp_path: Path) -> None:
     """All pages share one node, so each must work on a cluster that already has jobs."""
-    async with LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands"]) as cluster:
+    async with (
+        mail_server() as mail,
+        LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands", "--smtp-url", mail.url]) as cluster,
+    ):
         [url] = cluster.urls.values()
         for page in TESTED_PAGES:
             if page == "docs/http-targets.md":
@@ -96,6 +100,7 @@ async def test_documented_commands_run(tmp_path: Path) -> None:
             shutil.copy(tmp_path / "cluster" / "secret", folder / "secret")
             output = await run(script_of(page, folder), folder, url)
             assert "urn:horae:error" not in output, page
+        assert ["ops@example.com"] in mail.recipients
 
 
 async def test_documented_async_completion_completes_the_attempt(tmp_path: Path) -> None:

@@ -182,7 +182,7 @@ async def test_local_workers_run_callbacks_and_stop_with_their_member(
         await api.call("POST", f"/v1/jobs/{job['job_id']}:run")
         [run] = await final_runs_of(api, job["job_id"])
         assert (run["state"], run["attempts"][0]["node"]) == ("succeeded", "n1-w1")
-        assert proxy.requests() == [f"POST {sink.url}"]
+        assert proxy.requests() == [f"POST {sink.url}/"]
         await cluster.stop("n1")
         log = cluster.log_tail("n1", 100)
         assert "draining the worker" in log and "Traceback" not in log and "failed to end the session" not in log
