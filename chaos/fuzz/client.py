@@ -97,7 +97,8 @@ class Client:
         elif found[2] == "backfill":
             ids = [backfill["backfill_id"] for backfill in job.backfills]
         else:
-            ids = [run["run_id"] for run in self._history(job, f"&state={found[2]}")]
+            kind, _, state = found[2].rpartition("_")
+            ids = [run["run_id"] for run in self._history(job, f"&state={state}") if kind in ("", run["kind"])]
         return subject.replace(found[0], ids[-1]) if ids else None
 
     def _perform(self, verb: str, path: str, body: Json | None) -> None:

@@ -21,6 +21,8 @@ SECRET = "${secret:key}"
 GAPS_S = (0, 0, 0, 1, 1, 1, 2, 3, 6, 9)
 LONG_GAP_S = 130
 """A gap between steps that is long enough for the default misfire grace to pass and for retention to prune."""
+ALL_NODES_RATE = 0.25
+"""The share of scenarios that add `all_nodes` to their theme, because it interacts with every theme."""
 OFFSETS_S = (-0.05, -0.009, -0.005, -0.001, 0, 0.001, 0.004, 0.05, 0.3, 0.5)
 """Offsets of steps from a whole second. Ticks are due on whole seconds, so small offsets race with them."""
 
@@ -95,6 +97,8 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "ends_at": lambda draw: draw.timestamp(-1, 15),
     "labels": _one_of({"env": "test"}, {"env": "prod"}),
     "run_on": _one_of({"host": "n1"}, {"host": "n3"}, {"host": "missing"}),
+    "all_nodes": _one_of(True, True, True, False),
+    "source": _one_of({"name": "crontab:n1:/etc/crontab", "keys": ["a"]}, {"name": "dkron", "keys": ["a", "b"]}),
     "notify": _notify,
     "pause_on_failure": _one_of(1, 3),
     "after_completion": _one_of("keep", "delete", "delete"),
@@ -121,6 +125,7 @@ READS = (
     "/v1/jobs/{JOB}/backfills",
     "/v1/runs?state=dead",
     "/v1/runs/{JOB.queued}",
+    "/v1/runs/{JOB.running}/nodes",
     "/v1/schedules:preview?job_id={JOB}",
     "/v1/upcoming",
     "/v1/calendars",
@@ -150,6 +155,8 @@ class _Generator:
         self.fields = ["schedule", "args", *draw.sample(list(JOB_FIELDS), draw.pick(0, 3, 6, 15))]
         theme = draw.choice(THEMES)
         self.fields += 2 * theme
+        if draw.random() < ALL_NODES_RATE:
+            self.fields += 3 * ["all_nodes"]
         self.long_gap_rate = 0.05 if "keep_runs" in theme else 0.002
 
     def steps(self) -> list[Step]:
@@ -207,20 +214,25 @@ class _Generator:
     def run_now(self) -> Action:
         return "POST", "/v1/jobs/{JOB}:run", self.overrides()
 
+    def run_path(self, state: str) -> str:
+        kind = self.draw.pick("", "node_") if "all_nodes" in self.fields else ""
+        return f"/v1/runs/{{JOB.{kind}{state}}}"
+
     def cancel(self) -> Action:
         state = self.draw.pick("scheduled", "queued", "claimed", "claimed", "running", "retrying", "succeeded")
-        return "POST", f"/v1/runs/{{JOB.{state}}}:cancel", None
+        return "POST", f"{self.run_path(state)}:cancel", None
 
     def redrive(self) -> Action:
         if self.draw.random() < 0.3:
             return "POST", "/v1/runs:redrive", {"team": "default"}
-        return "POST", "/v1/runs/{JOB.dead}:redrive", None
+        return "POST", f"{self.run_path('dead')}:redrive", None
 
     def complete(self) -> Action:
         token = {"fence_token": self.draw.pick(1, 1, 2)}
         if self.draw.random() < 0.3:
-            return "POST", "/v1/runs/{JOB.running}:heartbeat", token
-        return "POST", "/v1/runs/{JOB.running}:complete", token | {"outcome": self.draw.pick("succeeded", "failed")}
+            return "POST", f"{self.run_path('running')}:heartbeat", token
+        outcome = self.draw.pick("succeeded", "failed")
+        return "POST", f"{self.run_path('running')}:complete", token | {"outcome": outcome}
 
     def backfill(self) -> Action:
         draw = self.draw

@@ -8,6 +8,7 @@ from math import inf
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
+from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json, unix_ms
 from chaos.fuzz.target import Call
 from chaos.history.tick_oracle import ticks_of
@@ -52,6 +53,11 @@ class Revision:
 
     def __getitem__(self, name: str) -> Any:
         return self.definition[name]
+
+    @property
+    def nodes(self) -> list[str]:
+        """The nodes that match `run_on`."""
+        return [name for name in NAMES if self["run_on"] in (None, {}, {"host": name})]
 
     def ticks(self, first_ms: float, last_ms: float) -> set[int]:
         """Return the definition's ticks in a closed interval, computed without the product's schedule code."""

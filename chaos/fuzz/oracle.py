@@ -1,7 +1,7 @@
 """Compare each job's history with the client's requests and the recorded target calls.
 
 The history is under test: a state or a skip reason is accepted only if the requests, the injected faults or the target
-calls justify it.
+calls justify it. A node run is checked like any other run, and its parent is checked against its node runs.
 """
 
 from __future__ import annotations
@@ -40,6 +40,10 @@ class _JobOracle:
         for call in model.calls:
             if call.assignment.job_id == job.job_id:
                 self.calls[call.assignment.run_id].append(call)
+        self.node_runs: defaultdict[str, list[Json]] = defaultdict(list)
+        for run in job.runs.values():
+            if run["kind"] == "node":
+                self.node_runs[run["parent_run_id"]].append(run)
         # An attempt fails without reaching the target if a secret is missing.
         self.needs_secret = "${secret:" in json.dumps(job.ever("target"))
 
@@ -48,10 +52,11 @@ class _JobOracle:
         yield from self._check_max_runs()
         yield from self._check_backfills()
         called = {run_id for run_id, calls in self.calls.items() if calls and calls[0].at_ms < self.model.end_ms}
-        for run_id in sorted({*called, *self.job.manual_runs} - self.job.runs.keys()):
+        for run_id in sorted({*called, *self.job.manual_runs, *self.node_runs} - self.job.runs.keys()):
             yield Finding("unrecorded-run", f"run {run_id} is not in the history")
         for run in self.job.runs.values():
-            for check, detail in (*self._check_calls(run), *self._check_state(run)):
+            check_result = self._check_parent if self._is_parent(run) else self._check_state
+            for check, detail in (*self._check_calls(run), *self._check_overlap(run), *check_result(run)):
                 yield Finding(check, f"{run['kind']} run due at {second(unix_ms(run['due_at']))} {detail}")
 
     # Every tick has exactly one record.
@@ -125,15 +130,22 @@ class _JobOracle:
     def _executed(self, first: Revision, last: Revision) -> int:
         """Count the ticks that certainly started from revision `first` to `last`.
 
-        Older ticks are not counted if they may have been redelivered after a node loss.
+        Older ticks are not counted if they may have been redelivered after a node loss, or already had node runs.
         """
         since_ms = 0 if first.version == 1 else self.job.revisions[first.version - 2].fenced_ms
         return sum(
-            since_ms < call.at_ms < last.ended.first_ms
+            since_ms < min(starts) < last.ended.first_ms
             for tick, run in self.records.items()
             if tick > first.started.last_ms or not self._is_disturbed(run)
-            for call in self._first_attempt(run)
+            if run["job_version"] >= first.version or not self._is_parent(run)
+            if (starts := self._first_starts(run))
         )
+
+    def _first_starts(self, run: Json) -> list[int]:
+        """Return when the run, or each of its node runs, first started. Empty if an earlier start may be unknown."""
+        called = [one for one in self._with_node_runs(run) if self.calls[one["run_id"]]]
+        firsts = [self._first_attempt(one) for one in called]
+        return [call.at_ms for (call,) in firsts] if all(firsts) else []
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
         """Return True if the job may have reached max_runs before this tick, counting executed and waiting runs."""
@@ -147,8 +159,10 @@ class _JobOracle:
         return False
 
     def _may_count(self, run: Json, since_ms: float, at_ms: float) -> bool:
-        is_unseen = run["attempts"] and (self.needs_secret or self._is_disturbed(run))
-        if self.calls[run["run_id"]] or is_unseen:
+        if any(
+            self.calls[one["run_id"]] or (one["attempts"] and (self.needs_secret or self._is_disturbed(one)))
+            for one in self._with_node_runs(run)
+        ):
             return self._end_ms(run) >= since_ms
         return unix_ms(run["due_at"]) <= at_ms <= self._end_ms(run) + PROMPT_MS
 
@@ -172,20 +186,83 @@ class _JobOracle:
                         "backfill", f"the backfill of {second(at_ms)} wrongly included or omitted tick {second(tick)}"
                     )
 
+    # A parent has one node run per matching node, and the result that they imply.
+
+    def _is_parent(self, run: Json) -> bool:
+        return run["run_id"] in self.node_runs or (run["reason"] or "").startswith("no_matching_node")
+
+    def _parent_of(self, run: Json) -> Json:
+        """Return the parent of a node run. Any other run is returned itself."""
+        return self.job.runs.get(run.get("parent_run_id", ""), run)
+
+    def _with_node_runs(self, run: Json) -> list[Json]:
+        return [run, *self.node_runs.get(run["run_id"], ())]
+
+    def _check_parent(self, run: Json) -> Iterator[Finding]:
+        node_runs, revision = self.node_runs.get(run["run_id"], []), self._revision_of(run)
+        nodes, states = sorted(one["node"] for one in node_runs), {one["state"] for one in node_runs}
+        if not revision["all_nodes"] or nodes != revision.nodes:
+            yield Finding("node-runs", f"has node runs on {nodes}, which version {revision.version} does not imply")
+        # An ordinary run becomes a parent if it is redriven or redelivered after `all_nodes` was set.
+        if self.calls[run["run_id"]] and not (self._redrives(run) or self._is_disturbed(run)):
+            yield Finding("extra-attempt", "was called itself, and has node runs")
+        if not states <= set(FINAL):
+            expected = "running"
+        elif self._may_be_cancelled(run, "cancelled") and run["state"] == "cancelled":
+            expected = "cancelled"
+        else:
+            expected = next(
+                (state for state in ("dead", "succeeded", "cancelled", "skipped") if state in states), "dead"
+            )
+        if run["state"] != expected:
+            yield Finding("parent-result", f"is {run['state']}, but its node runs are {sorted(states)}")
+
+    def _check_overlap(self, run: Json) -> Iterator[Finding]:
+        """Check the limit of the run's node. It is the highest one since the oldest of the overlapping runs was due."""
+        for call in self.calls[run["run_id"]] if run["kind"] == "node" else ():
+            active = [
+                other
+                for other in self._rivals(run)
+                for one in self.calls[other["run_id"]]
+                if one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
+            ]
+            since_ms = min(unix_ms(one["due_at"]) for one in (run, *active))
+            overrides = [] if self._parent_of(run)["kind"] == "scheduled" else self.job.overrides
+            limit = max(
+                one["max_concurrent"] or (inf if (one.definition | body)["overlap_policy"] == "allow" else 1)
+                for one in self.job.revisions
+                if one.started.first_ms <= call.at_ms and since_ms <= one.ended.last_ms
+                for body in ({}, *overrides)
+            )
+            if len(active) >= limit:
+                yield Finding("overlap", f"started at {second(call.at_ms)} beside {len(active)} runs on {call.node}")
+
+    def _may_withdraw_node_run(self, run: Json, reason: str) -> bool:
+        """Return True if the job was paused, or stopped matching the node, before the node run ended."""
+        is_tick = self._parent_of(run)["kind"] == "scheduled"
+        return reason in ("paused", "superseded") and any(
+            (one.paused and is_tick) or run["node"] not in one.nodes
+            for one in self.job.revisions[run["job_version"] :]
+            if one.started.first_ms <= self._end_ms(run) + PROMPT_MS
+        )
+
     # The target received only calls that the client requested.
 
     def _first_attempt(self, run: Json) -> list[Call]:
         """Return the run's first target call in a list, or an empty list if that call may be a retry or a redrive."""
         calls = self.calls[run["run_id"]][:1]
         is_retry = calls and self.needs_secret and calls[0].assignment.attempt > 1
-        return [] if is_retry or self._redrives(run) else calls
+        return [] if is_retry or self._redrives(run) or self._redrives(self._parent_of(run)) else calls
 
     def _check_calls(self, run: Json) -> Iterator[Finding]:
         calls = self.calls[run["run_id"]]
         for call in self._first_attempt(run):
             if not any(self._permits(revision, run, call) for revision in self.job.revisions):
                 yield Finding("unrequested-start", f"started at {second(call.at_ms)}, which no definition permits")
-        if calls and calls[-1].at_ms > self.model.cancelled_ms.get(run["run_id"], inf):
+        if run["kind"] == "node" and any(call.node != run["node"] for call in calls):
+            yield Finding("wrong-node", f"belongs to {run['node']}, but ran on {[call.node for call in calls]}")
+        cancelled_ms = min(self.model.cancelled_ms.get(one["run_id"], inf) for one in (run, self._parent_of(run)))
+        if calls and calls[-1].at_ms > cancelled_ms:
             yield Finding("cancel", f"started at {second(calls[-1].at_ms)}, after an effective cancellation")
         for before, call in pairwise(calls):
             if call.assignment.fence_token <= before.assignment.fence_token:
@@ -204,16 +281,20 @@ class _JobOracle:
             return False
         if seen.target["type"] != revision["target"]["type"] or seen.timeout_s > revision["timeout_s"]:
             return False
-        if run["kind"] != "scheduled":
+        is_node_run = run["kind"] == "node"
+        if call.node not in revision.nodes or (revision["all_nodes"] and not is_node_run):
+            return False
+        if self._parent_of(run)["kind"] != "scheduled":
             return json.loads(seen.args) in [revision["args"], *(body.get("args", ()) for body in self.job.overrides)]
         # A tick that was due on a lost node before an update is redelivered under the new definition.
+        # An update also applies to the node runs of earlier ticks.
         overdue = [
             one for one in self.active if one.started.first_ms < revision.started.first_ms and tick <= one.ended.last_ms
         ]
         is_due = any(
             tick in one.ticks(tick, call.at_ms - one.jitter_ms)
             and False in self.model.exclusions(one, tick, tick - AHEAD_MS, call.at_ms)
-            for one in (revision, *(overdue if self._is_disturbed(run) else ()))
+            for one in (revision, *(overdue if is_node_run or self._is_disturbed(run) else ()))
         )
         return is_due and revision.paused is None and json.loads(seen.args) == revision["args"]
 
@@ -239,6 +320,8 @@ class _JobOracle:
     def _may_die(self, run: Json, reason: str) -> bool:
         if reason == "run_timeout":
             return any(one["run_timeout_s"] is not None for one in self._origins(run))
+        if reason == "node_unavailable":
+            return run["kind"] == "node" and self._is_disturbed(run)
         if reason == "lost":
             return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
@@ -247,8 +330,8 @@ class _JobOracle:
     def _may_be_cancelled(self, run: Json, reason: str) -> bool:
         if reason == "replaced":
             return "replace" in self.job.ever("overlap_policy") and self._has_rival(run)
-        paths = (f"/v1/runs/{run['run_id']}:cancel", f"/v1/backfills/{run['run_id'].rpartition('-b')[2]}:cancel")
-        return any(self.model.requested(path) for path in paths)
+        backfill_id = self._parent_of(run)["run_id"].rpartition("-b")[2]
+        return self._is_requested(run, "cancel") or bool(self.model.requested(f"/v1/backfills/{backfill_id}:cancel"))
 
     def _may_skip(self, run: Json, tick: int, reason: str) -> bool:
         revision, end_ms = self._revision_of(run), self._end_ms(run)
@@ -262,6 +345,8 @@ class _JobOracle:
         if reason == "deadline":
             deadline_s = revision["start_deadline_s"]
             return deadline_s is not None and end_ms >= tick + deadline_s * 1000
+        if run["kind"] == "node":
+            return self._may_withdraw_node_run(run, reason)
         if reason == "misfire":
             is_late = end_ms >= tick + revision.jitter_ms + revision["misfire_grace_s"] * 1000
             is_behind = (
@@ -317,7 +402,7 @@ class _JobOracle:
         """Return True if the run may still be waiting for a timer, its target or another run when the scenario ends."""
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
         if run.get("parked"):
-            return any(other["state"] not in FINAL and not other.get("parked") for other in self.job.runs.values())
+            return any(other["state"] not in FINAL and not other.get("parked") for other in self._rivals(run))
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
         times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
         is_retried = run["state"] == "claimed" and run["attempts"]
@@ -328,13 +413,20 @@ class _JobOracle:
         has_policy = set(job.ever("overlap_policy")) != {"allow"}
         return has_policy or bool(job.ever("max_concurrent")) or "catch_up" in job.ever("misfire_policy")
 
+    def _rivals(self, run: Json) -> list[Json]:
+        """Return the other runs that share the run's overlap limit, which is per node for node runs."""
+        others = [one for one in self.job.runs.values() if one is not run and one["run_id"] not in self.node_runs]
+        if run["kind"] == "node":
+            return [one for one in others if one["kind"] == "node" and one["node"] == run["node"]]
+        return [one for one in others if one["kind"] != "node"]
+
     def _has_rival(self, run: Json) -> bool:
         """Return True if another run of the job may have been unfinished at the same time as `run`."""
         return any(
             unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
-            for other in self.job.runs.values()
+            for other in self._rivals(run)
             # A run that executed can still end skipped: after a redrive, a newer run may replace it while it waits.
-            if other is not run and (self.calls[other["run_id"]] or not (other["reason"] or "").startswith("overlap"))
+            if self.calls[other["run_id"]] or not (other["reason"] or "").startswith("overlap")
         ) or self._is_disturbed(run)
 
     def _origins(self, run: Json) -> list[Revision]:
@@ -360,8 +452,12 @@ class _JobOracle:
 
     def _redrives(self, run: Json) -> bool:
         """Return True if the client may have redriven the run."""
-        paths = ("/v1/runs:redrive", f"/v1/runs/{run['run_id']}:redrive")
-        return run["attempt"] > 1 and any(self.model.requested(path) for path in paths)
+        return run["attempt"] > 1 and (
+            self._is_requested(run, "redrive") or bool(self.model.requested("/v1/runs:redrive"))
+        )
+
+    def _is_requested(self, run: Json, action: str) -> bool:
+        return any(self.model.requested(f"/v1/runs/{one['run_id']}:{action}") for one in (run, self._parent_of(run)))
 
     def _is_disturbed(self, run: Json) -> bool:
         return self.model.has_fault(unix_ms(run["due_at"]) - AHEAD_MS, self._end_ms(run))

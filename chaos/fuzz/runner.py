@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -34,10 +35,10 @@ SHRINK_TRIES_MAX = 150
 def run_scenario(steps: Sequence[Step]) -> list[Finding]:
     """Play a scenario on a new cluster. Returns no findings if it passed. Deterministic."""
     model = Model()
-    executors = scripted_executors(model.calls, lambda: cluster.now_ms)
+    executors = partial(scripted_executors, calls=model.calls, now_ms=lambda: cluster.now_ms)
     with (
         TemporaryDirectory(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None) as root,
-        closing(MemoryCluster(Path(root), lambda _: executors, epoch_ms=EPOCH_MS)) as cluster,
+        closing(MemoryCluster(Path(root), executors, epoch_ms=EPOCH_MS)) as cluster,
         _logged_errors() as findings,
     ):
         client = Client(cluster, model)

@@ -7,8 +7,9 @@ One step per line, as `SECONDS VERB SUBJECT [JSON]`. Lines that start with `#` a
     8.000 POST /v1/runs/{a.dead}:redrive
     9.000 KILL n1,n2 5
 
-`{a}` is the ID of the last job created with the name `a`, `{a.STATE}` its oldest run in that state, and `{a.backfill}`
-its last backfill. A step that refers to something that does not exist is ignored, so any step can be removed.
+`{a}` is the ID of the last job created with the name `a`, `{a.STATE}` its oldest run in that state, `{a.node_STATE}`
+its oldest such node run, and `{a.backfill}` its last backfill. A step that refers to something that does not exist is
+ignored, so any step can be removed.
 KILL (SIGKILL) and STOP (SIGTERM) take nodes down for some seconds. `LATENCY log SECONDS` sets the log's latency.
 """
 

@@ -19,25 +19,27 @@ class Call:
     """One attempt as its target saw it. `outcome` stays None if the call was aborted."""
 
     assignment: Assignment
+    node: str
     at_ms: int
     outcome: OutcomeKind | None = None
     duration_ms: float = 0
     """Duration of the call unless it is aborted."""
 
 
-def scripted_executors(calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
-    """Return an executor for each target type. All of them append to `calls`."""
-    target = _Target(calls, now_ms)
-    return {"http": target, "command": target, "container": target, "noop": _InstantTarget(calls, now_ms)}
+def scripted_executors(node: str, calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
+    """Return a node's executor for each target type. All of them append to `calls`."""
+    target = _Target(node, calls, now_ms)
+    return {"http": target, "command": target, "container": target, "noop": _InstantTarget(node, calls, now_ms)}
 
 
 class _Target:
-    def __init__(self, calls: list[Call], now_ms: Callable[[], int]) -> None:
+    def __init__(self, node: str, calls: list[Call], now_ms: Callable[[], int]) -> None:
+        self._node = node
         self._calls = calls
         self._now_ms = now_ms
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        call = Call(assignment, self._now_ms())
+        call = Call(assignment, self._node, self._now_ms())
         self._calls.append(call)
         script = json.loads(assignment.args) or {}
         takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
@@ -59,7 +61,7 @@ class _Target:
 
 class _InstantTarget(_Target):
     def run_instantly(self, assignment: Assignment) -> Outcome:
-        self._calls.append(Call(assignment, self._now_ms(), OutcomeKind.SUCCEEDED))
+        self._calls.append(Call(assignment, self._node, self._now_ms(), OutcomeKind.SUCCEEDED))
         return Outcome(kind=OutcomeKind.SUCCEEDED)
 
 
