@@ -189,6 +189,8 @@ class FanOut(Record, frozen=True, kw_only=True):
     """The cause of the first few dead node runs, by node."""
     skip_reason: str | None = None
     """The reason of the last skipped node run."""
+    has_executed: bool = False
+    """True once a node run has finished with an attempt. Only then does the tick count against `max_runs`."""
 
     @property
     def total(self) -> int:
@@ -285,8 +287,8 @@ class Run(Record, frozen=True, kw_only=True):
 
     @property
     def has_executed(self) -> bool:
-        """Return whether a finished run had an attempt, or a node run that was not skipped."""
-        return bool(self.attempts) or (self.fan_out is not None and self.fan_out.total > self.fan_out.skipped)
+        """Return whether a finished run or one of its node runs had an attempt."""
+        return bool(self.attempts) or (self.fan_out is not None and self.fan_out.has_executed)
 
     @property
     def is_remote(self) -> bool:

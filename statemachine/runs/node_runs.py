@@ -101,7 +101,9 @@ def count_node_run(ctx: ApplyContext, before: Run | None, run: Run) -> None:
     if run.state is RunState.DEAD and len(failures) < NODE_FAILURES_KEPT_MAX:
         failures[str(run.node)] = _failure(run)[:NODE_FAILURE_LENGTH_MAX]
     skip_reason = run.reason if run.state is RunState.SKIPPED else parent.fan_out.skip_reason
-    update_parent(ctx, parent, replace(parent.fan_out, **counts, failures=failures, skip_reason=skip_reason))
+    has_executed = parent.fan_out.has_executed or run.has_executed
+    fan_out = replace(parent.fan_out, **counts, failures=failures, skip_reason=skip_reason, has_executed=has_executed)
+    update_parent(ctx, parent, fan_out)
 
 
 def _count_name(run: Run) -> str:

@@ -17,8 +17,11 @@ from executor.noop import SUCCEEDED
 from horae.cli.tools.chaos_fuzz import fuzz
 from node.interface import JobRequest
 from node.policy.misfire import Ticks, without_recorded
-from statemachine.model.records import SkipReason
+from statemachine.model.records import FanOut, Run, SkipReason
+from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip
+from statemachine.runs.lifecycle import change
+from statemachine.store.apply_context import ApplyContext
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
@@ -52,6 +55,11 @@ def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -
     return replace(without_recorded(ticks, skip, recorded_ms), recorded=min(inside, skip.count))
 
 
+def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
+    """End a parent regardless of its node runs (the planted bug)."""
+    change(ctx, parent, Transition.SUCCEED, finished_ms=ctx.now_ms)
+
+
 @pytest.mark.parametrize(
     ("name", "bug", "check"),
     [
@@ -66,6 +74,25 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: A
     monkeypatch.setattr(name, bug)
     steps = PAUSED_UPDATE + parse_scenario('16 PATCH /v1/jobs/{a} {"overlap_policy": "allow"}')
     steps += parse_scenario("19 POST /v1/jobs/{a}:pause\n20 POST /v1/jobs/{a}:resume")
+    assert check in {finding.check for finding in run_scenario(steps)}
+
+
+@pytest.mark.parametrize(
+    ("name", "bug", "check"),
+    [
+        ("statemachine.dispatch.fan_out._nodes", lambda *_: iter(["n1", "n3"]), "node-runs"),
+        ("statemachine.dispatch.fan_out._end", end_as_succeeded, "parent-result"),
+        ("statemachine.runs.overlap._may_start", lambda *_: True, "overlap"),
+        ("statemachine.model.records.Run.has_executed", False, "max-runs"),
+    ],
+)
+def test_planted_all_nodes_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, check: str) -> None:
+    monkeypatch.setattr(name, bug)
+    steps = parse_scenario(
+        '4 POST /v1/jobs {"name": "a", "target": {"type": "command", "argv": ["/bin/true"]}, "schedule": "@every 1s", '
+        '"all_nodes": true, "max_runs": 2, "max_concurrent": 1, "max_retries": 0, '
+        '"args": {"takes_s": 1.5, "outcome": "failed"}}'
+    )
     assert check in {finding.check for finding in run_scenario(steps)}
 
 

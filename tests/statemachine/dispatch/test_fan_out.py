@@ -359,6 +359,19 @@ def test_max_runs_counts_ticks_that_ran_on_any_node(cluster: Cluster) -> None:
     assert not cluster.driver.table("due")
 
 
+@pytest.mark.parametrize("has_started", [False, True])
+def test_max_runs_counts_a_stopped_tick_only_if_it_started_on_a_node(cluster: Cluster, has_started: bool) -> None:
+    cluster.put(max_runs=1)
+    cluster.tick()
+    if has_started:
+        cluster.finish("n1")
+    for node in NODES:
+        cluster.expire(node)
+    cluster.apply(cancel(TICK))
+    assert cluster.result() == ("cancelled", "cancelled")
+    assert bool(cluster.driver.table("due")) is not has_started
+
+
 # Operations
 
 
