@@ -35,6 +35,7 @@ SHRINK_TRIES_MAX = 150
 def run_scenario(steps: Sequence[Step]) -> list[Finding]:
     """Play a scenario on a new cluster. Returns no findings if it passed. Deterministic."""
     model = Model()
+    cluster: MemoryCluster
     executors = partial(scripted_executors, calls=model.calls, now_ms=lambda: cluster.now_ms)
     with (
         TemporaryDirectory(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None) as root,
@@ -77,9 +78,12 @@ def search(first_seed: int, *, jobs: int) -> Generator[list[Finding]]:
 
 def shrink_scenario(steps: Sequence[Step], check: str) -> list[Step]:
     """Remove steps, then fields of request bodies, for as long as the same check fails."""
+    tried: dict[str, bool] = {}
 
     def fails(candidate: Sequence[Step]) -> bool:
-        return any(finding.check == check for finding in run_scenario(candidate))
+        if (text := repr(list(candidate))) not in tried:
+            tried[text] = any(finding.check == check for finding in run_scenario(candidate))
+        return tried[text]
 
     def without_steps(whole: Sequence[Step]) -> list[Step]:
         kept, _, _ = shrink(
