@@ -39,7 +39,7 @@ def test_a_printed_scenario_parses_to_the_same_steps() -> None:
         assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 1, 2, 4])  # Seed 3 takes as long as these together.
 def test_generated_scenario(seed: int) -> None:
     assert run_seed(seed) == []
 
