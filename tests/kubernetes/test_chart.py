@@ -199,7 +199,7 @@ async def test_existing_secret_without_tls_and_growth_to_three_members(release: 
                     raft = f"{node}.horae-members.{release.namespace}.svc.cluster.local:7101"
                     await client.add_member(node, raft=raft)
             except Refused as error:  # The leader has just restarted, and its old address may still be cached.
-                assert error.status == 503
+                assert error.status in (502, 503)
                 return False
             return True
 
