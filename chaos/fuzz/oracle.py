@@ -227,7 +227,8 @@ class _JobOracle:
                 if one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
             ]
             since_ms = min(unix_ms(one["due_at"]) for one in (run, *active))
-            overrides = [] if self._parent_of(run)["kind"] == "scheduled" else self.job.overrides
+            are_ticks = all(self._parent_of(one)["kind"] == "scheduled" for one in (run, *active))
+            overrides = [] if are_ticks else self.job.overrides
             limit = max(
                 one["max_concurrent"] or (inf if (one.definition | body)["overlap_policy"] == "allow" else 1)
                 for one in self.job.revisions
@@ -321,7 +322,8 @@ class _JobOracle:
         if reason == "run_timeout":
             return any(one["run_timeout_s"] is not None for one in self._origins(run))
         if reason == "node_unavailable":
-            return run["kind"] == "node" and self._is_disturbed(run)
+            is_unmatched = self._redrives(run) and run["node"] not in self._revision_of(run).nodes
+            return run["kind"] == "node" and (is_unmatched or self._is_disturbed(run))
         if reason == "lost":
             return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
