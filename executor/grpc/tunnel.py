@@ -33,7 +33,7 @@ class Tunnel:
         self._received_bytes = 0
         self.address = f"unix-abstract:{self._name}"
         self.error: str | None = None
-        """Why the tunnel could not connect or was closed. gRPC sees only a closed connection."""
+        """The error that prevented or closed the connection. gRPC sees only a closed connection."""
 
     async def __aenter__(self) -> Self:
         self._listener = socket.create_server(f"\0{self._name}", family=socket.AF_UNIX)

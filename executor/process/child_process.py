@@ -74,7 +74,7 @@ class Child:
         self._rest: asyncio.TimerHandle | None = None
         self.ended = asyncio.Event()
         self.error: str | None = None
-        """Why the command could not be started."""
+        """The start-up error, if the command could not be started."""
         self.code: int | None = None
         """The exit code or the negated signal number, once all processes have exited. None if the reaper died."""
         self._loop.add_reader(self._control.fileno(), self._on_report)

@@ -45,7 +45,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     """A reaper's message to the supervisor."""
 
     error: str | None = None
-    """Why the command could not be started."""
+    """The start-up error, if the command could not be started."""
     code: int | None = None
     """The command's exit code, or the negated signal number."""
     is_last: bool = False

@@ -13,7 +13,7 @@ from pathlib import Path
 from executor.process.allow_list import Allowed
 
 CAPABILITIES = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7}
-"""What a node needs to start and kill another user's processes, with the bit of each in a capability set."""
+"""The Linux capabilities for starting and killing another user's processes, and their bit numbers."""
 
 logger = logging.getLogger(__name__)
 

@@ -48,7 +48,7 @@ Usage = Counter[tuple[object, ...]]
 
 
 class Slot(NamedTuple):
-    """What a delivery in progress counts against."""
+    """The keys of the concurrency limits that apply to a delivery in progress."""
 
     is_alert: bool
     team: str

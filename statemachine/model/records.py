@@ -176,7 +176,7 @@ class FanOut(Record, frozen=True, kw_only=True):
     """The progress of a parent: a run of an `all_nodes` job, which has one node run per node instead of attempts."""
 
     step: Literal["create", "cancel", "redrive"] | None = "create"
-    """What remains to be done for the node runs (dispatch/fan_out.py)."""
+    """The pending operation on the node runs (dispatch/fan_out.py)."""
     after: str = ""
     """The position of that step: the last node id for `create`, else the last run id."""
     unfinished: int = 0

@@ -1,4 +1,4 @@
-"""What a converter passes to `run_import`, and the result of importing it."""
+"""Converted entries, which are the input of `run_import`, and their import results."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class Scope:
 
 @dataclass(kw_only=True)
 class Outcome:
-    """What an import did or would do with an entry, or with a job whose entry has disappeared."""
+    """The actual or dry-run result for an entry, or for a job whose entry has disappeared."""
 
     entry: Imported | None
     team: str
