@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
 
-from horae.cli.imports.entry import Imported
 from horae.cli.imports.kubernetes.container import HARMLESS, IGNORED, UNSUPPORTED, is_harmless
 from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
 from horae.cli.support.manifests import Document
-from tests.support.horae.kubernetes import cron_job
+from tests.support.horae.kubernetes import converted, cron_job, job_of
 
 POD = "spec.jobTemplate.spec.template.spec"
 
 
-def read(body: Any, **options: Any) -> Imported:
-    imported = convert_cronjob(Document(file="x", place="1", body=body), Settings(target="container", **options))
-    assert imported is not None
-    return imported
-
-
-def job(body: Any, **options: Any) -> dict[str, Any]:
-    imported = read(body, **options)
-    assert imported.errors == []
-    assert imported.body is not None
-    return imported.body
+read = partial(converted, target="container")
+job = partial(job_of, target="container")
 
 
 def test_minimal_cronjob_is_converted() -> None:

@@ -6,24 +6,8 @@ from typing import Any
 
 import pytest
 
-from horae.cli.imports.entry import Imported
-from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
-from horae.cli.support.manifests import Document
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from tests.support.horae.kubernetes import cron_job
-
-
-def read(body: Any, **options: Any) -> Imported:
-    imported = convert_cronjob(Document(file="x", place="1", body=body), Settings(**options))
-    assert imported is not None
-    return imported
-
-
-def job(body: Any, **options: Any) -> dict[str, Any]:
-    imported = read(body, **options)
-    assert imported.errors == []
-    assert imported.body is not None
-    return imported.body
+from tests.support.horae.kubernetes import converted, cron_job, job_of
 
 
 def test_template_is_kept_and_policies_are_converted() -> None:
@@ -39,7 +23,7 @@ def test_template_is_kept_and_policies_are_converted() -> None:
         pod={"serviceAccountName": "reports", "volumes": [{"name": "data", "emptyDir": {}}]},
         container={"envFrom": [{"secretRef": {"name": "db"}}], "args": ["$(A) ${B}"]},
     )
-    assert job(body) == {
+    assert job_of(body) == {
         "name": "report",
         "team": "billing",
         "labels": {"app": "x"},
@@ -55,16 +39,16 @@ def test_template_is_kept_and_policies_are_converted() -> None:
         "timeout_s": TIMEOUT_S_MAX,
         "target": {"type": "kubernetes", "namespace": "billing", "job_template": body["spec"]["jobTemplate"]},
     }
-    assert read(body).notes == []
-    assert (read(body, cluster="prod").source, read(body).key) == ("kubernetes:prod:billing", "report")
+    assert converted(body).notes == []
+    assert (converted(body, cluster="prod").source, converted(body).key) == ("kubernetes:prod:billing", "report")
 
 
 def test_options_fill_in_what_the_manifest_omits() -> None:
     body = cron_job(timeZone=None)
-    assert [note.partition(":")[0] for note in read(body).notes] == ["metadata.namespace", "spec.timeZone"]
-    converted = job(body, tz="Asia/Tokyo", namespace="shop", team="ops")
-    assert (converted["tz"], converted["target"]["namespace"], converted["team"]) == ("Asia/Tokyo", "shop", "ops")
-    assert job(cron_job(schedule="CRON_TZ=Asia/Seoul 0 * * * *", timeZone=None), tz="UTC")["tz"] == "Asia/Seoul"
+    assert [note.partition(":")[0] for note in converted(body).notes] == ["metadata.namespace", "spec.timeZone"]
+    fields = job_of(body, tz="Asia/Tokyo", namespace="shop", team="ops")
+    assert (fields["tz"], fields["target"]["namespace"], fields["team"]) == ("Asia/Tokyo", "shop", "ops")
+    assert job_of(cron_job(schedule="CRON_TZ=Asia/Seoul 0 * * * *", timeZone=None), tz="UTC")["tz"] == "Asia/Seoul"
 
 
 @pytest.mark.parametrize(
@@ -78,7 +62,7 @@ def test_options_fill_in_what_the_manifest_omits() -> None:
     ],
 )
 def test_field_without_an_equivalent_is_noted(fields: dict[str, Any], note: str) -> None:
-    imported = read(cron_job(**fields), namespace="a")
+    imported = converted(cron_job(**fields), namespace="a")
     assert (imported.errors, [text[: len(note)] for text in imported.notes]) == ([], [note])
 
 
@@ -96,4 +80,4 @@ def test_field_without_an_equivalent_is_noted(fields: dict[str, Any], note: str)
     ],
 )
 def test_invalid_field_is_rejected_with_its_path(body: Any, expected: str) -> None:
-    assert any(error.startswith(expected) for error in read(body).errors), read(body).errors
+    assert any(error.startswith(expected) for error in converted(body).errors), converted(body).errors
