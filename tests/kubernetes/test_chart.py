@@ -219,3 +219,10 @@ async def test_existing_secret_without_tls_and_growth_to_three_members(release: 
 def test_invalid_values_are_rejected(value: str, message: str) -> None:
     with pytest.raises(AssertionError, match=f"Error: (?s:.*){message}"):
         run("helm", "template", str(CHART), "-n", "own", "--set", value)
+
+
+def test_disruption_budget_allows_one_member_to_be_evicted() -> None:
+    objects = {one["kind"]: one for one in yaml.safe_load_all(run("helm", "template", str(CHART))) if one}
+    members = objects["StatefulSet"]["spec"]["selector"]
+    budget = objects["PodDisruptionBudget"]["spec"]
+    assert (budget["maxUnavailable"], budget["selector"]) == (1, members)
