@@ -16,7 +16,7 @@ VERSION_FIRST = 1
 """The version of everything that has no `since`."""
 VERSION_MIN = 1
 """The oldest cluster version whose behaviour this build reproduces. A new cluster starts at this version."""
-VERSION_MAX = 3
+VERSION_MAX = 4
 """The newest cluster version that this build supports."""
 
 Class = TypeVar("Class", bound=type)

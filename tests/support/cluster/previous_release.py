@@ -10,8 +10,8 @@ import pytest
 from chaos.live.next_build import install_build
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "0.2.0"
-PREVIOUS_COMMIT = "1eee6dd1661492b2693c697e1543c38957ca1c1d"
+PREVIOUS_RELEASE = "0.3.0"
+PREVIOUS_COMMIT = "3db968ae80b3b177c1e91823a7f2ea06bb114493"
 
 
 def check_out_previous_release(folder: Path) -> dict[str, str]:
