@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from functools import cache
-from importlib import resources
+from pathlib import Path
 
 from aiohttp import web
 
@@ -22,6 +22,7 @@ UI_POLICY = (
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
 """Allow only this node's files and no inline code. Trusted types make the browser reject strings used as HTML."""
+FOLDER = Path(__file__).parents[1] / "ui"
 PAGE_FILE = "index.html"
 PAGE_PATHS = (
     "/ui",
@@ -52,7 +53,7 @@ for _path in PAGE_PATHS:
     route("GET", _path, role="public", scope=scopes.shared, ignore_query=True)(page)
 
 
-@route("GET", "/ui/assets/{name:[a-z_]+[.][a-z]+}", role="public", scope=scopes.shared, ignore_query=True)
+@route("GET", "/ui/assets/{name:.+}", role="public", scope=scopes.shared, ignore_query=True)
 async def asset(request: web.Request) -> web.Response:
     name = request.match_info["name"]
     if name == PAGE_FILE or name not in _files(request.app[PROXY].prefix):
@@ -74,13 +75,12 @@ def _file_response(request: web.Request, name: str) -> web.Response:
 
 @cache
 def _files(prefix: str) -> dict[str, tuple[bytes, str]]:
-    """Return the content and ETag of every dashboard file, by name. `prefix` is added to the page's links."""
-    folder = resources.files("httpapi").joinpath("ui")
+    """Return the content and ETag of every dashboard file, by path. `prefix` is added to the page's links."""
     found = {}
-    for file in folder.iterdir():
-        if file.name.rpartition(".")[2] in CONTENT_TYPES:
-            body = file.read_bytes()
-            if file.name == PAGE_FILE:
+    for file in FOLDER.rglob("*"):
+        if file.suffix[1:] in CONTENT_TYPES:
+            name, body = file.relative_to(FOLDER).as_posix(), file.read_bytes()
+            if name == PAGE_FILE:
                 body = body.replace(b'="/', f'="{prefix}/'.encode())
-            found[file.name] = (body, hashlib.sha256(body).hexdigest()[:16])
+            found[name] = (body, hashlib.sha256(body).hexdigest()[:16])
     return found

@@ -1,11 +1,11 @@
 // Entry point: client-side navigation and keyboard shortcuts.
 
-import { element } from "./dom.js";
-import { refreshPause } from "./pause_banner.js";
+import { element } from "./lib/dom.js";
+import { refreshPause } from "./components/pause_banner.js";
 import { routeOf } from "./routes.js";
-import { updateSignOutButton } from "./token.js";
-import { withPrefix, withoutPrefix } from "./urls.js";
-import { empty } from "./view.js";
+import { updateSignOutButton } from "./lib/token.js";
+import { withPrefix, withoutPrefix } from "./lib/urls.js";
+import { empty } from "./components/view.js";
 
 const main = document.getElementById("main");
 let pageController = new AbortController();

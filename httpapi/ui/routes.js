@@ -1,12 +1,12 @@
 // Client-side routes. The server returns index.html for each of these paths (httpapi/routes/ui.py).
 
-import { showCluster } from "./page_cluster.js";
-import { showCreate, showEdit } from "./page_edit.js";
-import { showDead } from "./page_dead.js";
-import { showJob } from "./page_job.js";
-import { showJobs } from "./page_jobs.js";
-import { showRun } from "./page_run.js";
-import { showUpcoming } from "./page_upcoming.js";
+import { showCluster } from "./pages/cluster.js";
+import { showCreate, showEdit } from "./pages/edit.js";
+import { showDead } from "./pages/dead.js";
+import { showJob } from "./pages/job.js";
+import { showJobs } from "./pages/jobs.js";
+import { showRun } from "./pages/run.js";
+import { showUpcoming } from "./pages/upcoming.js";
 
 const ROUTES = [
   [/^\/ui\/?$/, "jobs", showJobs],

@@ -44,7 +44,8 @@ def outside_source_tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
     packages = [path.parent for path in ROOT.glob("*/__init__.py")]
-    sources = [path for package in packages for path in package.rglob("*.py")] + [*(ROOT / "httpapi/ui").iterdir()]
+    sources = [path for package in packages for path in package.rglob("*.py")]
+    sources += [path for path in (ROOT / "httpapi/ui").rglob("*") if path.is_file()]
     sources += [*ROOT.glob("*/py.typed"), ROOT / "httpapi/grpc/horae.proto"]
     with zipfile.ZipFile(wheel) as archive:
         packaged = {name for name in archive.namelist() if ".dist-info/" not in name}

@@ -10,12 +10,11 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.middleware.authorization import Access
-from httpapi.routes.ui import CONTENT_TYPES, PAGE_PATHS
+from httpapi.routes.ui import CONTENT_TYPES, FOLDER, PAGE_PATHS
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
-from tests.support.paths import ROOT
 
-FOLDER = ROOT / "httpapi" / "ui"
+OWN_FILES = [path for path in FOLDER.rglob("*") if path.is_file() and not path.is_relative_to(FOLDER / "vendor")]
 MARKUP_SINKS = re.compile(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function")
 FOREIGN_URL = re.compile(r"""(?:https?:)?//[a-z0-9]""")
 XML_NAMESPACES = ("http://www.w3.org/2000/svg",)
@@ -62,20 +61,20 @@ async def test_server_paths_match_the_script_routes() -> None:
 
 
 async def test_every_script_import_exists_and_every_script_is_imported(api: TestClient) -> None:
-    imported = {"main.js"}
-    for script in FOLDER.glob("*.js"):
-        for name in re.findall(r'from "\./([a-z_]+\.js)"', script.read_text()):
-            assert (FOLDER / name).exists(), f"{script.name} imports {name}"
-            imported.add(name)
-    assert imported == {script.name for script in FOLDER.glob("*.js")}
+    scripts, imported = {path for path in OWN_FILES if path.suffix == ".js"}, {FOLDER / "main.js"}
+    for script in scripts:
+        for name in re.findall(r'(?:from |import |import\()"(\.[\w./-]+\.js)"', script.read_text()):
+            assert (script.parent / name).exists(), f"{script.name} imports {name}"
+            imported.add((script.parent / name).resolve())
+    assert scripts <= imported
     response = await api.get("/ui/assets/main.js")
     assert response.content_type == "text/javascript"
 
 
 async def test_cached_asset_returns_304(api: TestClient) -> None:
-    first = await api.get("/ui/assets/theme.css")
+    first = await api.get("/ui/assets/styles/theme.css")
     assert first.headers["Cache-Control"] == "no-cache"
-    again = await api.get("/ui/assets/theme.css", headers={"If-None-Match": first.headers["ETag"]})
+    again = await api.get("/ui/assets/styles/theme.css", headers={"If-None-Match": first.headers["ETag"]})
     assert (again.status, await again.read()) == (304, b"")
 
 
@@ -88,7 +87,7 @@ async def test_unknown_page_or_asset_returns_404(api: TestClient, path: str) -> 
 
 
 def test_scripts_use_no_html_injection_and_no_other_origin() -> None:
-    for file in FOLDER.iterdir():
+    for file in OWN_FILES:
         text = file.read_text()
         for harmless in XML_NAMESPACES:
             text = text.replace(harmless, "")
@@ -100,7 +99,7 @@ def test_assets_are_package_data() -> None:
     settings = tomllib.loads((FOLDER.parent.parent / "pyproject.toml").read_text())
     patterns = settings["tool"]["setuptools"]["package-data"]["httpapi"]
     found = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
-    assert {path for path in FOLDER.iterdir() if path.suffix[1:] in CONTENT_TYPES} <= found
+    assert {path for path in FOLDER.rglob("*") if path.suffix[1:] in CONTENT_TYPES} <= found
 
 
 async def test_root_redirects_to_the_dashboard_without_a_token(backend: Backend) -> None:

@@ -1,0 +1,106 @@
+// A form field: its label, control, hint and error, and the conversion between its text and JSON.
+
+import { element, uniqueId } from "../lib/dom.js";
+
+/** An invalid field value. The message is shown next to the field. */
+export class FieldError extends Error {}
+
+const AS_JSON = { kind: "json", rows: 6, hint: "Shown as JSON because a value is empty, or has line breaks or surrounding spaces." };
+
+export class FormField {
+  constructor(baseSpec, value) {
+    const spec = isLostInLines(baseSpec, value) ? { ...baseSpec, ...AS_JSON } : baseSpec;
+    this.spec = spec;
+    const id = uniqueId(spec.path.replaceAll(".", "-"));
+    this.control = controlOf(spec, id, value ?? spec.fallback ?? null);
+    this.control.name = spec.path;
+    this.error = element("p", { class: "field-error", id: `${id}-error`, hidden: true });
+    const hint = spec.hint ? element("p", { class: "hint", id: `${id}-hint` }, spec.hint) : null;
+    this.control.setAttribute("aria-describedby", [`${id}-error`, hint?.id].filter(Boolean).join(" "));
+    const mark = spec.required ? element("span", { class: "soft" }, " required") : null;
+    const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark]);
+    const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
+    this.root = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.error);
+    this.control.addEventListener("input", () => this.showError(null));
+  }
+
+  get path() {
+    return this.spec.path;
+  }
+
+  /** The JSON value, or null if the field is empty. Throws FieldError if it is invalid. */
+  get value() {
+    if (this.spec.kind === "flag") return this.control.checked;
+    return READERS[this.spec.kind](this.control.value, this.spec);
+  }
+
+  /** Show an error message, or clear it if the argument is null. */
+  showError(message) {
+    this.error.hidden = message === null;
+    this.error.textContent = message ?? "";
+    if (message === null) this.control.removeAttribute("aria-invalid");
+    else this.control.setAttribute("aria-invalid", "true");
+  }
+}
+
+/** Return true if a list or map would not survive a round trip through one entry per line. */
+function isLostInLines(spec, value) {
+  const breaks = (text) => /[\r\n]/.test(text);
+  if (spec.isList) return (value ?? []).some((item) => item === "" || breaks(item));
+  if (spec.kind !== "pairs") return false;
+  return Object.entries(value ?? {}).some((pair) => pair[0].includes("=") || pair.some((part) => part !== part.trim() || breaks(part)));
+}
+
+function controlOf(spec, id, value) {
+  const attributes = { id, required: spec.required === true, autocomplete: "off", "aria-required": spec.required ? "true" : null };
+  if (spec.kind === "flag") return element("input", { id, type: "checkbox", checked: value === true });
+  if (spec.kind === "choice") return element("select", { id }, spec.options.map(([one, label]) => element("option", { value: one, selected: one === (value ?? "") }, label)));
+  const text = WRITERS[spec.kind](value);
+  if (["lines", "pairs", "json", "long"].includes(spec.kind)) return element("textarea", { ...attributes, rows: spec.rows ?? 2, spellcheck: "false" }, text);
+  const mode = spec.kind === "number" ? "decimal" : (spec.mode ?? null);
+  return element("input", { ...attributes, type: "text", inputmode: mode, list: spec.list, spellcheck: "false", value: text });
+}
+
+const plain = (value) => (value === null ? "" : String(value));
+const WRITERS = {
+  text: plain,
+  long: plain,
+  number: plain,
+  lines: (value) => (Array.isArray(value) ? value.join("\n") : plain(value)),
+  pairs: (value) => Object.entries(value ?? {}).map(([name, one]) => `${name}=${one}`).join("\n"),
+  json: (value) => (value === null ? "" : JSON.stringify(value, null, 2)),
+};
+
+const READERS = {
+  text: (text) => text.trim() || null,
+  long: (text) => text || null,
+  choice: (text) => text || null,
+  number: (text) => {
+    const trimmed = text.trim();
+    if (!trimmed) return null;
+    if (!/^-?[0-9]+([.][0-9]+)?$/.test(trimmed)) throw new FieldError("must be a number, such as 60 or 0.5");
+    return Number(trimmed);
+  },
+  lines: (text, spec) => {
+    const lines = text.split("\n").map((line) => (spec.isList ? line : line.trim())).filter((line) => line !== "");
+    if (spec.isList) return lines.length ? lines : null;
+    return lines.length > 1 ? lines : (lines[0] ?? null);
+  },
+  pairs: (text) => {
+    const pairs = {};
+    for (const line of text.split("\n").filter((part) => part.trim())) {
+      const sign = line.indexOf("=");
+      if (sign <= 0) throw new FieldError(`“${line.trim()}” must be NAME=VALUE`);
+      pairs[line.slice(0, sign).trim()] = line.slice(sign + 1).trim();
+    }
+    return Object.keys(pairs).length ? pairs : null;
+  },
+  json: (text) => {
+    if (!text.trim()) return null;
+    try {
+      return JSON.parse(text);
+    } catch (error) {
+      throw new FieldError(`is not valid JSON: ${error.message}`);
+    }
+  },
+};

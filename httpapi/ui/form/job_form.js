@@ -1,0 +1,161 @@
+// The form for creating or editing a job, with a live preview of its schedule.
+
+import { element, uniqueId } from "../lib/dom.js";
+import { at, bodyOf, fieldFor } from "./job_body.js";
+import { busy } from "../components/dialogs.js";
+import { FormField } from "./form_field.js";
+import { livePreview } from "./live_preview.js";
+
+export class JobForm {
+  /** `specs` comes from jobFields, and `job` has the initial values. `save(body)` throws a Problem if the API rejects it. */
+  constructor({ specs, job, verb, jobId = null, save, cancelUrl, signal }) {
+    this.save = save;
+    const field = (spec) => new FormField(spec, at(job, spec.path));
+    this.general = specs.general.map(field);
+    this.schedule = field(specs.schedule);
+    this.runAt = field(specs.runAt);
+    this.zone = field(specs.zone);
+    this.targets = Object.fromEntries(Object.entries(specs.targets).map(([type, own]) => [type, own.map((spec) => new FormField(spec, job.target?.type === type ? at(job, spec.path) : undefined))]));
+    this.args = field(specs.args);
+    this.execution = specs.execution.map(field);
+    this.notify = specs.notify.map(field);
+    this.more = specs.more.map(field);
+    this.isOnce = Boolean(job.run_at);
+    this.type = field(specs.type);
+    this.summary = element("div", { role: "alert" });
+    this.submitButton = element("button", { type: "submit", class: "primary" }, verb);
+    this.root = this.#layout({ jobId, cancelUrl, signal });
+    this.root.addEventListener("submit", (event) => {
+      event.preventDefault();
+      busy(this.submitButton, () => this.#submit());
+    });
+  }
+
+  /** The fields that apply to the selected schedule mode and target type. */
+  get fields() {
+    const when = this.isOnce ? this.runAt : this.schedule;
+    return [...this.general, when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.execution, ...this.notify, ...this.more];
+  }
+
+  /** The request body, or null if a field is invalid. */
+  get body() {
+    const body = bodyOf(this.fields);
+    return body === null ? null : { ...body, target: { type: this.type.value, ...body.target } };
+  }
+
+  #layout({ jobId, cancelUrl, signal }) {
+    const more = element("details", { class: "card" }, element("summary", {}, "More settings"), grid(this.more));
+    this.preview = livePreview({ form: this, jobId, signal });
+    return element(
+      "form",
+      { class: "job", novalidate: true },
+      card("General", grid(this.general)),
+      card("Timing", this.#modes(), this.schedule.root, this.runAt.root, grid([this.zone]), zones()),
+      this.preview.root,
+      card("Target", this.#targets()),
+      card("Execution", grid(this.execution)),
+      card("Notifications", grid(this.notify)),
+      more,
+      this.summary,
+      element("div", { class: "actions" }, this.submitButton, element("a", { class: "button", href: cancelUrl }, "Cancel")),
+    );
+  }
+
+  #modes() {
+    const name = uniqueId("when");
+    const mode = (label, isOnce) => {
+      const input = element("input", { type: "radio", name, checked: this.isOnce === isOnce });
+      input.addEventListener("change", () => {
+        this.isOnce = isOnce;
+        adjust();
+        this.preview.refresh();
+      });
+      return element("label", {}, input, label);
+    };
+    const adjust = () => {
+      this.schedule.root.hidden = this.isOnce;
+      this.runAt.root.hidden = !this.isOnce;
+    };
+    adjust();
+    return element("fieldset", {}, element("legend", {}, "Frequency"), element("div", { class: "radios" }, mode("On a schedule", false), mode("Once", true)));
+  }
+
+  #targets() {
+    const groups = Object.entries(this.targets).map(([type, fields]) => [type, targetGrid(fields)]);
+    const adjust = () => groups.forEach(([type, group]) => (group.hidden = type !== this.type.value || !group.childElementCount));
+    this.type.control.addEventListener("change", adjust);
+    adjust();
+    return [grid([this.type]), groups.map(([, group]) => group), this.args.root];
+  }
+
+  async #submit() {
+    this.summary.replaceChildren();
+    for (const field of this.fields) field.showError(null);
+    const body = this.body;
+    if (body === null) {
+      this.preview.refresh(); // restores the schedule's error message
+      this.#showErrors("Some fields are invalid.", []);
+      return;
+    }
+    try {
+      await this.save(body);
+    } catch (problem) {
+      const others = (problem.errors ?? []).filter((error) => !this.#showAtField(error));
+      this.#showErrors(problem.message, others, problem.outcome === "indefinite");
+    }
+  }
+
+  /** Show an API error next to its field. Return false if the form has no such field. */
+  #showAtField({ path, message }) {
+    const field = fieldFor(this.fields, path);
+    if (field === null) return false;
+    field.showError(path === field.path ? message : `${path} ${message}`);
+    return true;
+  }
+
+  /** Show the error summary and focus the first invalid field. `others` are errors without a field. */
+  #showErrors(summary, others, mayBeSaved = false) {
+    const invalid = this.fields.filter((field) => field.control.hasAttribute("aria-invalid"));
+    for (const field of invalid) field.root.closest("details")?.setAttribute("open", "");
+    this.summary.replaceChildren(
+      element(
+        "div",
+        { class: "notice failure" },
+        element("p", {}, summary),
+        element(
+          "ul",
+          {},
+          invalid.map((field) => element("li", {}, element("a", { href: `#${field.control.id}` }, field.spec.label), `: ${field.error.textContent}`)),
+          others.map(({ path, message }) => element("li", {}, `${path} ${message}`)),
+        ),
+        mayBeSaved ? element("p", {}, "The job may have been saved. It is safe to try again.") : null,
+      ),
+    );
+    (invalid[0]?.control ?? this.submitButton).focus();
+  }
+}
+
+function card(title, ...content) {
+  const id = uniqueId("part");
+  return element("section", { class: "card", "aria-labelledby": id }, element("h2", { id }, title), content);
+}
+
+function grid(fields) {
+  return element("div", { class: "fields" }, fields.map((field) => field.root));
+}
+
+/** Lay out a target's fields. Those of a nested struct are collapsed unless the job uses it. */
+function targetGrid(fields) {
+  const inGroup = (group) => fields.filter((field) => field.spec.group === group);
+  const root = grid(inGroup(undefined));
+  for (const group of new Set(fields.map((field) => field.spec.group).filter(Boolean))) {
+    const open = Object.keys(bodyOf(inGroup(group)) ?? {}).length > 0;
+    root.append(element("details", { class: "wide", open }, element("summary", {}, group), grid(inGroup(group))));
+  }
+  return root;
+}
+
+function zones() {
+  const names = typeof Intl.supportedValuesOf === "function" ? Intl.supportedValuesOf("timeZone") : [];
+  return element("datalist", { id: "zones" }, ["UTC", ...names].map((name) => element("option", { value: name })));
+}

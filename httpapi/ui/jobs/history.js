@@ -1,0 +1,85 @@
+// A job's run history, newest first, with charts of start delay and duration.
+
+import { element, keepFocus } from "../lib/dom.js";
+import { jobPath, read } from "../lib/api.js";
+import { barPlot } from "../components/plots.js";
+import { runRow, runTable } from "../components/run_table.js";
+import { RUN_STATES } from "../components/states.js";
+import { empty, failed, loading } from "../components/view.js";
+import { durationOf, startDelayOf } from "../lib/format.js";
+
+const PAGE = 60;
+
+export class History {
+  constructor(jobId, signal) {
+    this.jobId = jobId;
+    this.signal = signal;
+    this.runs = new Map();
+    this.cursor = null;
+    this.latestRefresh = 0;
+    this.state = element("select", { id: "history-state" }, element("option", { value: "" }, "Any state"), RUN_STATES.map((state) => element("option", { value: state }, state)));
+    this.state.addEventListener("change", () => this.reload());
+    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.#load({ cursor: this.cursor }) } }, "Show older runs");
+    this.plots = element("div", { class: "cards" });
+    this.list = element("div", { class: "place" });
+    this.table = runTable("Runs, newest first");
+    this.root = element(
+      "section",
+      { "aria-label": "History" },
+      element("div", { class: "head" }, element("h2", {}, "History"), element("div", { class: "filter" }, element("label", { for: "history-state", class: "sr-only" }, "Run state"), this.state)),
+      this.plots,
+      this.list,
+      this.more,
+    );
+    this.reload();
+  }
+
+  /** Discard the loaded runs and load the first page. */
+  reload() {
+    this.runs.clear();
+    this.cursor = null;
+    this.list.replaceChildren(loading("runs"));
+    return this.#load({ cursor: null });
+  }
+
+  /** Reload the newest runs and keep the older ones. */
+  refresh() {
+    return this.#load({ cursor: null });
+  }
+
+  async #load({ cursor }) {
+    const state = this.state.value;
+    const refreshId = cursor === null ? ++this.latestRefresh : null;
+    try {
+      const { body } = await read(jobPath(this.jobId, "/runs"), { query: { limit: PAGE, cursor, state }, signal: this.signal });
+      if (state !== this.state.value || (cursor === null && refreshId !== this.latestRefresh)) return;
+      const isFirst = this.runs.size === 0;
+      for (const run of body.items) this.runs.set(run.run_id, run);
+      if (isFirst || cursor !== null) this.cursor = body.next_cursor;
+      this.#draw();
+    } catch (problem) {
+      if (this.signal.aborted) return;
+      if (problem.status === 404) this.list.replaceChildren(empty("No history is available for this job."));
+      else failed(this.list, problem, () => this.refresh());
+    }
+  }
+
+  #draw() {
+    const runs = [...this.runs.values()].filter((run) => !this.state.value || run.state === this.state.value);
+    runs.sort((a, b) => (a.due_at < b.due_at ? 1 : a.due_at > b.due_at ? -1 : a.run_id < b.run_id ? 1 : -1));
+    this.more.hidden = this.cursor === null;
+    if (runs.length === 0) {
+      this.plots.replaceChildren();
+      if (this.cursor !== null) this.list.replaceChildren(empty("No runs found so far.", "Older runs have not been searched yet."));
+      else this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start. Click “Run now” to start one."));
+      return;
+    }
+    const ended = runs.filter((run) => run.state !== "skipped");
+    this.plots.replaceChildren(
+      element("div", { class: "card" }, barPlot({ title: "Start delay", runs: ended, valueOf: startDelayOf })),
+      element("div", { class: "card" }, barPlot({ title: "Duration", runs: ended, valueOf: durationOf })),
+    );
+    keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map(runRow)));
+    if (this.list.childElementCount !== 1 || !this.table.root.isConnected) this.list.replaceChildren(this.table.root);
+  }
+}

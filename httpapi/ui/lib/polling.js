@@ -1,0 +1,37 @@
+// Polling for pages that have no event stream.
+
+import { element } from "./dom.js";
+import { sleep } from "./clock.js";
+import { asOf, failed, loading } from "../components/view.js";
+
+/** Poll `fetchData(signal)` every `intervalMs` and show `draw(result)`, with the update time and a Refresh button.
+ * `subject` names the data in the loading message. Returns the content element. */
+export function showPolled(page, { subject, intervalMs, fetchData, draw, intro = null }) {
+  const content = element("div", { class: "place" }, loading(subject));
+  const when = element("span", { role: "status" });
+  let latest = 0;
+
+  async function load() {
+    const requestId = ++latest;
+    try {
+      const result = await fetchData(page.signal);
+      if (requestId !== latest || page.signal.aborted) return;
+      content.replaceChildren(...draw(result));
+      when.replaceChildren(asOf());
+    } catch (problem) {
+      if (requestId === latest && !page.signal.aborted) failed(content, problem, load);
+    }
+  }
+
+  async function poll() {
+    while (!page.signal.aborted) {
+      if (document.visibilityState === "visible") await load();
+      await sleep(intervalMs, page.signal).catch(() => {});
+    }
+  }
+
+  const refresh = element("button", { type: "button", on: { click: load } }, "Refresh");
+  page.show(element("div", { class: "head" }, page.heading, when, refresh), intro, content);
+  poll();
+  return content;
+}

@@ -1,0 +1,102 @@
+// The pages that create and edit a job.
+
+import { element } from "../lib/dom.js";
+import { jobUrl } from "../lib/urls.js";
+import { newIdempotencyKey, jobPath, Problem, read, write } from "../lib/api.js";
+import { toast } from "../components/dialogs.js";
+import { hasInnerNull, patchOf } from "../form/job_body.js";
+import { jobFields } from "../form/job_fields.js";
+import { JobForm } from "../form/job_form.js";
+import { failure, loading } from "../components/view.js";
+
+let fieldSpecs = null;
+
+/** Return the form's field specs, which are loaded once. */
+async function loadSpecs(signal) {
+  fieldSpecs ??= jobFields((await read("/openapi.json", { signal })).body.components.schemas);
+  return fieldSpecs;
+}
+
+export async function showCreate(page) {
+  page.title("New job");
+  page.show(page.heading, loading("the form"));
+  try {
+    const form = createForm(page, await loadSpecs(page.signal));
+    if (page.signal.aborted) return;
+    const hadFocus = document.activeElement === page.heading;
+    page.show(element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / new"), element("div", { class: "head" }, page.heading), form.root);
+    if (hadFocus) page.heading.focus({ preventScroll: true });
+  } catch (problem) {
+    if (!page.signal.aborted) page.show(page.heading, failure(problem, () => showCreate(page)));
+  }
+}
+
+function createForm(page, specs) {
+  let key = newIdempotencyKey();
+  let sent = null;
+  const save = async (body) => {
+    // Reuse the idempotency key for a retry of the same body. A changed body needs a new key.
+    const text = JSON.stringify(body);
+    if (sent !== null && sent !== text) key = newIdempotencyKey();
+    sent = text;
+    const created = await write("POST", "/v1/jobs", body, { key });
+    toast("Job created.");
+    page.go(jobUrl(created.job_id));
+  };
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
+  return new JobForm({ specs, job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelUrl: "/ui", signal: page.signal });
+}
+
+export async function showEdit(page) {
+  page.title("Edit job");
+  page.show(page.heading, loading("the job"));
+  try {
+    const [{ body: job, version }, specs] = await Promise.all([read(jobPath(page.id), { signal: page.signal }), loadSpecs(page.signal)]);
+    page.title(`Edit ${job.name}`);
+    page.show(
+      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(page.id) }, job.name)),
+      element("div", { class: "head" }, page.heading),
+      editForm(page, specs, job, version).root,
+    );
+  } catch (problem) {
+    if (!page.signal.aborted) page.show(page.heading, failure(problem, () => showEdit(page)));
+  }
+}
+
+function editForm(page, specs, job, version) {
+  let before = null;
+  const save = async (body) => {
+    const patch = changes(before, body);
+    if (patch === undefined) {
+      toast("No changes to save.", "calm");
+    } else {
+      try {
+        showResult(await write("PATCH", jobPath(page.id), patch, { version }));
+      } catch (problem) {
+        if (problem.status !== 412) throw problem;
+        throw new Problem({ status: 412, detail: "The job was modified after you opened it. Reload the page and make your change again." });
+      }
+    }
+    page.go(jobUrl(page.id));
+  };
+  const form = new JobForm({ specs, job, verb: "Save", jobId: page.id, save, cancelUrl: jobUrl(page.id), signal: page.signal });
+  before = form.body;
+  return form;
+}
+
+/** Return the merge patch from the form's initial values to its current ones. Other job fields are unaffected. */
+function changes(before, after) {
+  const patch = patchOf(before, after);
+  if (patch === undefined) return undefined;
+  if (patch.target && before.target.type !== after.target.type) patch.target = after.target;
+  if (patch.args !== undefined && after.args !== undefined && hasInnerNull(after.args)) {
+    throw new Problem({ detail: "Some fields cannot be saved here.", errors: [{ path: "args", message: "contains a nested null, which this form cannot save; use horae job apply" }] });
+  }
+  if (patch.team === null) patch.team = "default";
+  return patch;
+}
+
+function showResult(response) {
+  if (response.effective) toast("Saved.");
+  else toast("Saved. An unreachable node may still start runs of the old definition for a few seconds.", "warn");
+}
