@@ -10,6 +10,8 @@ from typing import Any, TypeVar
 
 import click
 
+from horae.cli.support.times import parse_duration, parse_time
+
 Command = TypeVar("Command", bound=Callable[..., Any])
 UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
 
@@ -26,6 +28,46 @@ class Number(click.types.FloatParamType):
 
 class NumberRange(click.FloatRange, Number):
     """A finite float in a range."""
+
+
+class Duration(click.ParamType):
+    """A duration such as 90s, 5m or 1h30m, converted to `unit`. A plain number is already in that unit.
+
+    `bounds` is a click number type that checks the converted value, such as click.IntRange(1).
+    """
+
+    name = "duration"
+
+    def __init__(self, bounds: click.ParamType | None = None, *, unit: str = "s") -> None:
+        self.bounds = bounds or NumberRange(0)
+        self.unit = unit
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        try:
+            number = parse_duration(str(value), self.unit)
+        except ValueError:
+            self.fail(f"{value!r} is not a duration such as 90s, 5m, 1h30m or 2d.", param, ctx)
+        if isinstance(self.bounds, click.types.IntParamType) and not isinstance(number, int):
+            self.fail(f"{value!r} is not a multiple of 1{self.unit}.", param, ctx)
+        self.bounds.convert(number, param, ctx)
+        return number
+
+
+class Time(click.ParamType):
+    """A point in time (see `parse_time`), converted to RFC 3339 with an offset."""
+
+    name = "time"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        try:
+            return parse_time(value)
+        except ValueError:
+            examples = "2026-12-26T07:00:00Z, '2026-12-26 07:00' or 07:00 (local time), or 1h (one hour ago)"
+            self.fail(f"{value!r} is not a time such as {examples}.", param, ctx)
+
+
+DURATION = Duration()
+TIME = Time()
 
 
 def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Command]:
@@ -105,6 +147,30 @@ def target_options(command: Command) -> Command:
         command = option(command)
     return command
 
+
+def _parse_selector(context: click.Context, parameter: click.Parameter, texts: Iterable[str]) -> tuple[str, ...]:
+    terms = []
+    for term in (term.strip() for text in texts for term in text.split(",")):
+        found = _SELECTOR_TERM.fullmatch(term)
+        if found is None:
+            problem = f"{term!r} is not supported" if term else "the selector is empty"
+            raise click.BadParameter(f"{problem}. Use NAME=VALUE or NAME, separated by commas, such as env=prod,tier.")
+        terms.append(found[1] if found[2] is None else f"{found[1]}={found[2]}")
+    return tuple(dict.fromkeys(terms))
+
+
+_SELECTOR_TERM = re.compile(r"([^\s=!<>()]+)(?:\s*==?\s*(.*))?")
+selector_option = click.option(
+    "-l",
+    "--selector",
+    "--label",
+    "selector",
+    multiple=True,
+    metavar="NAME[=VALUE],…",
+    callback=_parse_selector,
+    help="Select the jobs that have all of these labels. Can be repeated.",
+)
+"""Passes `selector`, a tuple of NAME and NAME=VALUE terms. It is empty only if the option is absent."""
 
 team_option = click.option("--team", help="Team that owns the job, if its name is ambiguous.")
 

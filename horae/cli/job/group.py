@@ -1,0 +1,37 @@
+"""The `horae job` command group."""
+
+from __future__ import annotations
+
+import click
+
+from horae.cli.apply.command import apply
+from horae.cli.commands.backfill import backfill_job
+from horae.cli.commands.batch import batch
+from horae.cli.job.create import create
+from horae.cli.job.listing import list_jobs, show_job
+from horae.cli.job.state import delete, pause, release, resume
+from horae.cli.job.trigger import run_job
+
+
+@click.group(
+    commands=[
+        apply,
+        backfill_job,
+        batch,
+        create,
+        delete,
+        list_jobs,
+        pause,
+        release,
+        resume,
+        run_job,
+        show_job,
+    ]
+)
+def job() -> None:
+    """Manage jobs.
+
+    \b
+    Example:
+      horae job create --name hello --schedule '@every 5s' --noop
+    """

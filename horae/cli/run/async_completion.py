@@ -1,0 +1,78 @@
+"""The `horae run` commands with which a target reports on an asynchronous attempt."""
+
+from __future__ import annotations
+
+from typing import IO, Any
+
+import click
+
+from horae.cli.run.show import format_state
+from horae.cli.support.api import call
+from horae.cli.support.completers import complete_runs
+from horae.cli.support.connection import server_option
+from horae.cli.support.output import Json, output_option, show
+
+_run_argument = click.argument("run_id", envvar="HORAE_RUN_ID", shell_complete=complete_runs)
+
+
+_fence_token_option = click.option(
+    "--fence-token",
+    envvar="HORAE_FENCE_TOKEN",
+    show_envvar=True,
+    required=True,
+    type=click.IntRange(0),
+    help="Fencing token that identifies the attempt. The target receives it in the Horae-Fence-Token header.",
+)
+
+
+@click.command()
+@_run_argument
+@_fence_token_option
+@click.option(
+    "--outcome",
+    type=click.Choice(["succeeded", "failed"]),
+    default="succeeded",
+    show_default=True,
+    help="Outcome of the attempt.",
+)
+@click.option("--detail", help="One-line message to record with the attempt.")
+@click.option("--log-file", type=click.File("rb"), help="File to store as the attempt's log. Use - for standard input.")
+@server_option
+@output_option
+def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] | None, **report: Any) -> None:
+    """Report the result of an asynchronous attempt.
+
+    An attempt is asynchronous if its target responded with status 202 and the header `Horae-Completion: async`.
+
+    \b
+    Examples:
+      horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --log-file work.log
+      horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --outcome failed --detail 'disk full'
+    """
+    log = None if log_file is None else log_file.read().decode("utf-8", "replace")
+    show(call(server, lambda client: client.complete_run(run_id, output=log, **report)), output, format_state)
+
+
+@click.command()
+@_run_argument
+@_fence_token_option
+@click.option("--progress", help="Progress message to show with the run.")
+@server_option
+@output_option
+def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, progress: str | None) -> None:
+    """Report that an asynchronous attempt is still running.
+
+    This resets the attempt's heartbeat timeout. Exits with 1 if the attempt has already ended, in which case the target
+    should stop working on it.
+
+    \b
+    Example:
+      horae run heartbeat 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --progress '40 of 100 files'
+    """
+    response = call(server, lambda client: client.heartbeat_run(run_id, fence_token=fence_token, progress=progress))
+    show(response, output, _extended)
+
+
+def _extended(run: Json) -> str:
+    until = run["lease_until"]
+    return f"run {run['run_id']} is in progress" + (f"; send the next heartbeat before {until}" if until else "")

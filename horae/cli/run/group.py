@@ -1,0 +1,35 @@
+"""The `horae run` command group."""
+
+from __future__ import annotations
+
+import click
+
+from horae.cli.run.async_completion import complete, heartbeat
+from horae.cli.run.cancel import cancel
+from horae.cli.run.dead import redrive
+from horae.cli.run.listing import list_runs
+from horae.cli.run.logs import logs
+from horae.cli.run.show import show_run
+
+
+@click.group(
+    commands=[
+        cancel,
+        complete,
+        heartbeat,
+        list_runs,
+        logs,
+        redrive,
+        show_run,
+    ]
+)
+def run() -> None:
+    """Inspect and manage runs (to start one, use `horae job run`).
+
+    A run is one execution of a job, including its retries. This command does not start runs: `horae job run JOB` starts
+    one now.
+
+    \b
+    Example:
+      horae run list hello
+    """

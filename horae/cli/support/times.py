@@ -1,0 +1,53 @@
+"""Parse the durations and times that users type."""
+
+from __future__ import annotations
+
+import math
+import re
+from datetime import UTC, datetime, time, timedelta
+from fractions import Fraction
+
+from node.base.clock import SystemClock
+
+UNITS_S = {"ms": Fraction(1, 1000), "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+_TERM = re.compile(r"(\d{1,15}(?:\.\d{1,15})?)(ms|[smhdw])", re.ASCII)
+_TIME_OF_DAY = re.compile(r"\d\d?:\d\d(:\d\d)?", re.ASCII)
+
+
+def parse_duration(text: str, unit: str = "s") -> int | float:
+    """Convert a duration such as 5m or 1h30m, or a plain number of `unit`, to `unit`. Raises ValueError.
+
+    A whole number is returned as an int.
+    """
+    if _has_units(text):
+        number = float(sum(Fraction(count) * UNITS_S[name] for count, name in _TERM.findall(text)) / UNITS_S[unit])
+    else:
+        number = float(text)
+    if not math.isfinite(number):
+        raise ValueError(f"{text!r} is not finite")
+    return int(number) if number.is_integer() and abs(number) < 2**53 else number
+
+
+def _has_units(text: str) -> bool:
+    return bool(text) and not _TERM.sub("", text)
+
+
+def parse_time(text: str) -> str:
+    """Convert a time to RFC 3339 with an offset. Raises ValueError.
+
+    Accepts RFC 3339, a local date with an optional time, a local time of today, `now`, or a duration before now.
+    """
+    now = datetime.fromtimestamp(SystemClock().wall_ms() // 1000, UTC)
+    ago = text.removesuffix(" ago")
+    try:
+        if text == "now":
+            moment = now
+        elif _has_units(ago):
+            moment = now - timedelta(seconds=parse_duration(ago))
+        elif _TIME_OF_DAY.fullmatch(text):
+            moment = datetime.combine(now.astimezone().date(), time(*map(int, text.split(":"))))  # type: ignore[arg-type]
+        else:
+            moment = datetime.fromisoformat(text.upper())
+        return (moment if moment.tzinfo else moment.astimezone()).isoformat().replace("+00:00", "Z")
+    except (OverflowError, OSError):
+        raise ValueError(f"{text!r} is out of range") from None
