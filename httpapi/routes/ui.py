@@ -27,6 +27,7 @@ PAGE_FILE = "index.html"
 PAGE_PATHS = (
     "/ui",
     "/ui/",
+    "/ui/jobs",
     "/ui/jobs/{job_id}",
     "/ui/jobs/{job_id}/edit",
     "/ui/runs/{run_id}",

@@ -3,7 +3,8 @@
 import { element } from "./lib/dom.js";
 import { refreshPause } from "./components/pause_banner.js";
 import { routeOf } from "./routes.js";
-import { updateSignOutButton } from "./lib/token.js";
+import { updateHeader } from "./components/header.js";
+import { identity, loadIdentity } from "./lib/identity.js";
 import { withPrefix, withoutPrefix } from "./lib/urls.js";
 import { empty } from "./components/view.js";
 
@@ -14,11 +15,9 @@ let pageController = new AbortController();
 function showPage({ focus }) {
   pageController.abort();
   pageController = new AbortController();
+  redirectOldJobList();
   const route = routeOf(withoutPrefix(location.pathname));
-  for (const link of document.querySelectorAll("nav [data-page]")) {
-    if (link.dataset.page === route?.name) link.setAttribute("aria-current", "page");
-    else link.removeAttribute("aria-current");
-  }
+  updateHeader(route?.name);
   const heading = element("h1", { tabindex: "-1", "data-key": "heading" });
   const page = {
     id: route?.id ?? null,
@@ -36,12 +35,19 @@ function showPage({ focus }) {
   scrollTo(0, 0);
   if (route === null) {
     page.title("Page not found");
-    page.show(heading, empty("This page does not exist.", element("a", { href: "/ui" }, "Go to the job list")));
+    page.show(heading, empty("This page does not exist.", element("a", { href: "/ui" }, "Go to the overview")));
   } else {
     route.show(page);
   }
   refreshPause();
   if (focus && !main.contains(document.activeElement)) heading.focus({ preventScroll: true });
+}
+
+/** Until release 0.4.0, the job list was at /ui. Keep bookmarks of its filters working. */
+function redirectOldJobList() {
+  const query = new URLSearchParams(location.search);
+  const isOld = /^\/ui\/?$/.test(withoutPrefix(location.pathname)) && ["q", "state", "sort"].some((name) => query.has(name));
+  if (isOld) history.replaceState(null, "", withPrefix(`/ui/jobs${location.search}`));
 }
 
 /** Navigate to a dashboard URL. */
@@ -63,12 +69,19 @@ document.addEventListener("click", (event) => {
 document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.target.closest?.("input, textarea, select, dialog, [contenteditable]")) return;
-  const search = document.querySelector("input[type=search]");
   event.preventDefault();
-  if (search) search.focus();
-  else go("/ui?find");
+  if (withoutPrefix(location.pathname) !== "/ui/jobs") go("/ui/jobs");
+  document.querySelector("input[type=search]").select();
 });
 
 addEventListener("popstate", () => showPage({ focus: true }));
-updateSignOutButton();
+document.addEventListener("zone-changed", () => showPage({ focus: false }));
+document.addEventListener("signed-in", async () => {
+  const wasUnknown = identity() === null;
+  await loadIdentity();
+  // If a token expired and was replaced, keep the page: the user may be saving a form.
+  if (wasUnknown) showPage({ focus: true });
+  else updateHeader(routeOf(withoutPrefix(location.pathname))?.name);
+});
+await loadIdentity();
 showPage({ focus: false });

@@ -9,11 +9,12 @@ import { showRun } from "./pages/run.js";
 import { showUpcoming } from "./pages/upcoming.js";
 
 const ROUTES = [
-  [/^\/ui\/?$/, "jobs", showJobs],
+  [/^\/ui\/?$/, "overview", showJobs],
+  [/^\/ui\/jobs$/, "jobs", showJobs],
   [/^\/ui\/new$/, "jobs", showCreate],
   [/^\/ui\/jobs\/([^/]+)\/edit$/, "jobs", showEdit],
   [/^\/ui\/jobs\/([^/]+)$/, "jobs", showJob],
-  [/^\/ui\/runs\/([^/]+)$/, "jobs", showRun],
+  [/^\/ui\/runs\/([^/]+)$/, "runs", showRun],
   [/^\/ui\/upcoming$/, "upcoming", showUpcoming],
   [/^\/ui\/dead$/, "dead", showDead],
   [/^\/ui\/cluster$/, "cluster", showCluster],

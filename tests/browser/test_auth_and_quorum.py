@@ -98,7 +98,7 @@ def test_without_quorum_local_data_is_shown_with_its_age(dashboard: Screen) -> N
 
     with serve_in_thread(cut_off) as server:
         dashboard.url = server.address
-        dashboard.open("/ui")
+        dashboard.open("/ui/jobs")
         dashboard.see("no quorum", "[role=status]")
         dashboard.see("13 s")
         assert dashboard.check("contrast") == []

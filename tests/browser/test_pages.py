@@ -38,7 +38,7 @@ def sample(node: NodeProcess) -> Sample:
 
 
 PAGES = {
-    "jobs": "/ui",
+    "jobs": "/ui/jobs",
     "none": "/ui?q=there+is+no+such+job",
     "job": "/ui/jobs/{job}",
     "paused": "/ui/jobs/{paused}",
@@ -96,7 +96,7 @@ def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, samp
 
 def test_reduced_motion_disables_animations(screen: Screen) -> None:
     with screen.emulate(motion="reduce"):
-        screen.open("/ui")
+        screen.open("/ui/jobs")
         screen.driver.execute_script(  # type: ignore[no-untyped-call]
             "const made = document.createElement('span'); made.className = 'spinner'; document.body.append(made)"
         )

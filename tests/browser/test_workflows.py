@@ -14,7 +14,7 @@ HOSTILE = "<img src=x onerror=alert(1)>"
 
 
 def test_create_job_with_a_live_schedule_preview(screen: Screen, node: NodeProcess) -> None:
-    screen.open("/ui")
+    screen.open("/ui/jobs")
     screen.press("New job")
     screen.fill("Name", "made-in-a-browser")
     screen.fill("Schedule", "0 2 * * mon-fri")
@@ -235,12 +235,12 @@ def test_job_list_updates_when_a_run_finishes(screen: Screen, node: NodeProcess)
 
 
 def test_create_job_with_keyboard_only(screen: Screen, node: NodeProcess) -> None:
-    screen.open("/ui")
+    screen.open("/ui/jobs")
     screen.keys(Keys.TAB)
     assert screen.driver.switch_to.active_element.text == "Skip to content"
     screen.keys("/")
     assert screen.driver.switch_to.active_element.get_attribute("id") == "search"
-    screen.open("/ui")
+    screen.open("/ui/jobs")
     screen.tab_to("New job")
     screen.keys(Keys.ENTER)
     screen.see("New job", "h1")

@@ -1,7 +1,8 @@
 // Schedule preview: a description and the next ticks.
 
 import { element } from "../lib/dom.js";
-import { countdown, formatTime } from "../lib/format.js";
+import { countdown, formatTime, timeElement } from "../lib/format.js";
+import { displayZone } from "../lib/timezone.js";
 
 /** Render a response of /v1/schedules:preview. */
 export function previewOf(preview) {
@@ -10,12 +11,12 @@ export function previewOf(preview) {
     element("p", { class: "preview-description" }, description),
     special.length ? element("ul", { class: "soft" }, special.map((note) => element("li", {}, note))) : null,
     ticks.length
-      ? element("ol", { class: "ticks" }, ticks.map((tick) => element("li", {}, element("time", { datetime: tick, title: `${tick} (UTC)` }, formatTime(tick, tz)), element("span", { class: "soft" }, countdown(tick)))))
+      ? element("ol", { class: "ticks" }, ticks.map((tick) => element("li", {}, timeElement(tick), element("span", { class: "soft" }, countdown(tick)))))
       : element("p", { class: "soft" }, "No future ticks."),
     element("p", { class: "soft" }, [
-      `Times in ${tz}.`,
+      tz === displayZone() ? `Times in ${tz}.` : `The schedule is defined in ${tz}. Times are shown in ${displayZone()}.`,
       jitter ? ` Jitter delays each run by a fixed offset of up to ${jitter} s.` : "",
-      excluded.length ? ` Excluded by calendars: ${excluded.map((tick) => formatTime(tick, tz)).join("; ")}.` : "",
+      excluded.length ? ` Excluded by calendars: ${excluded.map((tick) => formatTime(tick)).join("; ")}.` : "",
     ].join("")),
   ];
 }

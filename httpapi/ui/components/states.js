@@ -17,7 +17,11 @@ const SHAPES = {
   queued: ["wait", "M4 5h8M4 8h8M4 11h5"],
   scheduled: ["wait", "M8 4v4.5h3.5"],
   retrying: ["warn", "M12.5 8a4.5 4.5 0 1 1-1.4-3.2M12.5 2.5v3h-3"],
-  active: ["good", CHECK],
+  active: ["calm", "M5 3.5l7 4.5-7 4.5z"],
+  healthy: ["good", CHECK],
+  failing: ["bad", CROSS],
+  late: ["warn", "M8 4v4.5l3 2"],
+  new: ["calm", "M8 4.5a3.5 3.5 0 1 0 0 7a3.5 3.5 0 1 0 0-7"],
   paused: ["warn", "M6 4v8M10 4v8"],
   quarantined: ["bad", CROSS],
   live: ["good", CHECK],
@@ -34,4 +38,10 @@ export function badge(state, label = state.replaceAll("_", " ")) {
   const path = SHAPES[state]?.[1] ?? "M4 8h8";
   const shape = svg("svg", { viewBox: "0 0 16 16", class: "badge-shape", "aria-hidden": "true" }, svg("path", { d: path }));
   return element("span", { class: `badge tone-${toneOf(state)}`, "data-state": state }, shape, label);
+}
+
+/** Render a job's health. Only a job whose last result was a success is green. */
+export function healthBadge(job) {
+  const health = job.health ?? job.state; // A node of release 0.3.0 reports no health.
+  return badge(health, health === "new" ? "no result yet" : health);
 }

@@ -1,6 +1,7 @@
 // A job's recent outcomes, oldest first, as a small chart with a summary for screen readers.
 
 import { svg } from "../lib/dom.js";
+import { formatTime } from "../lib/format.js";
 import { RUN_STATES, toneOf } from "./states.js";
 
 export const STRIP_RUNS = 20;
@@ -28,7 +29,7 @@ export function strip(runs) {
 
 function bar(run, x) {
   const height = HEIGHTS[run.state] ?? HEIGHT;
-  const title = svg("title", {}, `${run.state}${run.reason ? ` (${run.reason})` : ""}, due ${run.due_at}`);
+  const title = svg("title", {}, `${run.state}${run.reason ? ` (${run.reason})` : ""}, due ${formatTime(run.due_at)}`);
   const parts = [svg("rect", { x, y: HEIGHT - height, width: 5, height, rx: 1, class: `fill-${toneOf(run.state)}` })];
   if (run.state === "dead") parts.push(svg("rect", { x: x - 0.5, y: 8, width: 6, height: 3, class: "strip-gap" }));
   return svg("g", {}, title, ...parts);

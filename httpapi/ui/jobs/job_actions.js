@@ -59,7 +59,7 @@ export function jobActions(job, { changed, go }) {
       danger: true,
       act: async () => {
         showResult("Deleted", await write("DELETE", jobPath(job.job_id), undefined));
-        go("/ui");
+        go("/ui/jobs");
       },
     });
   }

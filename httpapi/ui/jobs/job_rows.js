@@ -5,7 +5,7 @@ import { element } from "../lib/dom.js";
 import { jobUrl } from "../lib/urls.js";
 import { jobPath, readLocal } from "../lib/api.js";
 import { sleep } from "../lib/clock.js";
-import { badge } from "../components/states.js";
+import { healthBadge } from "../components/states.js";
 import { strip, STRIP_RUNS } from "../components/strip.js";
 import { row, table } from "../components/table.js";
 import { count, countdown, scheduleLines } from "../lib/format.js";
@@ -82,7 +82,7 @@ export class JobRows {
     else name.lastElementChild.replaceWith(where);
     const zone = job.schedule === null || job.tz === "UTC" ? "" : job.tz;
     schedule.replaceChildren(...scheduleLines(job), element("span", { class: "soft" }, zone));
-    state.replaceChildren(badge(job.state));
+    state.replaceChildren(healthBadge(job));
     if (job.stats.consecutive_failures > 0) state.append(element("span", { class: "text-bad" }, count(job.stats.consecutive_failures, "consecutive failure")));
     next.replaceChildren(countdown(job.next_run_at));
   }

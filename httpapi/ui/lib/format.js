@@ -2,6 +2,7 @@
 
 import { element } from "./dom.js";
 import { now } from "./clock.js";
+import { displayZone, offsetText, toLocalTime } from "./timezone.js";
 
 const UNITS = [
   ["d", 86400000],
@@ -41,32 +42,26 @@ const formats = new Map();
 function formatIn(zone) {
   if (!formats.has(zone)) {
     const options = { year: "numeric", month: "short", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit" };
-    let format;
-    try {
-      format = new Intl.DateTimeFormat("en-GB", { ...options, hourCycle: "h23", timeZone: zone });
-    } catch {
-      format = new Intl.DateTimeFormat("en-GB", { ...options, hourCycle: "h23", timeZone: "UTC" });
-    }
-    formats.set(zone, format);
+    formats.set(zone, new Intl.DateTimeFormat("en-GB", { ...options, hourCycle: "h23", timeZone: zone }));
   }
   return formats.get(zone);
 }
 
-/** Format a time as "30 Nov 2026, 02:00:00". The default zone is the browser's. */
-export function formatTime(iso, zone = undefined) {
-  return formatIn(zone).format(new Date(iso));
+/** Format a time (RFC 3339 or milliseconds) in the display zone, as "30 Nov 2026, 02:00:00". */
+export function formatTime(time) {
+  return formatIn(displayZone()).format(new Date(time));
 }
 
-/** Create a <time> element that shows local time, with UTC in its tooltip. */
-export function timeElement(iso, { zone, missing = "–" } = {}) {
+/** Create a <time> element in the display zone. Its tooltip has the offset, which tells apart a repeated hour. */
+export function timeElement(iso, { missing = "–" } = {}) {
   if (!iso) return element("span", { class: "soft" }, missing);
-  return element("time", { datetime: iso, title: `${iso} (UTC)` }, formatTime(iso, zone));
+  return element("time", { datetime: iso, title: `${toLocalTime(iso)}${offsetText(iso)}` }, formatTime(iso));
 }
 
 /** Create a <time> element that counts down. refreshCountdowns() updates it. */
 export function countdown(iso) {
   if (!iso) return element("span", { class: "soft" }, "–");
-  const title = `${formatTime(iso)}, ${iso} (UTC)`;
+  const title = formatTime(iso);
   return element("time", { datetime: iso, title, class: "countdown" }, formatCountdown(Date.parse(iso) - now()));
 }
 
@@ -83,7 +78,7 @@ export function count(number, one, many = `${one}s`) {
 
 /** Render a job's schedule, one expression per line. */
 export function scheduleLines(job) {
-  const lines = job.schedule === null ? [job.run_at === null ? "once" : `once, ${job.run_at}`] : [job.schedule].flat();
+  const lines = job.schedule === null ? [job.run_at === null ? "once" : `once, ${formatTime(job.run_at)}`] : [job.schedule].flat();
   return lines.map((line) => element("code", { class: "below" }, line));
 }
 

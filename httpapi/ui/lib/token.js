@@ -15,14 +15,9 @@ export function authorization() {
   return stored === null ? {} : { Authorization: `Bearer ${stored}` };
 }
 
-/** Show the Sign out button if a token is stored. */
-export function updateSignOutButton() {
-  const button = document.getElementById("sign-out");
-  button.hidden = token() === null;
-  button.onclick = () => {
-    sessionStorage.removeItem(KEY);
-    location.reload();
-  };
+export function signOut() {
+  sessionStorage.removeItem(KEY);
+  location.reload();
 }
 
 /** Prompt for a token, once for all waiting requests. `rejected` is the token that the API rejected.
@@ -33,7 +28,6 @@ export function promptForToken(rejected, sentAt) {
   if (sentAt < declinedAt) return Promise.resolve(false);
   pendingPrompt ??= showDialog(rejected !== null).finally(() => {
     pendingPrompt = null;
-    updateSignOutButton();
     if (token() !== rejected) document.dispatchEvent(new Event("signed-in"));
   });
   return pendingPrompt;

@@ -24,7 +24,7 @@ export async function showCreate(page) {
     const form = createForm(page, await loadSpecs(page.signal));
     if (page.signal.aborted) return;
     const hadFocus = document.activeElement === page.heading;
-    page.show(element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / new"), element("div", { class: "head" }, page.heading), form.root);
+    page.show(element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / new"), element("div", { class: "head" }, page.heading), form.root);
     if (hadFocus) page.heading.focus({ preventScroll: true });
   } catch (problem) {
     if (!page.signal.aborted) page.show(page.heading, failure(problem, () => showCreate(page)));
@@ -44,7 +44,7 @@ function createForm(page, specs) {
     page.go(jobUrl(created.job_id));
   };
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
-  return new JobForm({ specs, job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelUrl: "/ui", signal: page.signal });
+  return new JobForm({ specs, job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelUrl: "/ui/jobs", signal: page.signal });
 }
 
 export async function showEdit(page) {
@@ -54,7 +54,7 @@ export async function showEdit(page) {
     const [{ body: job, version }, specs] = await Promise.all([read(jobPath(page.id), { signal: page.signal }), loadSpecs(page.signal)]);
     page.title(`Edit ${job.name}`);
     page.show(
-      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(page.id) }, job.name)),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", element("a", { href: jobUrl(page.id) }, job.name)),
       element("div", { class: "head" }, page.heading),
       editForm(page, specs, job, version).root,
     );

@@ -53,7 +53,7 @@ export function showJob(page) {
       history.reload();
     };
     return [
-      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), ` / ${job.team}`),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), ` / ${job.team}`),
       element("div", { class: "head" }, page.heading, jobActions(job, { changed: done, go: page.go })),
       staleNotice(staleSeconds),
       element("div", { class: "cards" }, factsCard(job, settings), nextRuns),
@@ -81,7 +81,7 @@ export function showJob(page) {
 }
 
 function noSuchJob() {
-  const all = element("a", { href: "/ui" }, "All jobs");
+  const all = element("a", { href: "/ui/jobs" }, "All jobs");
   return empty("No job has this ID.", "It may have been deleted. Any remaining history is shown below.", all);
 }
 

@@ -5,25 +5,31 @@ import { read } from "../lib/api.js";
 import { everySecond, coalesce } from "../lib/clock.js";
 import { JobRows } from "../jobs/job_rows.js";
 import { liveRuns } from "../lib/live.js";
-import { withPrefix } from "../lib/urls.js";
+import { filterBar } from "../components/filters.js";
 import { empty, failed, loading, staleNotice } from "../components/view.js";
 import { count, refreshCountdowns } from "../lib/format.js";
 
 const PAGE = 50;
-const DEBOUNCE_MS = 250;
+const FILTERS = [
+  { name: "q", label: "Search jobs", type: "search", placeholder: "Search by name   /" },
+  { name: "health", label: "Health", type: "select", options: [["", "Any health"], ["failing", "Failing"], ["late", "Late"]] },
+  { name: "state", label: "State", type: "select", options: [["", "Any state"], ["active", "Active"], ["paused", "Paused"]] },
+  { name: "team", label: "Team" },
+  { name: "label", label: "Labels", multiple: true },
+];
 const NEW_JOBS_MS = 3000;
 
 export function showJobs(page) {
   page.title("Jobs");
   const rows = new JobRows(page.signal);
-  const controls = controlsOf(page.query);
+  const controls = filterBar(page, FILTERS, () => load());
   const list = element("div", { class: "place" });
   const total = element("p", { class: "soft", role: "status" });
   const more = element("button", { type: "button", hidden: true }, "Show more jobs");
   let cursor = null;
   let latestRequest = 0;
 
-  const filters = () => ({ q: controls.search.value.trim(), state: controls.state.value, sort: controls.sort.value });
+  const filters = controls.values;
   const filtered = () => Boolean(filters().q || filters().state);
 
   async function load({ append = false } = {}) {
@@ -43,48 +49,23 @@ export function showJobs(page) {
     }
   }
 
-  const changed = () => {
-    const kept = Object.entries(filters()).filter(([, value]) => value);
-    history.replaceState(null, "", withPrefix(kept.length ? `/ui?${new URLSearchParams(kept)}` : "/ui"));
-    load();
-  };
-  controls.search.addEventListener("input", coalesce(changed, DEBOUNCE_MS, page.signal));
-  controls.state.addEventListener("change", changed);
-  controls.sort.addEventListener("change", changed);
   more.addEventListener("click", () => load({ append: true }));
 
   page.show(
     element("div", { class: "head" }, page.heading, element("a", { class: "button primary", href: "/ui/new" }, "New job")),
-    element("search", { class: "filters" }, controls.labelled, total),
+    controls.root,
+    total,
     list,
     more,
   );
-  if (page.query.has("find")) controls.search.focus();
   const newJobs = coalesce(() => cursor === null && !filtered() && load(), NEW_JOBS_MS, page.signal);
   liveRuns({ signal: page.signal, onRun: (run) => rows.runChanged(run.job_id) || newJobs(), onGap: () => load() });
   everySecond(() => refreshCountdowns(list), page.signal);
   load();
 }
 
-function controlsOf(query) {
-  const search = element("input", { type: "search", id: "search", placeholder: "Search by name   /", autocomplete: "off", spellcheck: "false", value: query.get("q") ?? "" });
-  const state = choice("state", [["", "Any state"], ["active", "Active"], ["paused", "Paused"], ["quarantined", "Quarantined"]], query.get("state"));
-  const sort = choice("sort", [["", "Oldest first"], ["name", "By name"], ["-name", "By name, Z to A"], ["next_run_at", "By next run"]], query.get("sort"));
-  const labelled = [
-    ["search", "Search jobs", search],
-    ["state", "State", state],
-    ["sort", "Sort by", sort],
-  ].map(([id, label, control]) => element("div", { class: `filter filter-${id}` }, element("label", { for: id, class: "sr-only" }, label), control));
-  return { search, state, sort, labelled };
-}
-
-function choice(id, options, selected) {
-  const known = options.some(([value]) => value === selected) ? selected : "";
-  return element("select", { id }, options.map(([value, label]) => element("option", { value, selected: value === known }, label)));
-}
-
 function emptyList(filtered) {
-  if (filtered) return empty("No matching jobs.", element("a", { href: "/ui" }, "Show all jobs"));
+  if (filtered) return empty("No matching jobs.", element("a", { href: "/ui/jobs" }, "Show all jobs"));
   return empty(
     "There are no jobs yet.",
     element("a", { href: "/ui/new", class: "button primary" }, "Create a job"),

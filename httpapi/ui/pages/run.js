@@ -60,7 +60,7 @@ export function showRun(page) {
 
   function content(run, nodeRuns, staleSeconds) {
     return [
-      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(run.job_id), "data-key": "job" }, name)),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", element("a", { href: jobUrl(run.job_id), "data-key": "job" }, name)),
       element("div", { class: "head" }, page.heading, actions(run, load)),
       staleNotice(staleSeconds),
       run.state === "dead" && run.reason === "lost" && element("p", {}, "This run lost its node and may have done all, some or none of its work. Check the target before you redrive it."),

@@ -53,7 +53,7 @@ async function upcoming(signal) {
 
 function render({ starts, lanes, from, until, isTruncated, staleSeconds }) {
   const stale = staleNotice(staleSeconds);
-  if (lanes.length === 0) return [stale, empty("No runs start in the next hour.", element("a", { href: "/ui/new" }, "Create a job"), " or see ", element("a", { href: "/ui?sort=next_run_at" }, "later runs"), ".")].filter(Boolean);
+  if (lanes.length === 0) return [stale, empty("No runs start in the next hour.", element("a", { href: "/ui/new" }, "Create a job"), " or see ", element("a", { href: "/ui/jobs?sort=next_run_at" }, "later runs"), ".")].filter(Boolean);
   const hours = [0, 15, 30, 45, 60].map((minutes) => element("span", {}, minutes === 0 ? "now" : `${minutes} min`));
   const figure = element(
     "div",

@@ -1,0 +1,74 @@
+// The header: the current page, the menu, who is signed in, and the time zone switch.
+
+import { element } from "../lib/dom.js";
+import { now } from "../lib/clock.js";
+import { identity } from "../lib/identity.js";
+import { browserZone, displayZone, isZone, offsetText, setDisplayZone, zoneNames } from "../lib/timezone.js";
+import { signOut, token } from "../lib/token.js";
+
+const menu = document.getElementById("menu");
+const zoneButton = document.getElementById("zone");
+const signOutButton = document.getElementById("sign-out");
+
+/** Update the header for the page with this route name. */
+export function updateHeader(pageName) {
+  menu.open = false;
+  for (const link of document.querySelectorAll(".bar [data-page]")) link.ariaCurrent = link.dataset.page === pageName ? "page" : null;
+  const zone = displayZone();
+  zoneButton.replaceChildren(element("span", { class: "sr-only" }, "Time zone: "), zone);
+  zoneButton.title = `All times are in ${zone} (UTC${offsetText(now())}). Click to change.`;
+  const user = identity();
+  signOutButton.hidden = token() === null;
+  const who = user?.name ? [element("strong", {}, user.name), ` ${user.role}${user.team ? `, team ${user.team}` : ""}`] : [];
+  for (const place of document.querySelectorAll(".bar .who")) place.replaceChildren(...who);
+}
+
+function chooseZone() {
+  const input = element("input", { id: "zone-name", list: "zone-names", placeholder: "America/New_York", autocomplete: "off" });
+  const problem = element("div", { role: "alert" });
+  const choose = (zone) => {
+    dialog.close();
+    setDisplayZone(zone);
+  };
+  const button = (label, click) => element("button", { type: "button", on: { click } }, label);
+  const submit = (event) => {
+    event.preventDefault();
+    const typed = input.value.trim().replaceAll(" ", "_");
+    const zone = zoneNames().find((name) => `/${name}`.toLowerCase().endsWith(`/${typed.toLowerCase()}`)) ?? typed;
+    if (isZone(zone)) choose(zone);
+    else problem.replaceChildren(element("p", { class: "field-error" }, "Unknown time zone. Enter an IANA name, such as Europe/Berlin."));
+  };
+  const form = element(
+    "form",
+    { on: { submit } },
+    element("h2", { id: "zone-title" }, "Time zone"),
+    element("p", {}, `All times are shown in ${displayZone()} (UTC${offsetText(now())}). This does not change when jobs run.`),
+    element("div", { class: "actions" }, button(`Browser (${browserZone()})`, () => choose(null)), button("UTC", () => choose("UTC"))),
+    element("label", { for: input.id }, "Another time zone"),
+    input,
+    element("datalist", { id: "zone-names" }, zoneNames().map((value) => element("option", { value }))),
+    problem,
+    element(
+      "div",
+      { class: "actions" },
+      element("button", { type: "submit", class: "primary" }, "Use time zone"),
+      button("Go back", () => dialog.close()),
+    ),
+  );
+  const dialog = element("dialog", { "aria-labelledby": "zone-title", on: { close: () => dialog.remove() } }, form);
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
+zoneButton.addEventListener("click", chooseZone);
+signOutButton.addEventListener("click", signOut);
+for (const type of ["click", "focusin"]) {
+  document.addEventListener(type, (event) => {
+    if (!menu.contains(event.target)) menu.open = false;
+  });
+}
+menu.addEventListener("keydown", (event) => {
+  if (event.key !== "Escape") return;
+  menu.open = false;
+  menu.querySelector("summary").focus();
+});
