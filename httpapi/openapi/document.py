@@ -19,6 +19,7 @@ Json = dict[str, Any]
 
 OPENAPI_VERSION = "3.1.0"
 REFERENCE = "#/components/schemas/{name}"
+TOKEN_SCHEME = {"type": "http", "scheme": "bearer", "description": "An API token from `horae token create`."}
 ANY_CALL = (400, 401, 403, 429, 500, 503)
 """Error statuses that every operation can return."""
 WITH_BODY = (408, 413, 415, 422)
@@ -119,7 +120,8 @@ def document(routes: Iterable[Described], *, version: str) -> Json:
         },
         "tags": [{"name": tag} for tag in dict.fromkeys(route.operation.tag for route in routes)],
         "paths": paths,
-        "components": {"schemas": dict(sorted(components.items()))},
+        "security": [{"token": []}, {}],  # The empty alternative is a cluster that requires no token.
+        "components": {"schemas": dict(sorted(components.items())), "securitySchemes": {"token": TOKEN_SCHEME}},
     }
 
 

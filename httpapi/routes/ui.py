@@ -5,9 +5,12 @@ They are public because they contain no data. The page calls the API with the us
 
 from __future__ import annotations
 
+import asyncio
+import gzip
 import hashlib
-from functools import cache
+import re
 from pathlib import Path
+from typing import NamedTuple
 
 from aiohttp import web
 
@@ -38,6 +41,18 @@ PAGE_PATHS = (
 )
 """The paths in ui/routes.js. All serve the same page, so that links and reloads work."""
 CONTENT_TYPES = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
+ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))", re.IGNORECASE)
+
+
+class File(NamedTuple):
+    """A dashboard file, ready to serve."""
+
+    body: bytes
+    gzipped: bytes
+    digest: str
+
+
+_files_by_prefix: dict[str, dict[str, File]] = {}
 
 
 @route("GET", "/", role="public", scope=scopes.shared, ignore_query=True)
@@ -47,7 +62,7 @@ async def root(request: web.Request) -> web.Response:
 
 
 async def page(request: web.Request) -> web.Response:
-    return _file_response(request, PAGE_FILE)
+    return await file_response(request, PAGE_FILE)
 
 
 for _path in PAGE_PATHS:
@@ -57,31 +72,39 @@ for _path in PAGE_PATHS:
 @route("GET", "/ui/assets/{name:.+}", role="public", scope=scopes.shared, ignore_query=True)
 async def asset(request: web.Request) -> web.Response:
     name = request.match_info["name"]
-    if name == PAGE_FILE or name not in _files(request.app[PROXY].prefix):
+    if name.endswith(".html"):
         raise web.HTTPNotFound
-    return _file_response(request, name)
+    return await file_response(request, name)
 
 
-def _file_response(request: web.Request, name: str) -> web.Response:
+async def file_response(request: web.Request, name: str, *, policy: str = UI_POLICY) -> web.Response:
     """Return a file, or 304 if the browser has it. Browsers always revalidate, since an upgrade changes the files."""
-    body, tag = _files(request.app[PROXY].prefix)[name]
-    headers = {"ETag": f'"{tag}"', "Cache-Control": "no-cache", "Referrer-Policy": "no-referrer"}
-    headers["Content-Security-Policy"] = UI_POLICY
-    if any(known.value == tag for known in request.if_none_match or ()):
+    prefix = request.app[PROXY].prefix
+    if prefix not in _files_by_prefix:  # Compressing the libraries would block the event loop for 0.1 s.
+        _files_by_prefix[prefix] = await asyncio.to_thread(_read_files, prefix)
+    file = _files_by_prefix[prefix].get(name)
+    if file is None:
+        raise web.HTTPNotFound
+    headers = {"ETag": f'W/"{file.digest}"', "Cache-Control": "no-cache", "Vary": "Accept-Encoding"}
+    headers |= {"Content-Security-Policy": policy, "Referrer-Policy": "no-referrer"}
+    if any(known.value == file.digest for known in request.if_none_match or ()):
         return web.Response(status=304, headers=headers)
+    body = file.body
+    if ACCEPTS_GZIP.search(request.headers.get("Accept-Encoding", "")):
+        body, headers["Content-Encoding"] = file.gzipped, "gzip"
     return web.Response(
         body=body, content_type=CONTENT_TYPES[name.rpartition(".")[2]], charset="utf-8", headers=headers
     )
 
 
-@cache
-def _files(prefix: str) -> dict[str, tuple[bytes, str]]:
-    """Return the content and ETag of every dashboard file, by path. `prefix` is added to the page's links."""
+def _read_files(prefix: str) -> dict[str, File]:
+    """Return every dashboard file by path. `prefix` is added to the links in HTML pages."""
     found = {}
-    for file in FOLDER.rglob("*"):
-        if file.suffix[1:] in CONTENT_TYPES:
-            name, body = file.relative_to(FOLDER).as_posix(), file.read_bytes()
-            if name == PAGE_FILE:
+    for path in FOLDER.rglob("*"):
+        if path.suffix[1:] in CONTENT_TYPES:
+            body = path.read_bytes()
+            if path.suffix == ".html":
                 body = body.replace(b'="/', f'="{prefix}/'.encode())
-            found[name] = (body, hashlib.sha256(body).hexdigest()[:16])
+            file = File(body, gzip.compress(body, compresslevel=6, mtime=0), hashlib.sha256(body).hexdigest()[:16])
+            found[path.relative_to(FOLDER).as_posix()] = file
     return found

@@ -162,7 +162,7 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
     for node in NODES:
         binary.wait_until(f"{node} is ready", lambda node=node: binary.is_ready(node))
     assert "Europe/Berlin" in binary.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
-    for page in ("/ui", "/ui/assets/main.js", "/openapi.json"):
+    for page in ("/ui", "/docs", "/ui/assets/vendor/swagger-ui-dist/swagger-ui-bundle.js", "/openapi.json"):
         with urllib.request.urlopen(binary.urls["n1"] + page, timeout=10) as response:
             assert response.status == 200
     binary.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")

@@ -16,7 +16,7 @@ from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.openapi_check import DIALECT
 from tests.support.httpapi.problems import assert_field_error
 
-FOR_BROWSERS = re.compile(r"/$|/docs/|/ui\b")
+FOR_BROWSERS = re.compile(r"/$|/ui\b")
 """Paths that serve HTML pages and their assets."""
 
 

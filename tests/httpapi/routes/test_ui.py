@@ -32,12 +32,12 @@ class Page(html.parser.HTMLParser):
         assert not any(name.startswith("on") or name == "style" for name in values), "inline script or style"
         assert tag != "style"
         if tag == "script":
-            assert values["src"] and values["type"] == "module"
+            assert values["src"]
         if tag in ("script", "img", "link"):
             self.sources.append(values.get("src") or values.get("href") or "")
 
 
-@pytest.mark.parametrize("path", PAGE_PATHS)
+@pytest.mark.parametrize("path", [*PAGE_PATHS, "/docs"])
 async def test_every_dashboard_path_serves_the_page(api: TestClient, path: str) -> None:
     response = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
     assert (response.status, response.content_type) == (200, "text/html")
@@ -61,7 +61,7 @@ async def test_server_paths_match_the_script_routes() -> None:
 
 
 async def test_every_script_import_exists_and_every_script_is_imported(api: TestClient) -> None:
-    scripts, imported = {path for path in OWN_FILES if path.suffix == ".js"}, {FOLDER / "main.js"}
+    scripts, imported = {path for path in OWN_FILES if path.suffix == ".js"}, set(FOLDER.rglob("main.js"))
     for script in scripts:
         for name in re.findall(r'(?:from |import |import\()"(\.[\w./-]+\.js)"', script.read_text()):
             assert (script.parent / name).exists(), f"{script.name} imports {name}"
@@ -76,6 +76,16 @@ async def test_cached_asset_returns_304(api: TestClient) -> None:
     assert first.headers["Cache-Control"] == "no-cache"
     again = await api.get("/ui/assets/styles/theme.css", headers={"If-None-Match": first.headers["ETag"]})
     assert (again.status, await again.read()) == (304, b"")
+
+
+@pytest.mark.parametrize(
+    ("accepted", "encoding"), [("br, gzip", "gzip"), ("gzip;q=0.5", "gzip"), ("gzip;q=0, br", None), ("identity", None)]
+)
+async def test_assets_are_compressed_if_accepted(api: TestClient, accepted: str, encoding: str | None) -> None:
+    name = "vendor/swagger-ui-dist/swagger-ui-bundle.js"
+    response = await api.get(f"/ui/assets/{name}", headers={"Accept-Encoding": accepted})
+    assert (response.headers.get("Content-Encoding"), response.headers["Vary"]) == (encoding, "Accept-Encoding")
+    assert await response.read() == (FOLDER / name).read_bytes()
 
 
 @pytest.mark.parametrize(

@@ -74,5 +74,4 @@ ROUTE_ROLES = {
     "GET /metrics": "probe",
     "GET /openapi.json": "public",
     "GET /docs": "public",
-    "GET /docs/style.css": "public",
 }

@@ -1,0 +1,46 @@
+"""The dashboard of an in-process node that requires tokens."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from selenium.webdriver import Chrome
+
+from httpapi.middleware.authorization import Access
+from tests.support.browser.screen import Screen
+from tests.support.httpapi.threaded import serve_in_thread
+
+
+@dataclass(frozen=True)
+class Guarded:
+    """A browser and the node that it shows. `backend` is a Backend whose methods need no `await`."""
+
+    screen: Screen
+    backend: Any
+
+    def sign_in(self, role: str = "admin", team: str | None = None) -> str:
+        """Store a new token in the browser tab for the next page, and return it."""
+        token = str(self.backend.create_token(role, team))
+        self.screen.driver.get(f"{self.screen.url}/healthz")
+        self.screen.driver.execute_script("sessionStorage.setItem('horae-token', arguments[0])", token)  # type: ignore[no-untyped-call]
+        return token
+
+
+@contextmanager
+def guarded_dashboard(driver: Chrome) -> Iterator[Guarded]:
+    """Serve a new node, and check afterwards that no script failed and no other origin was contacted."""
+    with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
+        screen = Screen(driver, server.address)
+        screen.console_errors(), screen.requested_urls()
+        try:
+            with screen.emulate():
+                yield Guarded(screen, server.backend)
+            errors, urls = screen.console_errors(), screen.requested_urls()
+        finally:
+            driver.get("about:blank")
+    assert errors == []
+    foreign = [url for url in urls if url.startswith("http") and not url.startswith(f"{server.address}/")]
+    assert not foreign, foreign
