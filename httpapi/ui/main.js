@@ -10,6 +10,7 @@ import { empty } from "./components/view.js";
 
 const main = document.getElementById("main");
 let pageController = new AbortController();
+let page = null;
 
 /** Show the page for the current URL. The previous page's signal is aborted, which stops its work. */
 function showPage({ focus }) {
@@ -19,7 +20,8 @@ function showPage({ focus }) {
   const route = routeOf(withoutPrefix(location.pathname));
   updateHeader(route?.name);
   const heading = element("h1", { tabindex: "-1", "data-key": "heading" });
-  const page = {
+  page = {
+    name: route?.name,
     id: route?.id ?? null,
     query: new URLSearchParams(location.search),
     signal: pageController.signal,
@@ -31,6 +33,8 @@ function showPage({ focus }) {
     },
     show: (...content) => main.replaceChildren(...content.flat().filter(Boolean)),
     go,
+    /** A page that has unsaved input sets this, and is then not reloaded when the time zone changes. */
+    onZoneChange: null,
   };
   scrollTo(0, 0);
   if (route === null) {
@@ -75,13 +79,17 @@ document.addEventListener("keydown", (event) => {
 });
 
 addEventListener("popstate", () => showPage({ focus: true }));
-document.addEventListener("zone-changed", () => showPage({ focus: false }));
+document.addEventListener("zone-changed", () => {
+  updateHeader(page.name);
+  if (page.onZoneChange) page.onZoneChange();
+  else showPage({ focus: false });
+});
 document.addEventListener("signed-in", async () => {
   const wasUnknown = identity() === null;
   await loadIdentity();
   // If a token expired and was replaced, keep the page: the user may be saving a form.
   if (wasUnknown) showPage({ focus: true });
-  else updateHeader(routeOf(withoutPrefix(location.pathname))?.name);
+  else updateHeader(page.name);
 });
 await loadIdentity();
 showPage({ focus: false });

@@ -67,11 +67,13 @@ function controlOf({ name, label, type = "text", options = [], placeholder = lab
       ? element("select", { id }, options.map(([value, text]) => element("option", { value }, text)))
       : element("input", { id, autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
   const caption = element("label", { for: id, class: type === "time" ? "soft" : "sr-only" }, label);
+  let written = { text: "", items: [] }; // An item may contain a comma, so text that was not edited is not split again.
   return {
     root: element("div", { class: `filter filter-${type}` }, caption, input, suggestions),
     suggestions,
     read() {
       if (type === "time") return fromLocalTime(input.value);
+      if (multiple && input.value === written.text) return written.items;
       return multiple ? input.value.split(",").map((item) => item.trim()).filter(Boolean) : input.value.trim();
     },
     write(items) {
@@ -79,6 +81,7 @@ function controlOf({ name, label, type = "text", options = [], placeholder = lab
       if (type === "time") input.value = Number.isNaN(Date.parse(first)) ? "" : toLocalTime(first);
       else if (type === "select") input.selectedIndex = Math.max(options.findIndex(([value]) => value === first), 0);
       else input.value = multiple ? items.join(", ") : first;
+      written = { text: input.value, items };
     },
   };
 }

@@ -19,7 +19,7 @@ export function updateHeader(pageName) {
   zoneButton.title = `All times are in ${zone} (UTC${offsetText(now())}). Click to change.`;
   const user = identity();
   signOutButton.hidden = token() === null;
-  const who = user?.name ? [element("strong", {}, user.name), ` ${user.role}${user.team ? `, team ${user.team}` : ""}`] : [];
+  const who = user && token() !== null ? [element("strong", {}, user.name), ` ${user.role}${user.team ? `, team ${user.team}` : ""}`] : [];
   for (const place of document.querySelectorAll(".bar .who")) place.replaceChildren(...who);
 }
 

@@ -1,6 +1,7 @@
 // A form field: its label, control, hint and error, and the conversion between its text and JSON.
 
 import { element, uniqueId } from "../lib/dom.js";
+import { displayZone, fromLocalTime, toLocalTime } from "../lib/timezone.js";
 
 /** An invalid field value. The message is shown next to the field. */
 export class FieldError extends Error {}
@@ -22,6 +23,20 @@ export class FormField {
     const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
     this.root = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.error);
     this.control.addEventListener("input", () => this.showError(null));
+    if (spec.kind === "time") this.#trackTime(value ?? null, label);
+  }
+
+  /** Keep the instant apart from its text, so that neither a zone switch nor saving an untouched field changes it. */
+  #trackTime(instant, label) {
+    const zone = element("span", { class: "soft" });
+    label.append(zone);
+    this.instant = instant;
+    this.control.addEventListener("input", () => (this.instant = fromLocalTime(this.control.value)));
+    this.showInZone = () => {
+      this.control.value = this.instant === null ? "" : toLocalTime(this.instant);
+      zone.textContent = `, in ${displayZone()}`;
+    };
+    this.showInZone();
   }
 
   get path() {
@@ -31,6 +46,7 @@ export class FormField {
   /** The JSON value, or null if the field is empty. Throws FieldError if it is invalid. */
   get value() {
     if (this.spec.kind === "flag") return this.control.checked;
+    if (this.spec.kind === "time") return this.instant;
     return READERS[this.spec.kind](this.control.value, this.spec);
   }
 
@@ -55,6 +71,7 @@ function controlOf(spec, id, value) {
   const attributes = { id, required: spec.required === true, autocomplete: "off", "aria-required": spec.required ? "true" : null };
   if (spec.kind === "flag") return element("input", { id, type: "checkbox", checked: value === true });
   if (spec.kind === "choice") return element("select", { id }, spec.options.map(([one, label]) => element("option", { value: one, selected: one === (value ?? "") }, label)));
+  if (spec.kind === "time") return element("input", { ...attributes, type: "datetime-local", step: 1 });
   const text = WRITERS[spec.kind](value);
   if (["lines", "pairs", "json", "long"].includes(spec.kind)) return element("textarea", { ...attributes, rows: spec.rows ?? 2, spellcheck: "false" }, text);
   const mode = spec.kind === "number" ? "decimal" : (spec.mode ?? null);

@@ -1,5 +1,5 @@
 // The job form's fields, derived from the job schema in /openapi.json. A field's `path` is its place in the job's JSON
-// and in API errors. Its `kind` is text, long, number, choice, lines, pairs, json or flag (see form_field.js).
+// and in API errors. Its `kind` is text, long, number, time, choice, lines, pairs, json or flag (see form_field.js).
 
 /** Fields in the "Execution" section. Fields that the form does not place elsewhere go to "More settings". */
 const EXECUTION = ["timeout_s", "max_retries", "delivery", "priority", "overlap_policy", "misfire_policy", "labels"];
@@ -7,7 +7,7 @@ const EXECUTION = ["timeout_s", "max_retries", "delivery", "priority", "overlap_
 /** Presentation that the schema does not determine. */
 const OVERRIDES = {
   schedule: { kind: "lines", isList: false, required: true },
-  run_at: { required: true },
+  run_at: { kind: "time", required: true, hint: "The job runs once, at this time." },
   tz: { list: "zones" },
   priority: { kind: "number", hint: "Priority within the team. 9 is the highest." },
   "notify.on": { hint: "One per line: dead, failed, recovered, late, skipped or output. The default is dead and recovered." },
@@ -60,6 +60,7 @@ function specsOf(schema, prefix, omitted, schemas = null) {
 function kindOf(type, field) {
   if (type.enum) return "choice";
   if (type.type === "string" && (field.maxLength ?? type.maxLength) > LINE_LENGTH_MAX) return "long";
+  if (type.format === "date-time") return "time";
   const items = { array: type.items, object: type.additionalProperties }[type.type];
   const isStructured = ["array", "object"].includes(type.type) && !items?.type && !items?.enum;
   return isStructured ? "json" : (KINDS[type.type] ?? "json");

@@ -1,6 +1,7 @@
 // The form for creating or editing a job, with a live preview of its schedule.
 
 import { element, uniqueId } from "../lib/dom.js";
+import { zoneNames } from "../lib/timezone.js";
 import { at, bodyOf, fieldFor } from "./job_body.js";
 import { busy } from "../components/dialogs.js";
 import { FormField } from "./form_field.js";
@@ -29,6 +30,12 @@ export class JobForm {
       event.preventDefault();
       busy(this.submitButton, () => this.#submit());
     });
+  }
+
+  /** Show the form's times in the current display zone, and keep what the user has entered. */
+  showInZone() {
+    for (const field of [this.runAt, ...this.more]) field.showInZone?.();
+    this.preview.refresh();
   }
 
   /** The fields that apply to the selected schedule mode and target type. */
@@ -74,6 +81,7 @@ export class JobForm {
     };
     const adjust = () => {
       this.schedule.root.hidden = this.isOnce;
+      this.zone.root.hidden = this.isOnce;
       this.runAt.root.hidden = !this.isOnce;
     };
     adjust();
@@ -156,6 +164,5 @@ function targetGrid(fields) {
 }
 
 function zones() {
-  const names = typeof Intl.supportedValuesOf === "function" ? Intl.supportedValuesOf("timeZone") : [];
-  return element("datalist", { id: "zones" }, ["UTC", ...names].map((name) => element("option", { value: name })));
+  return element("datalist", { id: "zones" }, zoneNames().map((name) => element("option", { value: name })));
 }

@@ -52,6 +52,13 @@ export function formatTime(time) {
   return formatIn(displayZone()).format(new Date(time));
 }
 
+const RFC_3339 = /\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)/g;
+
+/** Convert the RFC 3339 times in a message from the server to the display zone. */
+export function localizeTimes(text) {
+  return text.replace(RFC_3339, (time) => (Number.isNaN(Date.parse(time)) ? time : formatTime(time)));
+}
+
 /** Create a <time> element in the display zone. Its tooltip has the offset, which tells apart a repeated hour. */
 export function timeElement(iso, { missing = "–" } = {}) {
   if (!iso) return element("span", { class: "soft" }, missing);

@@ -1,6 +1,7 @@
 // The pages that create and edit a job.
 
 import { element } from "../lib/dom.js";
+import { displayZone } from "../lib/timezone.js";
 import { jobUrl } from "../lib/urls.js";
 import { newIdempotencyKey, jobPath, Problem, read, write } from "../lib/api.js";
 import { toast } from "../components/dialogs.js";
@@ -43,8 +44,10 @@ function createForm(page, specs) {
     toast("Job created.");
     page.go(jobUrl(created.job_id));
   };
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
-  return new JobForm({ specs, job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelUrl: "/ui/jobs", signal: page.signal });
+  const job = { tz: displayZone(), target: { type: "http" } };
+  const form = new JobForm({ specs, job, verb: "Create job", save, cancelUrl: "/ui/jobs", signal: page.signal });
+  page.onZoneChange = () => form.showInZone();
+  return form;
 }
 
 export async function showEdit(page) {
@@ -81,6 +84,7 @@ function editForm(page, specs, job, version) {
   };
   const form = new JobForm({ specs, job, verb: "Save", jobId: page.id, save, cancelUrl: jobUrl(page.id), signal: page.signal });
   before = form.body;
+  page.onZoneChange = () => form.showInZone();
   return form;
 }
 
