@@ -420,6 +420,10 @@ class Client:
 
     # Tokens and the audit log
 
+    async def whoami(self) -> Json:
+        """Return the `caller_id`, `name`, `role`, `team` and `expires_at` of this client's token."""
+        return await self._json("GET", "/v1/whoami")
+
     async def create_token(
         self,
         name: str,

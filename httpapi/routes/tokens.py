@@ -18,8 +18,8 @@ from httpapi.web.respond import (
 from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
-from httpapi.wire.responses import TokenCreatedResponse, TokenPageResponse
-from node.interface import Scheduler, TokenRequest
+from httpapi.wire.responses import CallerResponse, TokenCreatedResponse, TokenPageResponse
+from node.interface import CALLER, Scheduler, TokenRequest
 
 route = Routes(tag="tokens")
 
@@ -70,3 +70,17 @@ async def revoke(api: Scheduler, token_id: str) -> web.Response:
     """Revoke a token."""
     await api.tokens.revoke(token_id, team=scopes.caller_team())
     return web.Response(status=204)
+
+
+@route(
+    "GET",
+    "/v1/whoami",
+    role="viewer",
+    scope=scopes.shared,
+    responses={200: Response("The caller.", CallerResponse)},
+)
+async def whoami(api: Scheduler) -> web.Response:
+    """Get the name, role and team of the caller's token."""
+    caller = CALLER.get()
+    assert caller is not None, "the route requires a role"
+    return json_response(render.caller(caller))

@@ -18,6 +18,7 @@ from node.interface import (
     BackfillPlan,
     BackfillView,
     Calendar,
+    Caller,
     ClusterPause,
     ClusterView,
     Heartbeat,
@@ -279,6 +280,10 @@ def preview(view: Preview, *, schedule: Iterable[str], tz: str) -> Json:
 
 def token(record: Token) -> Json:
     return _fill(responses.TokenResponse, record)
+
+
+def caller(record: Caller) -> Json:
+    return _fill(responses.CallerResponse, record)
 
 
 def secret(view: SecretView) -> Json:

@@ -387,6 +387,18 @@ class TokenPageResponse(PageResponse[TokenResponse], frozen=True, kw_only=True):
     """A page of tokens."""
 
 
+class CallerResponse(ResponseBody, frozen=True, kw_only=True):
+    """The identity and permissions of the caller."""
+
+    caller_id: Annotated[
+        str, doc("Token ID, `cluster-key` for a bootstrap token, or `anonymous` if the cluster needs no token.")
+    ]
+    name: Annotated[str, doc("Name of the token.")]
+    role: Annotated[TokenRole, doc("Role of the caller.")]
+    team: Annotated[str | None, doc("Team that the caller is limited to, or null for all teams.")]
+    expires_at: Annotated[Instant | None, doc("Expiry time of an API token that has one.")]
+
+
 class SecretResponse(ResponseBody, frozen=True, kw_only=True):
     """A secret, without its value."""
 

@@ -24,6 +24,7 @@ class Caller:
     name: str
     role: TokenRole
     team: str | None = None
+    expires_ms: int | None = None
     address: str = ""
     """The client's IP address, or the forwarding node's."""
     credential: str | None = field(default=None, repr=False)

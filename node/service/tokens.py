@@ -110,7 +110,9 @@ class Tokens(BaseService):
             raise Unauthorized("The token is invalid or has been revoked.")
         if token.expires_ms is not None and token.expires_ms <= now_ms:
             raise Unauthorized(f"The token {token.name} has expired.")
-        return Caller(caller_id=token.token_id, name=token.name, role=token.role, team=token.team)
+        return Caller(
+            caller_id=token.token_id, name=token.name, role=token.role, team=token.team, expires_ms=token.expires_ms
+        )
 
     def verify_completion_token(self, run_id: str, text: str) -> int | None:
         return verify_completion_token(self._completion_keys(run_id), run_id, text)

@@ -79,6 +79,7 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/secrets/{secret}", "team={team}", None, 403),
     ("PUT /v1/secrets/{secret}", "", {"value": "hunter2", "team": RED}, 403),
     ("DELETE /v1/secrets/{secret}", "team={team}", None, 403),
+    ("GET /v1/whoami", "", None, 200),
     ("GET /v1/tokens", "", None, 200),
     ("GET /v1/tokens", "team={team}", None, 403),
     ("POST /v1/tokens", "", {"name": "new", "role": "admin", "team": RED}, 403),

@@ -22,6 +22,7 @@ ROUTE_ROLES = {
     "GET /v1/calendars/{calendar}": "viewer",
     "GET /v1/secrets": "viewer",
     "GET /v1/secrets/{secret}": "viewer",
+    "GET /v1/whoami": "viewer",
     "GET /v1/teams": "viewer",
     "GET /v1/teams/{team}": "viewer",
     "GET /v1/cluster": "viewer",

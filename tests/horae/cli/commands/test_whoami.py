@@ -1,0 +1,39 @@
+"""Tests for `horae whoami`."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from click.testing import CliRunner
+
+from horae.cli.main import main
+from httpapi.middleware.authorization import Access
+from node.interface import TokenRequest
+from tests.support.horae.cli import Horae
+from tests.support.httpapi.threaded import BlockingProxy, Server, serve_in_thread
+
+
+def test_cluster_without_tokens(horae: Horae, server: Server) -> None:
+    caller = json.loads(horae("whoami").stdout)
+    assert (caller["server"], caller["caller_id"], caller["role"]) == (server.address, "anonymous", "admin")
+    assert "does not require tokens" in horae("whoami", "-o", "table").stdout
+
+
+def test_team_token_of_a_context(tmp_path: Path) -> None:
+    request = TokenRequest(name="ci", role="viewer", team="red", expires_at="2031-01-01T00:00:00Z")
+    with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
+        created = BlockingProxy(server.backend.service.tokens, server.backend._loop).create(request)
+        run = CliRunner(env={"XDG_CONFIG_HOME": str(tmp_path), "HORAE_URL": None}).invoke
+        assert run(main, ["context", "set", "prod", "--server", server.address]).exit_code == 0
+        assert run(main, ["--context", "prod", "whoami"]).exit_code == 1
+        result = run(main, ["--context", "prod", "whoami"], env={"HORAE_TOKEN": created.text})
+    assert json.loads(result.stdout) == {
+        "server": server.address,
+        "context": "prod",
+        "caller_id": created.token.token_id,
+        "name": "ci",
+        "role": "viewer",
+        "team": "red",
+        "expires_at": "2031-01-01T00:00:00.000Z",
+    }
