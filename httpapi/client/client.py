@@ -238,6 +238,25 @@ class Client:
 
         return items_of(page_at)
 
+    async def search_runs(
+        self,
+        *,
+        states: Sequence[str] = (),
+        team: str | None = None,
+        labels: Sequence[str] = (),
+        node: str | None = None,
+        job_id: str | None = None,
+        from_: str | None = None,
+        to: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+        consistency: Consistency | None = None,
+    ) -> Json:
+        """Return a page of the runs of all jobs, newest first. A label is `name=value`, or `name` for any value."""
+        query = query_of(state=",".join(states) or None, team=team, node=node, job_id=job_id, from_=from_, to=to)
+        query += [("label", label) for label in labels] + query_of(limit=limit, cursor=cursor, consistency=consistency)
+        return await self._json("GET", "/v1/runs", query=query)
+
     async def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
         """Return the stored output of an attempt (default: the latest), from whichever node has it."""
         response = await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))

@@ -136,7 +136,8 @@ METHODS = (
     Method("GetRun", runs.route, runs.show),
     Method("ListRuns", runs.route, runs.list_runs),
     Method("ListNodeRuns", runs.route, runs.list_nodes),
-    Method("ListDeadRuns", runs.route, runs.list_dead, fixed={"state": "dead"}),
+    Method("ListDeadRuns", runs.route, runs.search, fixed={"state": "dead"}, summary="List dead runs, newest first"),
+    Method("SearchRuns", runs.route, runs.search),
     Method("CancelRun", runs.route, runs.cancel),
     Method("GetRunLog", logs.route, logs.show, fixed={"follow": "0"}, response=RunLog, summary="Get a run's log"),
     Method(

@@ -25,13 +25,13 @@ from httpapi.web.parsing import (
     read_any_json,
 )
 from httpapi.web.proxy import public_path
-from httpapi.web.query import Query
 from httpapi.web.respond import (
     READ_HEADERS,
     etag,
     json_response,
     page_response,
     read_headers,
+    run_response,
     write_chunk,
 )
 from httpapi.web.routing import Routes
@@ -39,7 +39,7 @@ from httpapi.web.time_slices import SLICES
 from httpapi.wire import examples, render
 from httpapi.wire.decode import build
 from httpapi.wire.merge_patch import merged
-from httpapi.wire.operations import NDJSON, Parameter, Response
+from httpapi.wire.operations import NDJSON, Response
 from httpapi.wire.problem import UnsupportedMediaType
 from httpapi.wire.responses import (
     JobChangedResponse,
@@ -50,7 +50,6 @@ from httpapi.wire.responses import (
     RunResponse,
 )
 from node.interface import (
-    LABEL_FILTERS_MAX,
     NAME_LENGTH_MAX,
     REASON_LENGTH_MAX,
     SOURCE_LENGTH_MAX,
@@ -85,19 +84,6 @@ CHANGED = {200: Response("The job after the change.", JobChangedResponse, header
 
 encode_lines = msgspec.json.Encoder().encode_lines
 
-Labels = tuple[tuple[str, str | None], ...]
-
-
-def _read_labels(query: Query, parameter: Parameter) -> Labels:
-    labels = []
-    for text in query.texts(parameter):
-        name, has_value, value = text.partition("=")
-        if not name:
-            query.reject(parameter, "must be NAME=VALUE, or NAME for any value")
-        labels.append((name, value if has_value else None))
-    return tuple(labels)
-
-
 SEARCH = parameters.text(
     "q",
     "Filter by a substring of the name, ignoring case. Among more than 10,000 jobs, the names that start with the text "
@@ -107,12 +93,6 @@ SEARCH = parameters.text(
 NAME = parameters.text("name", "Filter by exact name.", NAME_LENGTH_MAX)
 PREFIX = parameters.text(
     "prefix", "Filter by the start of the name, ignoring ASCII case. The default order is then `name`.", NAME_LENGTH_MAX
-)
-LABEL = Parameter(
-    name="label",
-    description="Filter by label: `env=prod`, or `env` for any value. If repeated, all labels must match.",
-    schema={"type": "array", "items": {"type": "string", "minLength": 1}, "minItems": 1, "maxItems": LABEL_FILTERS_MAX},
-    read=_read_labels,
 )
 STATE = parameters.choice("state", "Filter by job state.", JobState)
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
@@ -185,7 +165,7 @@ async def list_jobs(
     text: Annotated[str | None, SEARCH],
     name: Annotated[str | None, NAME],
     prefix: Annotated[str | None, PREFIX],
-    labels: Annotated[Labels, LABEL],
+    labels: parameters.LabelFilter,
     state: Annotated[JobState | None, STATE],
     target: Annotated[TargetType | None, TARGET],
     source: Annotated[str | None, SOURCE],
@@ -239,9 +219,7 @@ async def run_now(
 ) -> web.Response:
     """Run a job now."""
     run = await api.jobs.run_now(job_id, args=body.args, overlap_policy=body.overlap_policy, idempotency_key=key)
-    return json_response(
-        render.run(run), status=201, headers={"Location": public_path(request, f"/v1/runs/{run.run_id}")}
-    )
+    return run_response(api, run, status=201, headers={"Location": public_path(request, f"/v1/runs/{run.run_id}")})
 
 
 @route(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Annotated
 
 import msgspec
@@ -12,21 +12,23 @@ from httpapi.web import parameters, scopes
 from httpapi.web.parameters import (
     IdempotencyKey,
     JobIdFilter,
+    LabelFilter,
     Paging,
     ReadConsistency,
     StateFilter,
+    TeamFilter,
 )
 from httpapi.web.parsing import checked_reason, on_one_line
-from httpapi.web.query import Query
 from httpapi.web.respond import (
     READ_HEADERS,
     json_response,
-    page_response,
     read_headers,
+    run_page_response,
+    run_response,
 )
 from httpapi.web.routing import Routes
 from httpapi.wire import render
-from httpapi.wire.operations import Parameter, Response
+from httpapi.wire.operations import Response
 from httpapi.wire.problem import Forbidden
 from httpapi.wire.responses import (
     HeartbeatResponse,
@@ -42,7 +44,7 @@ from node.interface import (
     CompletionOutcome,
     FieldError,
     Invalid,
-    RunState,
+    RunFilter,
     Scheduler,
     doc,
     identifier_error,
@@ -51,30 +53,9 @@ from node.interface import (
 route = Routes(tag="runs")
 
 
-def _read_dead_state(query: Query, parameter: Parameter) -> tuple[RunState, ...]:
-    states = query.states(parameter)
-    if states != (RunState.DEAD,):
-        query.reject(parameter, "must be dead; to list runs in other states, use /v1/jobs/{id}/runs")
-    return states
-
-
-def _read_team_without_job(query: Query, parameter: Parameter) -> str | None:
-    team = query.team(parameter)
-    if team is not None and "job_id" in query.request.query:
-        query.reject(parameter, "cannot be combined with job_id")
-    return team
-
-
 FROM = parameters.instant("from", "Only runs due at or after this time (RFC 3339 with an offset).")
 TO = parameters.range_end("Only runs due before this time (RFC 3339 with an offset).")
-DEAD_STATE = Parameter(
-    name="state",
-    description="Must be `dead`. Runs in other states can only be listed per job.",
-    schema={"type": "string", "enum": [RunState.DEAD.value]},
-    required=True,
-    read=_read_dead_state,
-)
-DEAD_TEAM = replace(parameters.TEAM, read=_read_team_without_job)
+NODE = parameters.text("node", "Filter by the node of any attempt.")
 RUN_PAGE = {200: Response("A page of runs.", RunPageResponse, headers=READ_HEADERS)}
 
 
@@ -127,7 +108,7 @@ async def list_runs(
     """
     await scopes.check_job_history(api, job_id, page["consistency"])
     from_ms, to_ms = from_ms and max(from_ms, 0), to_ms and max(to_ms, 0)  # run keys cannot hold times before 1970
-    return page_response(await api.runs.list(job_id, states=states, from_ms=from_ms, to_ms=to_ms, **page), render.run)
+    return run_page_response(api, await api.runs.list(job_id, states=states, from_ms=from_ms, to_ms=to_ms, **page))
 
 
 @route(
@@ -141,7 +122,7 @@ async def show(api: Scheduler, run_id: str, consistency: ReadConsistency) -> web
     """Get a run."""
     run, read = await api.runs.get(run_id, consistency=consistency)
     scopes.check_owner(run.team, "run", run_id)
-    return json_response(render.run(run), headers=read_headers(read))
+    return run_response(api, run, headers=read_headers(read))
 
 
 @route("GET", "/v1/runs/{run_id}/nodes", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)
@@ -152,22 +133,32 @@ async def list_nodes(api: Scheduler, run_id: str, page: Paging) -> web.Response:
     """
     run, _ = await api.runs.get(run_id, consistency=page["consistency"])
     scopes.check_owner(run.team, "run", run_id)
-    return page_response(await api.runs.list_nodes(run, **page), render.run)
+    return run_page_response(api, await api.runs.list_nodes(run, **page))
 
 
 @route("GET", "/v1/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE, errors=(404,))
-async def list_dead(
+async def search(
     api: Scheduler,
-    states: Annotated[tuple[RunState, ...], DEAD_STATE],
-    team: Annotated[str | None, DEAD_TEAM],
+    states: StateFilter,
+    team: TeamFilter,
+    labels: LabelFilter,
+    node: Annotated[str | None, NODE],
     job_id: JobIdFilter,
+    from_ms: Annotated[int | None, FROM],
+    to_ms: Annotated[int | None, TO],
     page: Paging,
 ) -> web.Response:
-    """List dead runs, newest first."""
-    if job_id is None:
-        return page_response(await api.runs.list_dead(team=scopes.team_filter(team), **page), render.run)
-    await scopes.check_job_history(api, job_id, page["consistency"])
-    return page_response(await api.runs.list(job_id, states=states, **page), render.run)
+    """List the runs of all jobs, newest first.
+
+    Runs must match all filters. `label` matches the current labels of a job that has not been deleted. Runs that are
+    not due yet are listed only if `to` is set, or `state` includes `scheduled` or `claimed`. If the search takes long,
+    a page can be short or empty and still have a `next_cursor`.
+    """
+    team = scopes.team_filter(team)
+    if job_id is not None:
+        await scopes.check_job_history(api, job_id, page["consistency"])
+    where = RunFilter(states=states, team=team, labels=labels, node=node, job_id=job_id, from_ms=from_ms, to_ms=to_ms)
+    return run_page_response(api, await api.runs.search(where, **page))
 
 
 @route(
@@ -186,7 +177,9 @@ async def cancel(api: Scheduler, run_id: str, body: CancelBody, _key: Idempotenc
     A successful response means that the run will end as `cancelled` and will not be retried. `effective` is false if
     its attempt has not stopped within a few seconds, for example during `kill_grace_s`. The request is safe to retry.
     """
-    return json_response(render.run_cancelled(await api.runs.cancel(run_id, reason=checked_reason(body.reason))))
+    cancelled = await api.runs.cancel(run_id, reason=checked_reason(body.reason))
+    job_name = api.runs.job_names([cancelled.run]).get(cancelled.run.job_id)
+    return json_response(render.run_cancelled(cancelled, job_name))
 
 
 @route(
@@ -204,7 +197,7 @@ async def redrive(api: Scheduler, run_id: str, body: NoBody, _key: IdempotencyKe
 
     Retries the run with the job's current definition. Fails with 409 if the run is not dead.
     """
-    return json_response(render.run(await api.runs.redrive(run_id)))
+    return run_response(api, await api.runs.redrive(run_id))
 
 
 @route(
@@ -249,7 +242,7 @@ async def complete(api: Scheduler, run_id: str, body: CompleteBody, _key: Idempo
     _check_attempt(body.fence_token)
     output = None if body.output is None else body.output.encode("utf-8", "replace")
     completion = Completion(outcome=body.outcome, detail=on_one_line(body.detail), output=output)
-    return json_response(render.run(await api.runs.complete(run_id, token=body.fence_token, completion=completion)))
+    return run_response(api, await api.runs.complete(run_id, token=body.fence_token, completion=completion))
 
 
 @route(

@@ -11,6 +11,7 @@ from httpapi.web.query import Query, parse_instant_ms
 from httpapi.wire.operations import Parameter
 from node.interface import (
     CURSOR_LENGTH_MAX,
+    LABEL_FILTERS_MAX,
     LIST_LIMIT_DEFAULT,
     LIST_LIMIT_MAX,
     TEAM_LENGTH_MAX,
@@ -58,6 +59,19 @@ def _read_range_end(query: Query, parameter: Parameter) -> int | None:
     return to_ms
 
 
+Labels = tuple[tuple[str, str | None], ...]
+
+
+def _read_labels(query: Query, parameter: Parameter) -> Labels:
+    labels = []
+    for text in query.texts(parameter):
+        name, has_value, value = text.partition("=")
+        if not name:
+            query.reject(parameter, "must be NAME=VALUE, or NAME for any value")
+        labels.append((name, value if has_value else None))
+    return tuple(labels)
+
+
 CONSISTENCY = choice(
     "consistency",
     "`linearizable` confirms the read with a quorum. `local` responds immediately, even without a quorum, and reports "
@@ -74,6 +88,12 @@ TEAM = Parameter(
     description="Filter by team.",
     schema={"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9_.-]*$", "maxLength": TEAM_LENGTH_MAX},
     read=Query.team,
+)
+LABEL = Parameter(
+    name="label",
+    description="Filter by label: `env=prod`, or `env` for any value. If repeated, all labels must match.",
+    schema={"type": "array", "items": {"type": "string", "minLength": 1}, "minItems": 1, "maxItems": LABEL_FILTERS_MAX},
+    read=_read_labels,
 )
 JOB_ID = text("job_id", "Filter by job ID.")
 RUN_STATES = Parameter(
@@ -119,6 +139,7 @@ LAST_EVENT_ID = Parameter(
 Paging = Annotated[PageOptions, LIMIT, CURSOR, CONSISTENCY]
 ReadConsistency = Annotated[Consistency, CONSISTENCY]
 TeamFilter = Annotated[str | None, TEAM]
+LabelFilter = Annotated[Labels, LABEL]
 JobIdFilter = Annotated[str | None, JOB_ID]
 StateFilter = Annotated[tuple[RunState, ...], RUN_STATES]
 IfMatch = Annotated[int | None, IF_MATCH]

@@ -11,8 +11,9 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import web
 
+from httpapi.wire import render
 from httpapi.wire.operations import BINARY
-from node.interface import HoraeError, Page, Read
+from node.interface import HoraeError, Page, Read, Run, Scheduler
 
 Item = TypeVar("Item")
 
@@ -42,6 +43,17 @@ def page_response(page: Page[Item], render_item: Callable[[Item], dict[str, Any]
     """Return one page of a list, with the read headers."""
     body = {"items": [render_item(item) for item in page.items], "next_cursor": page.next_cursor}
     return json_response(body, headers=read_headers(page.read))
+
+
+def run_response(api: Scheduler, run: Run, **options: Any) -> web.Response:
+    """Return a run with its job's name. `options` are those of `json_response`."""
+    return json_response(render.run(run, api.runs.job_names([run]).get(run.job_id)), **options)
+
+
+def run_page_response(api: Scheduler, page: Page[Run]) -> web.Response:
+    """Return one page of runs with their jobs' names."""
+    names = api.runs.job_names(page.items)
+    return page_response(page, lambda run: render.run(run, names.get(run.job_id)))
 
 
 async def write_chunk(request: web.Request, response: web.StreamResponse, data: bytes) -> None:

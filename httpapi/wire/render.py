@@ -143,10 +143,11 @@ def _ended_run(run_id: str | None, at_ms: int | None) -> Json | None:
     return None if run_id is None or at_ms is None else {"run_id": run_id, "at": rfc3339(at_ms)}
 
 
-def run(record: Run) -> Json:
+def run(record: Run, job_name: str | None) -> Json:
     body = _fill(
         responses.RunResponse,
         record,
+        job_name=job_name,
         fence_token=record.token,
         attempts=[_attempt(attempt) for attempt in record.attempts],
         log_url=f"/v1/runs/{record.run_id}/log",
@@ -173,7 +174,7 @@ def _attempt(record: Attempt) -> Json:
     return _fill(responses.AttemptResponse, record) | ({} if record.detail is None else {"detail": record.detail})
 
 
-def run_cancelled(cancelled: RunCancelled) -> Json:
+def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:
     stopping = (
         f"The cancellation is accepted. The run ends when node {cancelled.run.node} has stopped its attempt, which can "
         "take the job's kill_grace_s, or its lease_s if the node is down."
@@ -181,7 +182,7 @@ def run_cancelled(cancelled: RunCancelled) -> Json:
     if cancelled.run.fan_out is not None:
         stopping = "The cancellation is accepted. The run ends when all nodes have stopped their attempts."
     detail = "The run is cancelled." if cancelled.effective else stopping
-    return run(cancelled.run) | {"effective": cancelled.effective, "detail": detail}
+    return run(cancelled.run, job_name) | {"effective": cancelled.effective, "detail": detail}
 
 
 def heartbeat(run_id: str, beat: Heartbeat) -> Json:

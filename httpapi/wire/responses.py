@@ -249,6 +249,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
 
     run_id: RunId
     job_id: JobId
+    job_name: Annotated[str | None, doc("Current name of the job, or its last name if it was deleted.")]
     team: Team
     kind: Annotated[RunKind, doc("Origin of the run.")]
     state: Annotated[RunState, doc("Run state.")]

@@ -96,6 +96,20 @@ def ended_ms_of(rows: pa.Table) -> pa.ChunkedArray:
     return pc.add(rows["due_at"].cast(pa.int64()), pc.max_element_wise(finished, until.fill_null(0)))
 
 
+def nodes_of(rows: pa.Table) -> set[str]:
+    """Return the nodes of the runs and of all their attempts."""
+    earlier = {item.node for text in rows["attempts"].drop_null().to_pylist() for item in _decode_attempts(text)}
+    return earlier.union(pc.unique(rows["node"]).drop_null().to_pylist())
+
+
+def ran_on(rows: pa.Table, node: str) -> pa.ChunkedArray:
+    """Return whether each run or one of its attempts has this node. Needs the columns `node` and `attempts`."""
+    member = '"node":' + msgspec.json.encode(node).decode()  # In a detail, the quotes would be escaped.
+    return pc.or_(
+        pc.is_in(rows["node"], pa.array([node])), pc.match_substring(rows["attempts"], member).fill_null(False)
+    )
+
+
 def _row_of(run: Run) -> tuple[object, ...]:
     extra = _Extra(*_extra_values(run))
     outcome = status = detail = attempts = None

@@ -9,12 +9,17 @@ index answers in microseconds. It sits between the last row group and the footer
 from __future__ import annotations
 
 import os
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
 from hashlib import blake2b
 from struct import Struct
 from typing import BinaryIO
 from zlib import crc32
 
 import msgspec
+
+from node.history.selection import Selection
+from statemachine.model.records import RunState
 
 _TRAILER = Struct("<II4s")
 _MAGIC = b"HJI1"
@@ -23,8 +28,10 @@ _BLOCK = Struct("<QI")
 """A block of a Bloom filter: 64 bits and their CRC-32. Without it, a flipped bit would hide a job's runs."""
 _KEYS_PER_BLOCK = 8
 """Gives about 3% false positives for 1.5 bytes per job."""
-_TEAM_PREFIX = "/"
-"""A filter holds the group's job ids and, after this prefix, the teams that have dead runs in it."""
+_DEAD, _TEAM, _NODE = "/", "+", "@"
+"""A filter holds the group's job ids and, after these prefixes, its teams with dead runs, its teams and its nodes."""
+_PROBES_MAX = 32
+"""For more jobs than this, most filters give a false positive."""
 
 
 class RowGroup(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -39,6 +46,8 @@ class RowGroup(msgspec.Struct, frozen=True, array_like=True, gc=False):
     filter_offset: int
     """The position of the Bloom filter, in bytes before the directory."""
     filter_blocks: int
+    has_teams_and_nodes: bool = False
+    """False in files that releases before 0.4.0 wrote. Those releases ignore this field."""
 
 
 _decode_directory = msgspec.msgpack.Decoder(list[RowGroup]).decode
@@ -53,10 +62,19 @@ class IndexBuilder:
         self._filter_bytes = 0
 
     def add_group(
-        self, job_ids: list[str], from_ms: int, until_ms: int, *, states: list[str], teams_with_dead_runs: list[str]
+        self,
+        job_ids: list[str],
+        from_ms: int,
+        until_ms: int,
+        *,
+        states: list[str],
+        teams: Iterable[str],
+        teams_with_dead_runs: Iterable[str],
+        nodes: Iterable[str],
     ) -> None:
         """Add the next row group, given its distinct job ids in order and its range of due times."""
-        keys = job_ids + [_TEAM_PREFIX + team for team in teams_with_dead_runs]
+        named = {_DEAD: teams_with_dead_runs, _TEAM: teams, _NODE: nodes}
+        keys = job_ids + [prefix + name for prefix, names in named.items() for name in names]
         words = [0] * (len(keys) // _KEYS_PER_BLOCK + 1)
         for key in keys:
             position, bits = _hash(key)
@@ -64,7 +82,7 @@ class IndexBuilder:
         self._filters.append(b"".join(_BLOCK.pack(word, _checksum(word)) for word in words))
         self._filter_bytes += len(self._filters[-1])
         ranges = job_ids[0], job_ids[-1], from_ms, until_ms
-        self._groups.append(RowGroup(len(self._groups), *ranges, tuple(states), self._filter_bytes, len(words)))
+        self._groups.append(RowGroup(len(self._groups), *ranges, tuple(states), self._filter_bytes, len(words), True))
 
     def insert_into(self, file: BinaryIO) -> None:
         """Insert the index into a complete Parquet file. The footer stays valid, because no row group moves."""
@@ -76,31 +94,39 @@ class IndexBuilder:
         file.write(directory + _TRAILER.pack(len(directory), crc32(directory), _MAGIC) + footer)
 
 
-def find_groups(file: BinaryIO, job_id: str | None, team: str | None = None) -> list[RowGroup]:
-    """Return the row groups that may contain runs of the job, or else dead runs of the team, or else all of them.
-
-    Raise ValueError if the index is damaged.
-    """
+def find_groups(file: BinaryIO, selection: Selection) -> list[RowGroup]:
+    """Return the row groups that may contain selected runs. Raise ValueError if the index is damaged."""
     end = _footer_start(file) - _TRAILER.size
     size, checksum, magic = _TRAILER.unpack(_read(file, end, _TRAILER.size))
     start = end - size
     if magic != _MAGIC or crc32(directory := _read(file, start, size)) != checksum:
         raise ValueError("the job index is damaged")
-    groups = _decode_directory(directory)
-    if job_id is not None:
-        groups = [group for group in groups if group.first_job_id <= job_id <= group.last_job_id]
-    elif team is None:
-        return groups
-    position, bits = _hash(job_id or f"{_TEAM_PREFIX}{team}")
+    job_ids = selection.job_ids if selection.job_id is None else (selection.job_id,)
+    team_prefix = _DEAD if selection.states == {RunState.DEAD} else _TEAM
+    named = {team_prefix: selection.team, _NODE: selection.node}
 
-    def may_contain(group: RowGroup) -> bool:
+    def may_match(group: RowGroup) -> bool:
+        if selection.states and selection.states.isdisjoint(group.states):
+            return False
+        if job_ids is not None:
+            first, last = bisect_left(job_ids, group.first_job_id), bisect_right(job_ids, group.last_job_id)
+            if last - first <= _PROBES_MAX and not any(may_contain(group, each) for each in job_ids[first:last]):
+                return False
+        return selection.overlaps(group.from_ms, group.until_ms) and all(
+            may_contain(group, prefix + name)
+            for prefix, name in named.items()
+            if name is not None and (group.has_teams_and_nodes or prefix == _DEAD)
+        )
+
+    def may_contain(group: RowGroup, key: str) -> bool:
+        position, bits = _hash(key)
         offset = start - group.filter_offset + position % group.filter_blocks * _BLOCK.size
         word, checksum = _BLOCK.unpack(_read(file, offset, _BLOCK.size))
         if checksum != _checksum(word):
             raise ValueError("a Bloom filter is damaged")
         return bool(word & bits == bits)
 
-    return list(filter(may_contain, groups))
+    return list(filter(may_match, _decode_directory(directory)))
 
 
 def _hash(key: str) -> tuple[int, int]:

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from node.history.columns import KEY, SCHEMA, runs_of, table_of
+from node.history.columns import KEY, SCHEMA, nodes_of, runs_of, table_of
 from node.history.job_index import IndexBuilder
 from statemachine.model.records import Run, RunState
 
@@ -112,14 +112,28 @@ def write_sorted(path: Path, parts: Iterable[pa.Table], rows_max: int) -> int:
     ) as writer:
         for group in _row_groups(parts, min(GROUP_ROWS, max(GROUP_ROWS_MIN, rows_max // GROUPS))):
             writer.write_table(group)
-            due, dead = pc.min_max(group["due_at"]), group["team"].filter(pc.equal(group["state"], RunState.DEAD))
-            job_ids, states, teams = (pc.unique(item).to_pylist() for item in (group["job_id"], group["state"], dead))
-            index.add_group(job_ids, due["min"].value, due["max"].value, states=states, teams_with_dead_runs=teams)
+            _add_to_index(index, group)
             rows += len(group)
     with path.open("r+b") as file:
         index.insert_into(file)
     pa.default_memory_pool().release_unused()
     return rows
+
+
+def _add_to_index(index: IndexBuilder, group: pa.Table) -> None:
+    def distinct(column: pa.ChunkedArray) -> list[str]:
+        return list(pc.unique(column).to_pylist())
+
+    due = pc.min_max(group["due_at"])
+    index.add_group(
+        distinct(group["job_id"]),
+        due["min"].value,
+        due["max"].value,
+        states=distinct(group["state"]),
+        teams=distinct(group["team"]),
+        teams_with_dead_runs=distinct(group["team"].filter(pc.equal(group["state"], RunState.DEAD))),
+        nodes=nodes_of(group),
+    )
 
 
 def _row_groups(parts: Iterable[pa.Table], group_rows: int) -> Iterator[pa.Table]:

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from node.history.columns import ENDED, KEY, SCHEMA, ended_ms_of, runs_of
+from node.history.columns import ENDED, KEY, SCHEMA, ended_ms_of, ran_on, runs_of
 from node.history.job_index import RowGroup, find_groups
 from node.history.parquet import open_parquet
 from node.history.read_ahead import ReadAhead
@@ -62,7 +62,7 @@ class Query:
             if self._is_out_of_time(len(current)) and number:
                 return Newest(current, runs[number - 1].run_id)
             run = self._newest_copy(run, found.origins[run.run_id])
-            if run.state in selection.states:
+            if selection.matches(run):
                 current.append(run)
         return Newest(current, cut_at)
 
@@ -94,8 +94,8 @@ class Query:
         with self._open_file(file) as opened:
             buffer = ReadAhead(opened, file.size_bytes)
             source, parquet = cast(BinaryIO, buffer), None
-            for group in reversed(find_groups(source, results.wanted.job_id, results.wanted.team)):
-                if _may_match(group, results.wanted):
+            for group in reversed(find_groups(source, results.wanted)):
+                if results.wanted.overlaps(group.from_ms, group.until_ms):
                     self._is_out_of_time(len(results))
                     parquet = parquet or open_parquet(source, _REPETITIVE)
                     buffer.load(*_byte_range(parquet, group))
@@ -139,11 +139,6 @@ class _Results:
         return Newest(runs, self.wanted.from_id if self._is_cut else None)
 
 
-def _may_match(group: RowGroup, selection: Selection) -> bool:
-    has_state = not selection.states or not selection.states.isdisjoint(group.states)
-    return has_state and selection.overlaps(group.from_ms, group.until_ms)
-
-
 def _byte_range(file: pq.ParquetFile, group: RowGroup) -> tuple[int, int]:
     metadata = file.metadata.row_group(group.number)
     first, last = metadata.column(0), metadata.column(metadata.num_columns - 1)
@@ -152,24 +147,34 @@ def _byte_range(file: pq.ParquetFile, group: RowGroup) -> tuple[int, int]:
 
 
 def _read_group(file: pq.ParquetFile, group: RowGroup, selection: Selection, limit: int) -> list[Run]:
-    """Return the group's newest selected runs. Most columns are decoded only if there are any."""
-    names = list(dict.fromkeys([*KEY, "team", "state", *ENDED]))
-    rows = file.read_row_group(group.number, names, use_threads=False)
-    positions = pc.indices_nonzero(_has_owner_and_state(rows, selection))
-    rows = rows.take(positions).append_column("position", positions)
-    rows = rows.filter(_is_in_range(rows, selection)).sort_by(_NEWEST_FIRST)[:limit]
-    if not len(rows):
-        return []
-    rest = file.read_row_group(group.number, [name for name in SCHEMA.names if name not in names], use_threads=False)
-    rest = rest.take(rows["position"])
-    return runs_of(pa.table({name: (rows if name in names else rest)[name] for name in SCHEMA.names}))
+    """Return the group's newest selected runs. Columns are decoded in three stages, each only if rows are left."""
+    columns: dict[str, pa.ChunkedArray] = {}
+
+    def read(*names: str) -> pa.Table:
+        if missing := [name for name in dict.fromkeys(names) if name not in columns]:
+            columns.update(zip(missing, file.read_row_group(group.number, missing, use_threads=False), strict=True))
+        return pa.table({name: columns[name] for name in names})
+
+    positions = pc.indices_nonzero(_matches(read, selection))
+    if len(positions):
+        rows = read(*KEY, *ENDED).take(positions).append_column("position", positions)
+        positions = rows.filter(_is_in_range(rows, selection)).sort_by(_NEWEST_FIRST)[:limit]["position"]
+    return runs_of(read(*SCHEMA.names).take(positions)) if len(positions) else []
 
 
-def _has_owner_and_state(rows: pa.Table, selection: Selection) -> pa.ChunkedArray:
-    owners = {"job_id": selection.job_id, "team": selection.team}
-    tests = [pc.is_in(rows[name], pa.array([owner])) for name, owner in owners.items() if owner is not None]
-    if selection.states:
-        tests.append(pc.is_in(rows["state"], pa.array(selection.states, pa.string())))
+def _matches(read: Callable[..., pa.Table], selection: Selection) -> pa.ChunkedArray:
+    """Return `Selection.matches` for each row, and false for most rows outside the range. `read` returns columns."""
+    due_ms = read("due_at")[0].cast(pa.int64())
+    first_ms, last_ms = selection.due_range_ms
+    tests = [pc.greater_equal(due_ms, first_ms), pc.less_equal(due_ms, last_ms)]
+    allowed = {
+        "job_id": selection.job_ids if selection.job_id is None else [selection.job_id],
+        "team": None if selection.team is None else [selection.team],
+        "state": selection.states or None,
+    }
+    tests += [pc.is_in(read(name)[0], pa.array(values, pa.string())) for name, values in allowed.items() if values]
+    if selection.node is not None:
+        tests.append(ran_on(read("node", "attempts"), selection.node))
     return reduce(pc.and_, tests)
 
 

@@ -23,15 +23,18 @@ FIRST, END = bound_at(0), bound_at(TIME_MS_MAX + 1)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Selection:
-    """The runs with ids in [`from_id`, `before_id`) that match the filters.
-
-    A selection without a job, or with a team, must select only dead runs.
-    """
+    """The runs with ids in [`from_id`, `before_id`) that match the filters."""
 
     job_id: str | None = None
     team: str | None = None
     states: frozenset[RunState] = frozenset()
     """Empty matches any state."""
+    node: str | None = None
+    """Matches the node of any attempt."""
+    labels: tuple[tuple[str, str | None], ...] = ()
+    """Labels of the job, as in `JobFilter`. Runs do not have them, so neither `matches` nor the archive checks them."""
+    job_ids: tuple[str, ...] | None = None
+    """Sorted ids of the only jobs that can have the labels. They narrow a search of the archive."""
     from_id: str = FIRST
     before_id: str = END
     ended_from_ms: int = 0
@@ -40,6 +43,15 @@ class Selection:
     @classmethod
     def of_run(cls, job_id: str, run_id: str, ended_from_ms: int = 0) -> Selection:
         return cls(job_id=job_id, from_id=run_id, before_id=run_id + "\0", ended_from_ms=ended_from_ms)
+
+    def matches(self, run: Run) -> bool:
+        """Return whether the run has the selected job, team, state and node."""
+        return (
+            self.job_id in (None, run.job_id)
+            and self.team in (None, run.team)
+            and (not self.states or run.state in self.states)
+            and (self.node in (None, run.node) or any(attempt.node == self.node for attempt in run.attempts))
+        )
 
     @property
     def due_range_ms(self) -> tuple[int, int]:

@@ -88,6 +88,7 @@ from node.interface.runs import (
     Redriven,
     RunCancelled,
     RunEvent,
+    RunFilter,
     RunLog,
     RunPage,
 )

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from node.interface.paging import Page
-from statemachine.model.records import Run
+from statemachine.model.records import Run, RunState
 from statemachine.protocol.events import RunChange
 
 RunPage = Page[Run]
@@ -15,6 +15,22 @@ COMPLETION_TEXT_LENGTH_MAX = 1000
 """A completion's detail and a heartbeat's progress are truncated to this length."""
 ENTRY_END = 2**62
 """An `EventPlace.number` above all real ones, which marks the position after a whole Raft log entry."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RunFilter:
+    """Criteria for listing the runs of all jobs. A run must match all that are set."""
+
+    states: tuple[RunState, ...] = ()
+    team: str | None = None
+    labels: tuple[tuple[str, str | None], ...] = ()
+    """Current labels of the run's job, as in `JobFilter`. A deleted job has none."""
+    node: str | None = None
+    """The node of any attempt."""
+    job_id: str | None = None
+    from_ms: int | None = None
+    to_ms: int | None = None
+    """The range of due times, [from_ms, to_ms). By default it ends now, unless `states` has scheduled or claimed."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -7,7 +7,7 @@ services do not check roles or teams; the HTTP routes do.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, Unpack
 
@@ -41,6 +41,7 @@ from node.interface.runs import (
     Redriven,
     RunCancelled,
     RunEvent,
+    RunFilter,
     RunLog,
 )
 from node.interface.secrets import SecretRequest, SecretView
@@ -150,8 +151,11 @@ class RunService(Protocol):
     async def list_nodes(self, parent: Run, **page: Unpack[PageOptions]) -> Page[Run]:
         """List the node runs of a run of an `all_nodes` job. Any other run has none."""
 
-    async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
-        """List the dead runs of one team or all teams, newest first."""
+    async def search(self, where: RunFilter, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the runs of all jobs, newest first. A slow search returns a short page that still has a cursor."""
+
+    def job_names(self, runs: Iterable[Run]) -> dict[str, str]:
+        """Return the names of the runs' jobs by job id. A deleted job is missing once its history is gone."""
 
     async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
         """Cancel a run and wait briefly for it to stop. Idempotent. Raise Conflict if it has finished otherwise."""

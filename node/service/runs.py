@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import (
     closing,
     suppress,
@@ -33,6 +33,7 @@ from node.interface import (
     Read,
     Redriven,
     RunCancelled,
+    RunFilter,
     Unavailable,
 )
 from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX
@@ -68,6 +69,10 @@ SLICE = 100
 """Redrives proposed at once."""
 RESTORE_TRIES_MAX = 5
 DEAD = frozenset({RunState.DEAD})
+ASKED_AHEAD = frozenset({RunState.SCHEDULED, RunState.CLAIMED})
+"""Most runs in these states are not due yet, so a filter by one of them asks for such runs."""
+NEVER_AHEAD = frozenset({RunState.RUNNING, RunState.RETRYING, RunState.SUCCEEDED, RunState.DEAD})
+"""A list of these states needs no end, so it is complete even if this node's clock is behind."""
 
 T = TypeVar("T")
 
@@ -100,9 +105,32 @@ class Runs(BaseService):
     async def list_nodes(self, parent: Run, **page: Unpack[PageOptions]) -> Page[Run]:
         return await self._page(f"node runs of {parent.run_id}", _node_runs_of(parent), page)
 
-    async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
-        listing = "dead runs" if team is None else f"dead runs of {team}"
-        return await self._page(listing, Selection(team=team, states=DEAD), page)
+    async def search(self, where: RunFilter, **page: Unpack[PageOptions]) -> Page[Run]:
+        index, before_id, limit = await self._reads.start_page("runs", page)
+        selection = Selection(
+            job_id=where.job_id,
+            team=where.team,
+            states=frozenset(where.states),
+            node=where.node,
+            labels=where.labels,
+            from_id=bound_at(where.from_ms or 0),
+            before_id=self._end_of(where),
+        )
+        (runs, cut_at), read = await self._history.fill_page(_before(selection, before_id), limit, index)
+        return Page(items=runs, next_cursor=cut_at and encode_cursor("runs", cut_at), read=read)
+
+    def _end_of(self, where: RunFilter) -> str:
+        """Return the id that a list ends before. Runs that were created ahead of time would fill its first pages."""
+        if where.to_ms is not None:
+            return bound_at(where.to_ms)
+        if where.states and (ASKED_AHEAD.intersection(where.states) or NEVER_AHEAD.issuperset(where.states)):
+            return END
+        with self._reads.open_at(0) as (view, _):
+            return bound_at(max(self._clock.wall_ms(), view.clock_ms() or 0) + 1)
+
+    def job_names(self, runs: Iterable[Run]) -> dict[str, str]:
+        with self._reads.open_at(0) as (view, _):
+            return {job.job_id: job.name for job in map(view.job, {run.job_id for run in runs}) if job is not None}
 
     async def _page(self, listing: str, selection: Selection, page: PageOptions) -> Page[Run]:
         index, before_id, limit = await self._reads.start_page(listing, page)

@@ -79,6 +79,7 @@ from statemachine.protocol.codec import (
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.repair import RepairScan, find_stuck
+from statemachine.queries.run_index import RunIndex
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
@@ -293,6 +294,9 @@ class ReadView:
             return None
         value = self._get(self._tables.runs, run_id.encode())
         return None if value is None else decode_run(value)
+
+    def run_index(self) -> RunIndex:
+        return RunIndex(self._transaction, self._tables)
 
     def node_run_args(self, run_id: str) -> bytes | None:
         """Return the args override of a node run, which only its parent or the parent's backfill stores."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from struct import Struct
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -17,6 +17,7 @@ from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import fan_out_key, parent_id_of
+from statemachine.store.tables import Tables
 from statemachine.store.workers import WorkerState
 
 _USE = Struct(">QQQ")
@@ -39,6 +40,10 @@ def read_use(ctx: ApplyContext, team: str) -> NodeRunUse:
 
 def write_use(ctx: ApplyContext, team: str, use: NodeRunUse) -> None:
     ctx.transaction.put(team.encode(), _USE.pack(*use), db=ctx.tables.node_run_use)
+
+
+def has_unfinished_node_runs(transaction: Any, tables: Tables) -> bool:
+    return any(NodeRunUse(*_USE.unpack(value)).unfinished for _, value in transaction.cursor(db=tables.node_run_use))
 
 
 def node_matches(ctx: ApplyContext, node: str, team: str, run_on: Mapping[str, str], kind: str) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
 from node.history.selection import END, FIRST, Newest, Selection
@@ -16,11 +16,12 @@ from node.interface import Consistency, NotFound, Read, SharedLimit, Unavailable
 from node.policy.pending_reasons import with_pending_reason
 from node.service.core.archive_search import SEARCHES_MAX, search
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.scans import take_page
+from node.service.core.run_search import LONG_SEARCHES_MAX, SEARCH_S, find_runs, label_test, labelled_jobs
+from node.service.core.scans import in_turns, take_page
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import DAY_S
-from statemachine.model.records import Job, Run, RunKind
+from statemachine.model.records import FINAL_STATES, Job, Run, RunKind
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parse_run_id
 
@@ -39,6 +40,7 @@ class RunHistory(BaseService):
         super().__init__(deps)
         self._keep_days = keep_days
         self._searches = SharedLimit("concurrent searches of the history archive", SEARCHES_MAX)
+        self._long_searches = SharedLimit("concurrent long searches for runs", LONG_SEARCHES_MAX)
 
     async def get(self, run_id: str, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
         """Return a run, with the reason why it is waiting if it is. Raise NotFound."""
@@ -64,24 +66,45 @@ class RunHistory(BaseService):
                 page, _, read = await self._read_tiers(selection, limit, index, archived_after=expired[0])
         return Newest([run for run in page.runs if run.run_id not in expired], page.cut_at), read
 
+    async def fill_page(self, selection: Selection, limit: int, index: int) -> tuple[Newest, Read]:
+        """Like `newest`, but continue for up to SEARCH_S if labels or retention have left the page empty."""
+        started_s = self._clock.monotonic()
+        page, read = await self.newest(selection, limit, index)
+        while not page.runs and page.cut_at and self._clock.monotonic() - started_s < SEARCH_S:
+            page, _ = await self.newest(replace(selection, before_id=page.cut_at), COUNT_PAGE, index)
+        return page if len(page.runs) <= limit else Newest(page.runs[:limit], page.runs[limit - 1].run_id), read
+
     async def _read_tiers(
         self, selection: Selection, limit: int, index: int, archived_after: str = ""
     ) -> tuple[Newest, list[Run], Read]:
         """Return a page without regard to `keep_runs`, and those of its runs that are not in LMDB."""
-        with self._reads.open_at(index) as (view, read):
-            recent = _recent(view, selection, limit)
+        is_one_job = selection.job_id is not None and not (selection.team or selection.node or selection.labels)
+        async with AsyncExitStack() as stack:
+            if is_one_job:
+                view, read = stack.enter_context(self._reads.open_at(index))
+            else:
+                view, read = await stack.enter_async_context(self._reads.scan_at(index))
+            if selection.job_id is not None and view.job(selection.job_id) is None:
+                raise NotFound.of("job", selection.job_id)
+            if is_one_job:
+                recent = _runs_of_job(view, selection, limit)
+            else:
+                recent = await find_runs(view, selection, limit, self._clock, self._long_searches)
+            runs = {run.run_id: with_pending_reason(view, run) async for run in in_turns(recent.runs)}
             from_id = max(selection.from_id, recent.cut_at or FIRST, archived_after + "\0")
             rest, files = self._files(view, replace(selection, from_id=from_id))
+            if files and selection.labels and selection.job_id is None:
+                rest = replace(rest, job_ids=await labelled_jobs(view, selection))
         found, cut_at = await self._search(files, rest, limit)
         cut_at = max(cut_at or "", recent.cut_at or "")
-        runs = {run.run_id: run for run in recent.runs}
         archived: set[str] = set()
         if found:
             with self._reads.open_at(0) as (view, _):
-                for run in found:
+                has_labels = label_test(view, selection)
+                for run in (run for run in found if has_labels(run.job_id)):
                     if (stored := view.run(run.run_id)) is None:
                         archived.add(runs.setdefault(run.run_id, run).run_id)
-                    elif not selection.states or stored.state in selection.states:  # a redrive may have changed it
+                    elif selection.matches(stored):  # a redrive may have changed it
                         runs[run.run_id] = with_pending_reason(view, stored)
         newest_first = (runs[run_id] for run_id in sorted(runs, reverse=True) if run_id >= cut_at)
         items, is_full = take_page(newest_first, limit)
@@ -93,6 +116,8 @@ class RunHistory(BaseService):
         if selection.job_id is not None and (job := view.job(selection.job_id)) is not None:
             ended_from_ms = max(self._retention(view, job).after_ms, job.created_ms - CREATED_MARGIN_MS)
             selection = replace(selection, ended_from_ms=ended_from_ms)
+        if selection.states and selection.states.isdisjoint(FINAL_STATES):
+            return selection, []
         first_ms, last_ms = selection.due_range_ms
         files = view.history_files(first_ms, last_ms + 1)
         return selection, [file for file in files if file.ended_ms >= selection.ended_from_ms]
@@ -133,23 +158,18 @@ class RunHistory(BaseService):
     # --- The archive
 
     async def _search(self, files: list[HistoryFile], selection: Selection, limit: int) -> Newest:
-        if not files:
+        if not files or selection.job_ids == ():
             return Newest([])
         async with self._searches.wait_and_hold():
             return await search(self._deps.archive, self._clock, files, selection, limit)
 
 
-def _recent(view: ReadView, selection: Selection, limit: int) -> Newest:
-    """Return the selected runs that are in LMDB. Raise NotFound."""
-    job_id, before_id = selection.job_id, selection.before_id
-    if job_id is None or selection.team is not None:
-        page = view.dead_runs(selection.team, job_id, before_id, limit)
-    elif view.job(job_id) is None:
-        raise NotFound.of("job", job_id)
-    else:
-        first_ms, last_ms = selection.due_range_ms
-        page = view.runs_of_job(job_id, selection.states, first_ms, last_ms + 1, before_id, limit)
-    runs = [with_pending_reason(view, run) for run in page.items if selection.from_id <= run.run_id < before_id]
+def _runs_of_job(view: ReadView, selection: Selection, limit: int) -> Newest:
+    """Return the runs in LMDB of a selection that has only a job, states and a range."""
+    first_ms, last_ms = selection.due_range_ms
+    before_id = selection.before_id
+    page = view.runs_of_job(str(selection.job_id), selection.states, first_ms, last_ms + 1, before_id, limit)
+    runs = [run for run in page.items if selection.from_id <= run.run_id < before_id and selection.matches(run)]
     return Newest(runs, page.next_key if page.next_key and page.next_key > selection.from_id else None)
 
 

@@ -182,7 +182,7 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
             assert await rpc.start(method.name, b"\xff").code() == Code.UNAUTHENTICATED
             hidden = Code.NOT_FOUND if method.variables else Code.PERMISSION_DENIED
             assert await rpc(method.name, stranger, **fields).code() == hidden, method.name
-            if not method.name.startswith(("Get", "List", "Follow")):
+            if not method.name.startswith(("Get", "List", "Search", "Follow")):
                 assert await rpc(method.name, viewer, **fields).code() == Code.PERMISSION_DENIED, method.name
         assert (await rpc("GetJob", viewer, job_id=job_id)).version == 1
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from node.history import parquet
 from node.history.job_index import find_groups
 from node.history.parquet import merge_files, read_runs, write_runs
+from node.history.selection import Selection
 from statemachine.model.records import Attempt, AttemptLease, AttemptOutcome, Run, RunState
 from tests.support.node.history import finished_run
 
@@ -77,7 +78,7 @@ def test_large_runs_make_smaller_row_groups(tmp_path: Path, monkeypatch: pytest.
 def test_the_index_finds_every_job_and_rules_out_most_others(tmp_path: Path) -> None:
     path = written(tmp_path / "f", [finished_run(f"j{job:04}", DUE_MS) for job in range(0, 1000, 2)])
     with path.open("rb") as file:
-        found = [[group.number for group in find_groups(file, f"j{job:04}")] for job in range(1000)]
+        found = [[group.number for group in find_groups(file, Selection(job_id=f"j{job:04}"))] for job in range(1000)]
     assert found[::2] == [[row // 50] for row in range(500)]
     assert sum(map(len, found[1::2])) < 40
 
@@ -89,7 +90,7 @@ def test_damage_to_the_index_never_hides_a_job(tmp_path: Path) -> None:
         (tmp_path / "f").write_bytes(data[:position] + bytes([data[position] ^ 0xFF]) + data[position + 1 :])
         with (tmp_path / "f").open("rb") as file:
             try:
-                assert find_groups(file, "a")
+                assert find_groups(file, Selection(job_id="a"))
             except ValueError:
                 continue
 

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from node.base.clock import rfc3339
-from node.interface import AttemptOutcome, Conflict, JobRequest, NoopTarget, NotFound, RunState
+from node.interface import AttemptOutcome, Conflict, JobRequest, NoopTarget, NotFound, RunFilter, RunState
 from node.leader import coordinator
 from node.policy.validation import admit
 from raftlog.base.errors import LogClosed, OutcomeUnknown
@@ -69,7 +69,7 @@ async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink:
     sink.status = 500
     created = await live.service.jobs.create(sink.job_request(max_retries=0))
     runs = [await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD) for _ in range(3)]
-    listed = (await live.service.runs.list_dead(team="default", limit=2)).items
+    listed = (await live.service.runs.search(RunFilter(states=(RunState.DEAD,), team="default"), limit=2)).items
     assert [run.run_id for run in listed] == [run.run_id for run in reversed(runs)][:2]
     assert 'horae_dead_runs_total{team="default"} 3.0' in live.service.cluster.metrics_text()[0].decode()
     sink.status = 200
@@ -88,7 +88,7 @@ async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink:
         await live.service.runs.redrive("nonsense")
     with pytest.raises(NotFound):
         await live.service.runs.redrive_dead(job_id="nonsense")
-    assert (await live.service.runs.list_dead()).items == []
+    assert (await live.service.runs.search(RunFilter(states=(RunState.DEAD,)))).items == []
 
 
 async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:

@@ -34,15 +34,6 @@ async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend
     assert await listed(api, cursor=page["next_cursor"]) == [first]
 
 
-@pytest.mark.parametrize(
-    ("query", "field"),
-    [("", "state"), ("state=queued", "state"), ("state=dead,queued", "state"), ("state=dead&team=a&job_id=b", "team")],
-)
-async def test_listing_runs_of_all_jobs_requires_state_dead(api: TestClient, query: str, field: str) -> None:
-    response = await api.get(f"/v1/runs?{query}")
-    assert (response.status, (await response.json())["errors"][0]["path"]) == (400, field)
-
-
 async def test_only_a_dead_run_can_be_redriven(backend: Backend, api: TestClient) -> None:
     [run_id] = await dead_runs(backend, 1)
     response = await api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})

@@ -27,6 +27,7 @@ async def test_run_response_has_the_documented_fields(backend: Backend, api: Tes
     assert msgspec.json.decode(await response.read()) == {
         "run_id": run_id,
         "job_id": job_id,
+        "job_name": "beat",
         "team": "default",
         "kind": "scheduled",
         "state": "succeeded",

@@ -1,0 +1,86 @@
+"""Read the tables that can list the runs of several jobs.
+
+None of them was made for lists, so a method may have to read many rows for one result. It then yields None in between,
+which lets the caller pause or give up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from heapq import merge
+from typing import Any
+
+from statemachine.model.records import RunState
+from statemachine.protocol.codec import decode_job
+from statemachine.runs.indexes import RUN_ID_AT
+from statemachine.runs.node_runs import has_unfinished_node_runs
+from statemachine.store.dead_letters import dead_run_ids
+from statemachine.store.keys import (
+    U64,
+    parent_id_of,
+    row_prefix,
+    row_run_id,
+    split_fan_out_key,
+    split_waiting_key,
+)
+from statemachine.store.schedule_cursor import rows_before
+from statemachine.store.tables import Tables
+
+_TABLES_OF = {
+    RunState.SCHEDULED: ("timers",),
+    RunState.QUEUED: ("waiting", "parked", "fan_outs"),
+    RunState.CLAIMED: ("claims",),
+    RunState.RUNNING: ("claims", "timers", "fan_outs"),
+    RunState.RETRYING: ("timers",),
+}
+_RUN_ID_AT = RUN_ID_AT | {"waiting": lambda key: split_waiting_key(key)[3], "fan_outs": split_fan_out_key}
+
+
+class RunIndex:
+    """Sources of run ids. A `before_id` has the form of a run id."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+
+    def rows(self, before_id: str) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the id and the encoded record of every run before `before_id`, newest first."""
+        cursor = self._transaction.cursor(db=self._tables.runs)
+        found = cursor.set_before(before_id.encode())
+        while found:
+            yield cursor.item()
+            found = cursor.prev()
+
+    def of_job(self, job_id: str, before_id: str) -> Iterator[str]:
+        """Yield the ids of a job's runs before `before_id`, newest first. An id's run may have been archived."""
+        due, _, rest = before_id.partition("-")
+        other_id, _, suffix = rest.partition("-")
+        # Among the runs that are due at that same time, the job id decides, and then the suffix.
+        end = U64.pack(int(due, 16)) + (suffix.encode() if job_id == other_id else b"\xff" * (job_id < other_id))
+        prefixes = (row_prefix(job_id, scheduled=scheduled) for scheduled in (True, False))
+        rows = (rows_before(self._transaction, self._tables, prefix, prefix + end) for prefix in prefixes)
+        return merge(*((row_run_id(job_id, key) for key, _ in of_kind) for of_kind in rows), reverse=True)
+
+    def dead(self, team: str | None, before_id: str) -> Iterator[str]:
+        """Yield the ids of the dead runs before `before_id`, newest first."""
+        return dead_run_ids(self._transaction, self._tables, team, None, before_id)
+
+    def unfinished(self, states: Collection[RunState]) -> Iterator[str | None]:
+        """Yield, in any order and with repeats, ids that include those of all unfinished runs in these states."""
+        names = {name for state in states for name in _TABLES_OF.get(state, ())}
+        # A parent that only waits for its node runs is in no table. It is found through them.
+        needs_parents = "fan_outs" in names and has_unfinished_node_runs(self._transaction, self._tables)
+        for name in ("claims", "timers", "waiting", "parked", "fan_outs"):
+            if name in names or needs_parents:
+                for key, _ in self._transaction.cursor(db=getattr(self._tables, name)):
+                    run_id = _RUN_ID_AT[name](key)
+                    yield run_id if name in names else None
+                    if needs_parents and run_id[13:].partition("-")[2].startswith("n"):
+                        yield parent_id_of(run_id)
+
+    def deleted_jobs(self, team: str) -> Iterator[str | None]:
+        """Yield ids that include those of the team's deleted jobs that still have a history."""
+        name = team.encode()
+        for _, value in self._transaction.cursor(db=self._tables.job_archive):
+            job = decode_job(value) if name in value else None
+            yield job.job_id if job is not None and job.team == team and job.deleted_ms is not None else None
