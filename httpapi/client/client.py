@@ -117,12 +117,20 @@ class Client:
         return await self._json("GET", path_of("jobs", job_id), query=query_of(consistency=consistency))
 
     async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
-        """Return a page of jobs. Filters: team, name, prefix, q, label, state, target, source, sort and consistency."""
+        """Return a page of jobs.
+
+        Filters: team, name, prefix, q, label, state, health, target, source, sort and consistency. `health` takes
+        several values, as in "failing,late".
+        """
         return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
 
     def all_jobs(self, **filters: str | None) -> AsyncIterator[Json]:
         """Iterate over all jobs that match the filters of `jobs`."""
         return items_of(lambda cursor: self.jobs(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
+
+    async def labels(self, *, team: str | None = None) -> Json:
+        """Return some of the label names and values that jobs have."""
+        return await self._json("GET", "/v1/labels", query=query_of(team=team))
 
     async def update_job(self, job_id: str, spec: Mapping[str, Any], *, version: int | None = None) -> Json:
         """Replace a job's definition and return the job.

@@ -47,13 +47,16 @@ from httpapi.wire.responses import (
     JobDeletedResponse,
     JobPageResponse,
     JobResponse,
+    LabelListResponse,
     RunResponse,
 )
 from node.interface import (
+    HEALTHS,
     NAME_LENGTH_MAX,
     REASON_LENGTH_MAX,
     SOURCE_LENGTH_MAX,
     FieldError,
+    Health,
     Invalid,
     JobChanged,
     JobFilter,
@@ -95,6 +98,7 @@ PREFIX = parameters.text(
     "prefix", "Filter by the start of the name, ignoring ASCII case. The default order is then `name`.", NAME_LENGTH_MAX
 )
 STATE = parameters.choice("state", "Filter by job state.", JobState)
+HEALTH = parameters.choices("health", "Filter by health. Repeat the parameter or separate values with commas.", HEALTHS)
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
 SOURCE = parameters.text(
     "source",
@@ -167,6 +171,7 @@ async def list_jobs(
     prefix: Annotated[str | None, PREFIX],
     labels: parameters.LabelFilter,
     state: Annotated[JobState | None, STATE],
+    health: Annotated[tuple[Health, ...], HEALTH],
     target: Annotated[TargetType | None, TARGET],
     source: Annotated[str | None, SOURCE],
     sort: Annotated[JobSort | None, SORT],
@@ -184,10 +189,24 @@ async def list_jobs(
         text=text,
         labels=labels,
         state=state,
+        health=health,
         target=target,
         source=source,
     )
     return page_response(await api.jobs.list(where=where, sort=sort, **page), render.job)
+
+
+@route(
+    "GET",
+    "/v1/labels",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("The labels in use.", LabelListResponse, headers=READ_HEADERS)},
+)
+async def list_labels(api: Scheduler, team: TeamFilter, consistency: ReadConsistency) -> web.Response:
+    """List the labels of jobs, for suggestions in a filter."""
+    found, read = await api.jobs.labels(team=scopes.team_filter(team), consistency=consistency)
+    return json_response(render.labels(found), headers=read_headers(read))
 
 
 @route(

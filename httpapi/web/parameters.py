@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated, Any, get_args, get_origin
@@ -38,6 +39,13 @@ def choice(name: str, description: str, literal: Any, **schema: Any) -> Paramete
     literal = get_args(literal)[0] if get_origin(literal) is Annotated else literal
     schema = {"type": "string", "enum": list(get_args(literal)), **schema}
     return Parameter(name=name, description=description, schema=schema, read=Query.choice)
+
+
+def choices(name: str, description: str, values: Sequence[str]) -> Parameter:
+    """Declare a parameter that accepts several of `values`."""
+    items = {"type": "string", "enum": list(values)}
+    schema = {"type": "array", "items": items, "minItems": 1, "uniqueItems": True, "maxItems": len(values)}
+    return Parameter(name=name, description=description, schema=schema, read=Query.choices)
 
 
 def instant(name: str, description: str) -> Parameter:
@@ -96,16 +104,12 @@ LABEL = Parameter(
     read=_read_labels,
 )
 JOB_ID = text("job_id", "Filter by job ID.")
-RUN_STATES = Parameter(
-    name="state",
-    description="Filter by run state. Repeat the parameter or separate states with commas.",
-    schema={
-        "type": "array",
-        "items": {"type": "string", "enum": [state.value for state in RunState]},
-        "minItems": 1,
-        "uniqueItems": True,
-        "maxItems": len(RunState),
-    },
+RUN_STATES = replace(
+    choices(
+        "state",
+        "Filter by run state. Repeat the parameter or separate states with commas.",
+        [state.value for state in RunState],
+    ),
     read=Query.states,
 )
 IF_MATCH = Parameter(

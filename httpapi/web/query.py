@@ -93,15 +93,19 @@ class Query:
             self.reject(parameter, error)
         return text
 
-    def states(self, parameter: Parameter) -> tuple[RunState, ...]:
-        """Return run states, given as repeated or comma-separated values."""
-        known = [state.value for state in RunState]
+    def choices(self, parameter: Parameter) -> tuple[str, ...]:
+        """Return some of the schema's enum values, given as repeated or comma-separated values."""
+        known = parameter.schema["items"]["enum"]
         words = [word for value in self.texts(parameter) for word in value.split(",")]
         wrong = next((word for word in words if word not in known), None)
         if wrong is not None:
             self.reject(parameter, wrong_choice(wrong, known))
             return ()
-        return tuple(RunState(word) for word in dict.fromkeys(words))
+        return tuple(dict.fromkeys(words))
+
+    def states(self, parameter: Parameter) -> tuple[RunState, ...]:
+        """Return `choices` as run states."""
+        return tuple(map(RunState, self.choices(parameter)))
 
     def instant_ms(self, parameter: Parameter) -> int | None:
         """Return an RFC 3339 time as Unix milliseconds."""

@@ -26,6 +26,7 @@ from node.interface import (
     JobCreated,
     JobStats,
     JobView,
+    LabelsInUse,
     NodeView,
     Notify,
     Preview,
@@ -90,11 +91,13 @@ def job_created(created: JobCreated) -> Json:
 
 
 def job(view: JobView) -> Json:
-    record = view.job
+    record, error = view.job, view.last_error
     return {
         "job_id": record.job_id,
         **job_definition(record),
         "state": job_state(record),
+        "health": view.health,
+        "last_error": error and _fill(responses.JobErrorResponse, error, at=rfc3339(error.at_ms)),
         "paused_at": instant_or_null(record.paused_ms),
         "pause_reason": record.pause_reason,
         "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
@@ -109,6 +112,10 @@ def job(view: JobView) -> Json:
             for failure in view.notification_failures
         ],
     }
+
+
+def labels(found: LabelsInUse) -> Json:
+    return _fill(responses.LabelListResponse, found, items=[_fill(responses.LabelResponse, one) for one in found.items])
 
 
 def job_definition(record: Job) -> Json:

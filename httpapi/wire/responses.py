@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from node.interface import (
     AttemptOutcome,
+    Health,
     JobRequest,
     JobSpec,
     JobState,
@@ -146,6 +147,36 @@ class NotificationFailureResponse(ResponseBody, frozen=True, kw_only=True):
     retry_at: Annotated[Instant | None, doc("Time of the next try, or null if the notification was dropped.")]
 
 
+class JobErrorResponse(ResponseBody, frozen=True, kw_only=True):
+    """A job's last failure or, if the job is late, the cause. It is kept when the run is archived or deleted."""
+
+    run_id: Annotated[str, doc("The run that failed, waits, was skipped or blocks the others.")]
+    at: Annotated[Instant, doc("Time of the failure, or at which the job was found to be late.")]
+    reason: Annotated[
+        str,
+        doc(
+            "The run's reason, such as `failed` or `timed_out`; an attempt that is retried is always `failed`. For a "
+            "late job: `waiting`, `overlap`, `deadline`, `misfire` or `replaced`."
+        ),
+    ]
+    detail: Annotated[str | None, doc("Details, up to 500 characters.")]
+
+
+class LabelResponse(ResponseBody, frozen=True, kw_only=True):
+    """A label name in use."""
+
+    name: Annotated[str, doc("Label name.")]
+    values: Annotated[list[str], doc("Up to 50 of its values, in order.")]
+    has_more_values: Annotated[bool, doc("Whether it has other values too.")]
+
+
+class LabelListResponse(ResponseBody, frozen=True, kw_only=True):
+    """The labels of jobs."""
+
+    items: Annotated[list[LabelResponse], doc("Up to 100 labels, in order of name.")]
+    has_more: Annotated[bool, doc("Whether jobs may have other labels too.")]
+
+
 class JobResponse(JobSpec, frozen=True, kw_only=True):
     """A job: its definition, with every default filled in, and its status."""
 
@@ -156,6 +187,16 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     ends_at: Annotated[Instant | None, field_doc(JobRequest, "ends_at")]
     args: Annotated[Any, field_doc(JobRequest, "args")]
     state: Annotated[JobState, doc("Job state. Only an active job is scheduled.")]
+    health: Annotated[
+        Health,
+        doc(
+            "The first that applies. `quarantined`. `paused`, unless by `pause_on_failure`. `failing`: an attempt has "
+            "failed since the last success. `late`: runs do not start. `new`: no run has succeeded yet. `healthy`."
+        ),
+    ]
+    last_error: Annotated[
+        JobErrorResponse | None, doc("Why the job is late, or else its last failure, even if it has recovered since.")
+    ]
     paused_at: Annotated[Instant | None, doc("Time of the pause, or null if the job is not paused.")]
     pause_reason: Annotated[str | None, doc("Reason given for the pause.")]
     quarantined_at: Annotated[Instant | None, doc("Time of the quarantine, or null if the job is not quarantined.")]

@@ -62,6 +62,8 @@ from node.interface.jobs import (
     JobSort,
     JobState,
     JobView,
+    LabelsInUse,
+    LabelValues,
     NewJob,
     Preview,
     ResumeFrom,
@@ -98,6 +100,7 @@ from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Te
 from node.interface.teams import TeamRequest, TeamView
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.fields import doc, field_doc
+from statemachine.model.health import HEALTHS, Health
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import (
     DEFINITION_FIELDS,
@@ -130,6 +133,7 @@ from statemachine.model.records import (
     Calendar,
     ClusterPause,
     Job,
+    JobError,
     JobStats,
     Lease,
     Role,

@@ -10,7 +10,8 @@ import msgspec
 
 from node.interface.errors import Invalid
 from node.interface.paging import Page
-from statemachine.model.records import Job, JobStats, NotificationFailure, Run
+from statemachine.model.health import Health
+from statemachine.model.records import Job, JobError, JobStats, NotificationFailure, Run
 from statemachine.model.targets import TargetType
 
 ResumeFrom = Literal["now", "paused_at"]
@@ -40,6 +41,8 @@ class JobFilter:
     labels: tuple[tuple[str, str | None], ...] = ()
     """Required labels as (name, value). A value of None matches any value."""
     state: JobState | None = None
+    health: tuple[Health, ...] = ()
+    """Any of these. It depends on more than the job, so `fits` does not check it."""
     target: TargetType | None = None
     source: str | None = None
     """Name of an import's source, or of its folder with a final slash."""
@@ -68,6 +71,8 @@ class JobView:
     job: Job
     next_run_ms: int | None
     stats: JobStats = field(default_factory=JobStats)
+    health: Health = "new"
+    last_error: JobError | None = None
     notification_failures: Sequence[NotificationFailure] = ()
     """The destinations that its notifications do not reach, masked."""
 
@@ -78,6 +83,23 @@ class DeliveryResult:
 
     destination: str
     error: str | None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LabelValues:
+    """A label name in use, with some of its values in order."""
+
+    name: str
+    values: list[str]
+    has_more_values: bool
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LabelsInUse:
+    """Some of the labels of live jobs, in order of name."""
+
+    items: list[LabelValues]
+    has_more: bool
 
 
 class JobPage(Page[JobView]):

@@ -26,6 +26,7 @@ from node.interface.jobs import (
     JobPage,
     JobSort,
     JobView,
+    LabelsInUse,
     NewJob,
     Preview,
     ResumeFrom,
@@ -113,6 +114,11 @@ class JobService(Protocol):
         idempotency_key: str | None = None,
     ) -> Run:
         """Create a manual run that is due now. `args` and `overlap_policy` override the job's."""
+
+    async def labels(
+        self, *, team: str | None = None, consistency: Consistency = "linearizable"
+    ) -> tuple[LabelsInUse, Read]:
+        """Return label names and values of the live jobs of a team, or of all. The result is bounded."""
 
     async def upcoming(
         self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]

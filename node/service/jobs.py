@@ -28,6 +28,7 @@ from node.interface import (
     JobRequest,
     JobSort,
     JobView,
+    LabelsInUse,
     NewJob,
     NotFound,
     OverlapPolicy,
@@ -52,7 +53,7 @@ from node.service.core.create_groups import CreateGroups
 from node.service.core.cursors import encode_cursor
 from node.service.core.history import RunHistory
 from node.service.core.idempotency import request_digest
-from node.service.core.job_listing import find_jobs, listing_of
+from node.service.core.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
@@ -124,6 +125,12 @@ class Jobs(BaseService):
             items = [_job_view(view, job) async for job in in_turns(found.jobs)]
         cursor = None if found.place is None else encode_cursor(listing_of(sort), found.place)
         return JobPage(items=items, next_cursor=cursor, read=read)
+
+    async def labels(
+        self, *, team: str | None = None, consistency: Consistency = "linearizable"
+    ) -> tuple[LabelsInUse, Read]:
+        async with self._reads.scan_at(await self._reads.read_index(consistency)) as (view, read):
+            return await labels_in_use(view, team), read
 
     async def upcoming(
         self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]
@@ -445,8 +452,14 @@ def _job_view(view: ReadView, job: Job) -> JobView:
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
         next_ms = None
+    stats, health = view.job_stats(job.job_id), view.job_health(job)
     return JobView(
-        job=job, next_run_ms=next_ms, stats=view.job_stats(job.job_id), notification_failures=failures_of(view, job)
+        job=job,
+        next_run_ms=next_ms,
+        stats=stats,
+        health=health,
+        last_error=view.last_error(job.job_id, health, stats),
+        notification_failures=failures_of(view, job),
     )
 
 

@@ -1,4 +1,4 @@
-"""Detect late runs that are still waiting, for jobs that ask for `late` notifications.
+"""Detect late runs that are still waiting, for the health of their jobs and for `late` notifications.
 
 Each session renewal scans the next LATE_ROWS_MAX rows of the ready queue; 50,000 runs take about two minutes. A run
 that is reported as late is marked, so that it is not reported again when it starts.
@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.history.rollup import notify_of
+from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
-from statemachine.model.records import Run, RunKind
+from statemachine.model.records import Job, JobError, Run, RunKind
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
@@ -21,7 +21,16 @@ from statemachine.runs.lifecycle import move_lane
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.runs.unavailable import end_if_unavailable, end_if_unmatched
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import LANE_END, PINNED_START, SEPARATOR, UNMATCHED_START, queue_of, split_waiting_key
+from statemachine.store.job_health import late_after_ms, mark_late
+from statemachine.store.keys import (
+    LANE_END,
+    PINNED_START,
+    SEPARATOR,
+    UNMATCHED_START,
+    is_backfill_id,
+    queue_of,
+    split_waiting_key,
+)
 from statemachine.store.tables import LATE_KEY, LATE_PINNED_KEY, LATE_UNMATCHED_KEY
 
 _SCANS = (
@@ -89,10 +98,20 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
         moved = replace(run, job_version=job.version, run_on=job.run_on)
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return
-    notify = notify_of(ctx, job)
+    _mark_job(ctx, job, run)
+    notify = ctx.notify_of(job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
         return
     if run.has_started or run.late_noted:
         return
     ctx.put_run(replace(run, late_noted=True))
     record_late_wait(ctx, run, late_ms)
+
+
+def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
+    """Make the job late if the run has waited too long. A backfill is expected to queue."""
+    # A run that catches up or is redelivered has not been waiting since its release.
+    since_ms = max(run.release_ms, run.created_ms, *(attempt.finished_ms or 0 for attempt in run.attempts))
+    if ctx.version >= 4 and ctx.now_ms - since_ms >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
+        detail = "the run is due, but no node has started it"
+        mark_late(ctx, job, JobError(run_id=run.run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))

@@ -7,12 +7,12 @@ statistics row is written once per batch and neighbouring rows are written toget
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import reduce
-from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.history.health import HealthRollup
 from statemachine.history.outbox import enqueue_notification
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.job_spec import Notify, NotifyEvent
@@ -20,13 +20,13 @@ from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
 from statemachine.model.notification_rules import events_of, has_output, with_notified
 from statemachine.model.records import Attempt, Job, JobStats, Notification, RollupEntry, Run, RunState
 from statemachine.model.stats import with_rollup_entry
-from statemachine.protocol.codec import decode_stats, encode
+from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
+from statemachine.store.job_health import read_stats
 from statemachine.store.keys import job_id_of, node_run_id
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
-from statemachine.store.tables import Tables
 
 
 def roll_up(ctx: ApplyContext, limit: int) -> None:
@@ -34,13 +34,17 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
     entries: defaultdict[str, list[RollupEntry]] = defaultdict(list)
     for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
-    rows = []
-    for job_id in ctx.each(sorted(entries)):
+    rows, job_ids = [], sorted(entries)
+    health = HealthRollup(ctx, job_ids)
+    for job_id in ctx.each(job_ids):
+        before = read_stats(ctx.transaction, ctx.tables, job_id)
         if ctx.is_quarantined(job_id):
-            _update_stats_only(ctx, job_id, entries[job_id])
-        elif (stats := _roll_up_job(ctx, job_id, entries[job_id])) is not None:
+            _update_stats_only(ctx, job_id, before, entries[job_id], health)
+        elif (stats := _roll_up_job(ctx, job_id, before, entries[job_id])) is not None:
+            health.add(job_id, before, stats, entries[job_id])
             rows.append((job_id.encode(), encode(stats)))
     ctx.transaction.put_all(rows, db=ctx.tables.job_stats)
+    health.finish()
 
 
 def roll_up_excess(ctx: ApplyContext) -> None:
@@ -50,20 +54,13 @@ def roll_up_excess(ctx: ApplyContext) -> None:
         roll_up(ctx, min(excess, ROLLUP_MAX))
 
 
-def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
-    """Return the job's statistics as of the last rollup."""
-    value = transaction.get(job_id.encode(), db=tables.job_stats)
-    return JobStats() if value is None else decode_stats(value)
-
-
-def _roll_up_job(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> JobStats | None:
+def _roll_up_job(ctx: ApplyContext, job_id: str, stats: JobStats, entries: Iterable[RollupEntry]) -> JobStats | None:
     """Act on the job's entries and return its new statistics, or None if retention has already removed the job."""
     live_job = ctx.job(job_id)
     job = live_job or last_version(ctx.transaction, ctx.tables, job_id)
     if job is None:
         return None
-    stats = read_stats(ctx.transaction, ctx.tables, job_id)
-    notify = notify_of(ctx, job)
+    notify = ctx.notify_of(job)
     for entry in entries:
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
@@ -71,20 +68,14 @@ def _roll_up_job(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry])
     return stats if live_job is None else run_post_run_actions(ctx, live_job, stats)
 
 
-def _update_stats_only(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> None:
+def _update_stats_only(
+    ctx: ApplyContext, job_id: str, before: JobStats, entries: Sequence[RollupEntry], health: HealthRollup
+) -> None:
     """Count the results of a quarantined job, without notifications, automatic pause or automatic deletion."""
-    stats = read_stats(ctx.transaction, ctx.tables, job_id)
     with best_effort():
-        value = encode(reduce(with_rollup_entry, entries, stats))
-        ctx.transaction.put(job_id.encode(), value, db=ctx.tables.job_stats)
-
-
-def notify_of(ctx: ApplyContext, job: Job) -> Notify | None:
-    """Return the job's notification settings, or its team's if it has none."""
-    if job.notify is not None:
-        return job.notify
-    team = ctx.team_record(job.team)
-    return None if team is None else team.notify
+        stats = reduce(with_rollup_entry, entries, before)
+        ctx.transaction.put(job_id.encode(), encode(stats), db=ctx.tables.job_stats)
+        health.add(job_id, before, stats, entries)
 
 
 def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:

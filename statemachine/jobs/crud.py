@@ -23,6 +23,7 @@ from statemachine.runs.overlap import has_active_runs, mark_active_runs
 from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.job_health import forget_health
 from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import (
     clear_next_due,
@@ -95,6 +96,7 @@ def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
 
 def remove_job(ctx: ApplyContext, job: Job) -> None:
     """Delete a live job, on request or automatically."""
+    forget_health(ctx, job)
     if job.quarantine is None:
         clear_next_due(ctx, job)
     else:

@@ -1,7 +1,9 @@
-"""Maintain the indexes that find and list jobs: by team, name, source and pause state.
+"""Maintain the indexes that find and list jobs: by team, name, source, pause state and label.
 
 Cluster version 1 has only `job_names`, which is keyed by digest and has no order. From version 2 on, a job that still
 has a row there is not in the newer indexes yet, so that table is also the to-do list of the migration.
+
+The indexes by label and health need version 4. They cover the job ids up to `indexed_until`, which renewals advance.
 """
 
 from __future__ import annotations
@@ -15,10 +17,11 @@ import msgspec
 from statemachine.model.cluster_version import since
 from statemachine.model.limits import MIGRATED_JOBS_MAX
 from statemachine.model.records import Job
-from statemachine.protocol.codec import decoder_of
+from statemachine.protocol.codec import decode_job, decoder_of
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import SEPARATOR, name_key, pair_key, pair_prefix, team_prefix
-from statemachine.store.tables import Tables
+from statemachine.store.job_health import ALL_INDEXED, HealthChange, index_health, indexed_until, read_health
+from statemachine.store.keys import SEPARATOR, label_prefix, name_key, pair_key, pair_prefix, team_prefix
+from statemachine.store.tables import INDEXED_UNTIL_KEY, Tables
 
 
 @since(2)
@@ -62,6 +65,8 @@ def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
         insert_all([pair_key(job.name, job.team) for job in jobs], ids, db=tables.job_names)
     for key in [key for job in jobs if job.source is not None for key in _source_keys(job)]:
         ctx.transaction.put(key, b"", db=tables.source_jobs)
+    if labelled := [job for job in jobs if job.labels]:
+        _add_labels(ctx, labelled)
 
 
 def unindex_job(ctx: ApplyContext, job: Job) -> None:
@@ -76,6 +81,25 @@ def unindex_job(ctx: ApplyContext, job: Job) -> None:
         delete(job_id, db=tables.paused_jobs)
     for key in _source_keys(job):
         delete(key, db=tables.source_jobs)
+    if job.labels:
+        ctx.transaction.delete_all(_label_keys([job]), db=tables.label_jobs)
+
+
+def _add_labels(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
+    until = indexed_until(ctx.transaction, ctx.tables)
+    keys = _label_keys([job for job in jobs if job.job_id.encode() <= until])
+    ctx.transaction.insert_all(keys, [b""] * len(keys), db=ctx.tables.label_jobs)
+
+
+def _label_keys(jobs: Sequence[Job]) -> list[bytes]:
+    return sorted(
+        {
+            label_prefix(team, name, value) + job.job_id.encode()
+            for job in jobs
+            for name, value in job.labels.items()
+            for team in (None, job.team)
+        }
+    )
 
 
 def _source_keys(job: Job) -> list[bytes]:
@@ -92,9 +116,27 @@ def index_pause_state(ctx: ApplyContext, job: Job) -> None:
 
 
 def migrate_job_indexes(ctx: ApplyContext) -> None:
-    """Move up to MIGRATED_JOBS_MAX jobs from the name index of cluster version 1 to the ordered indexes."""
-    if ctx.version < 2:
+    """Add some of the jobs that predate the cluster version to its indexes."""
+    if ctx.version >= 2:
+        _migrate_names(ctx)
+    if ctx.version >= 4:
+        _migrate_labels_and_health(ctx)
+
+
+def _migrate_labels_and_health(ctx: ApplyContext) -> None:
+    transaction, tables = ctx.transaction, ctx.tables
+    if (until := indexed_until(transaction, tables)) == ALL_INDEXED:
         return
+    cursor = transaction.cursor(db=tables.jobs)
+    rows = list(islice(cursor, MIGRATED_JOBS_MAX)) if cursor.set_range(until + SEPARATOR) else []
+    transaction.put(INDEXED_UNTIL_KEY, rows[-1][0] if len(rows) == MIGRATED_JOBS_MAX else ALL_INDEXED, db=tables.meta)
+    jobs = [decode_job(value) for _, value in rows]
+    _add_labels(ctx, jobs)
+    index_health(ctx, [HealthChange(job, "new", read_health(transaction, tables, job)) for job in jobs])
+
+
+def _migrate_names(ctx: ApplyContext) -> None:
+    """Move up to MIGRATED_JOBS_MAX jobs from the name index of cluster version 1 to the ordered indexes."""
     transaction, tables = ctx.transaction, ctx.tables
     rows = list(islice(transaction.cursor(db=tables.job_names), MIGRATED_JOBS_MAX))
     for key, _ in rows:

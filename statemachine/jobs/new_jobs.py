@@ -12,6 +12,7 @@ from statemachine.jobs.indexes import has_unmigrated_jobs, index_jobs, job_id_by
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import Job
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import prefixes_in
 from statemachine.store.schedule_cursor import last_version, notify_bucket_owner, set_first_ticks
 
 SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
@@ -72,13 +73,4 @@ class NewJobs:
             notify_bucket_owner(ctx, job_id, due_ms)
 
     def _prefixes_in(self, table: Any, prefixes: Iterable[bytes]) -> set[bytes]:
-        """Return the prefixes that start a key of the table. One seek covers all that sort before the key it finds."""
-        cursor, key, found = self._ctx.transaction.cursor(db=table), b"", set()
-        for prefix in sorted(prefixes):
-            if prefix > key:
-                if not cursor.set_range(prefix):
-                    break
-                key = cursor.key()
-            if key.startswith(prefix):
-                found.add(prefix)
-        return found
+        return prefixes_in(self._ctx.transaction.cursor(db=table), prefixes)

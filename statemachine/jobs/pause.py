@@ -17,6 +17,7 @@ from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.job_health import reindex_health
 from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import clear_next_due, next_tick, notify_bucket_owner, set_next_due
 
@@ -92,6 +93,7 @@ def _put_next_version(ctx: ApplyContext, job: Job, **fields: str | int | None) -
     changed = msgspec.structs.replace(job, version=job.version + 1, **fields)
     ctx.put_job(changed)
     index_pause_state(ctx, changed)
+    reindex_health(ctx, job, changed)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=changed.version))
     return changed
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from statemachine.jobs.crud import remove_job
 from statemachine.jobs.pause import pause
+from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.limits import COMPLETED_SCAN_MAX
 from statemachine.model.records import FINAL_STATES, Job, JobStats
 from statemachine.runs.finished_queue import request_completion_check
@@ -42,7 +43,7 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
     if job.paused_ms is None:
         if stats.consecutive_failures - stats.failures_answered < failures_max:
             return stats
-        pause(ctx, job, f"pause_on_failure: {stats.consecutive_failures} dead runs in a row")
+        pause(ctx, job, f"{AUTOMATIC_PAUSE} {stats.consecutive_failures} dead runs in a row")
     return replace(stats, failures_answered=stats.consecutive_failures)
 
 

@@ -56,6 +56,7 @@ KeepDays = Annotated[
         le=400,
     ),
 ]
+LATE_DEFAULT_S = 60.0
 
 
 class Notify(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,7 +95,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
             ge=0,
             le=DAY_S,
         ),
-    ] = 60.0
+    ] = LATE_DEFAULT_S
     signing_secret: SigningSecret = None
 
     @property

@@ -74,6 +74,8 @@ IDEMPOTENCY_KEY_LENGTH_MAX = 256
 DIGEST_BYTES_MAX = 64
 DETAIL_LENGTH_MAX = 1000
 """Longer attempt details are truncated, because rejecting a Finish would leave the run unfinished."""
+ERROR_LENGTH_MAX = 500
+"""The detail of a job's last error, which every list of jobs carries."""
 
 LOSSES_MAX = 10
 """Lost attempts after which a run is dead, because it is probably crashing its nodes."""
@@ -194,7 +196,7 @@ RECOVERY_ROLLUP_MAX = 64
 ROLLUP_MAX = 2048
 """Results rolled up per renewal: about 40 ms. A three-node cluster renews six times a second."""
 MIGRATED_JOBS_MAX = 256
-"""Jobs moved to the indexes of cluster version 2 per renewal: about 5 ms."""
+"""Jobs added to the indexes of a newer cluster version per renewal: about 5 ms."""
 NAME_SORTED_BYTES_MAX = 200
 """Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
 ROLLUP_BACKLOG_MAX = 100_000

@@ -639,6 +639,16 @@ class JobStats(Record, frozen=True, kw_only=True):
     """The value of `consecutive_failures` that `pause_on_failure` counts from, so that a resume restarts the count."""
 
 
+@since(4)
+class JobError(Record, frozen=True, kw_only=True):
+    """A job's last failure, or the reason why it is late. It is a copy, so that it outlives the run."""
+
+    run_id: str
+    at_ms: int
+    reason: str
+    detail: str | None = None
+
+
 class Notification(Record, frozen=True, kw_only=True):
     """A pending notification in `outbox`. It outlives its job and its run."""
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from statemachine.jobs.indexes import decode_indexed_fields, has_unmigrated_jobs, job_id_by_name
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, TEAM_LENGTH_MAX
+from statemachine.queries.job_filters import JobFilters
 from statemachine.store.keys import SEPARATOR, name_key, pair_prefix, team_prefix
 from statemachine.store.snapshot import KEY_BYTES_MAX
-from statemachine.store.tables import Tables
 
 NameEntry = tuple[bytes, str]
 """A position in name order, and the id of the job there. Positions start with `name_key`."""
@@ -18,12 +18,8 @@ NameEntry = tuple[bytes, str]
 _AFTER_ALL = b"\xff" * (KEY_BYTES_MAX + 1)
 
 
-class JobIndex:
+class JobIndex(JobFilters):
     """The ids of live jobs in the order of an index. A `team` of None means all teams."""
-
-    def __init__(self, transaction: Any, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def is_complete(self) -> bool:
         """Return whether `by_name` and `paused` cover every job. During an upgrade to cluster version 2 they do not."""

@@ -15,7 +15,7 @@ from statemachine.cluster.digests import own_report
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
-from statemachine.history.rollup import read_stats
+from statemachine.model.health import Health, job_error_of
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
@@ -44,6 +44,7 @@ from statemachine.model.records import (
     DueEntry,
     IdempotencyEntry,
     Job,
+    JobError,
     JobStats,
     Notification,
     NotificationFailure,
@@ -85,6 +86,7 @@ from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_count
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.idempotency import read_idempotency_entry
+from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
     LANE_END,
     PINNED_START,
@@ -564,6 +566,20 @@ class ReadView:
     def job_stats(self, job_id: str) -> JobStats:
         """Return the job's statistics, which lag its runs by a second or two."""
         return read_stats(self._transaction, self._tables, job_id)
+
+    def job_health(self, job: Job) -> Health:
+        """Return a live job's health. It lags like the statistics."""
+        return read_health(self._transaction, self._tables, job)
+
+    def last_error(self, job_id: str, health: Health, stats: JobStats) -> JobError | None:
+        """Return why a job is late if that is its health, else its last failure, however old."""
+        table = self._tables.late_jobs if health == "late" else self._tables.last_failures
+        error = read_error(self._transaction, table, job_id)
+        if error is not None or stats.last_failure_run_id is None or stats.last_failure_ms is None:
+            return error
+        run = self.run(stats.last_failure_run_id)  # It failed before cluster version 4.
+        detail = run.attempts[-1].detail if run and run.state is RunState.DEAD and run.attempts else None
+        return job_error_of(stats.last_failure_run_id, stats.last_failure_ms, run and run.reason, detail)
 
     def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:
         """Yield the pending notifications due by `horizon_ms`, earliest first."""

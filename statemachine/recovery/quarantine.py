@@ -11,6 +11,8 @@ from msgspec.structs import replace
 from statemachine.model.records import Job, Quarantine
 from statemachine.protocol.commands import JobReply, ReleaseQuarantine
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.errors import best_effort
+from statemachine.store.job_health import reindex_health
 from statemachine.store.keys import bucket_of, due_key
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
 
@@ -21,7 +23,10 @@ def quarantine_job(ctx: ApplyContext, job_id: str, reason: str) -> bool:
         return False
     job = ctx.job(job_id)
     if job is not None:
-        ctx.put_job(replace(job, quarantine=Quarantine(since_ms=ctx.now_ms, reason=reason)))
+        quarantined = replace(job, quarantine=Quarantine(since_ms=ctx.now_ms, reason=reason))
+        ctx.put_job(quarantined)
+        with best_effort():
+            reindex_health(ctx, job, quarantined)
         ctx.count("jobs_quarantined")
     return True
 
@@ -40,8 +45,9 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
     if job is None:
         return JobReply(code="unknown_job")
     if job.quarantine is not None:
-        job = clear_quarantine(ctx, job)
+        quarantined, job = job, clear_quarantine(ctx, job)
         ctx.put_job(job)
+        reindex_health(ctx, quarantined, job)
         due_ms = next_tick(ctx.transaction, ctx.tables, job)
         if due_ms is not None:
             set_next_due(ctx, job, due_ms)

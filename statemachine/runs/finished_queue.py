@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_THRESHOLD_MS
 from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 
 _NODE = RunKind.NODE  # see lifecycle.py
-WAITING = "waiting"
-"""The reason given in a `late` notification for a run that has not started."""
 
 
 def record_creation(ctx: ApplyContext, run: Run) -> None:
@@ -31,6 +30,8 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
         late_ms = _late_ms(before, run)
         if late_ms is not None and late_ms >= LATE_THRESHOLD_MS:
             _record(ctx, run, "started", late_ms=late_ms)
+        elif (before.late_noted or before.attempts) and before.state is RunState.CLAIMED and ctx.version >= 4:
+            _record(ctx, run, "started")  # Not a late start, but its job may have been waiting for it.
 
 
 def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:

@@ -14,21 +14,28 @@ from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
 from statemachine.model.concurrency import concurrency_limit, has_concurrency_limit
+from statemachine.model.health import REPLACED
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
 from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
+from statemachine.runs.blocked import note_blocked
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import SEPARATOR, U64, node_scopes_prefix, overlap_scope, parked_prefix, scope_prefixes
+from statemachine.store.keys import (
+    SEPARATOR,
+    U64,
+    node_scopes_prefix,
+    overlap_scope,
+    parked_prefix,
+    scope_prefixes,
+)
 from statemachine.store.recent_runs import is_over_budget, newest_runs
-
-REPLACED = "replaced"
 
 
 def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
@@ -63,9 +70,11 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
         _replace(ctx, job, run, blockers)
     elif run.catch_up or _may_park(ctx, run, policy, blockers, in_order=in_order):
         _park(ctx, run)
+        note_blocked(ctx, job, run, blockers.active_id)
     else:
         cause = blockers.parked if policy == "queue_one" and blockers.parked is not None else blockers.cause
         skip(ctx, run, f"{SkipReason.OVERLAP.value}: {cause}")
+        note_blocked(ctx, job, run, blockers.active_id)
 
 
 def promote_freed(ctx: ApplyContext) -> None:
@@ -135,9 +144,14 @@ class _Blockers(NamedTuple):
     """The id of the first parked run."""
 
     @property
+    def active_id(self) -> str | None:
+        """The id of the oldest active run."""
+        return _active_id(self.active[0]) if self.active else None
+
+    @property
     def cause(self) -> str | None:
         """The id of the blocking run, for the skip reason."""
-        return _active_id(self.active[0]) if self.active else self.parked
+        return self.active_id or self.parked
 
 
 def _blockers_of(ctx: ApplyContext, scope: str) -> _Blockers:

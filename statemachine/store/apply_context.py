@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
+from statemachine.model.job_spec import Notify
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import (
     BucketOwner,
@@ -351,6 +352,13 @@ class ApplyContext:
             value = self.transaction.get(team.encode(), db=self.tables.teams)
             self._teams[team] = None if value is None else decode_team(value)
         return self._teams[team]
+
+    def notify_of(self, job: Job) -> Notify | None:
+        """Return the job's notification settings, or its team's if it has none."""
+        if job.notify is not None:
+            return job.notify
+        team = self.team_record(job.team)
+        return None if team is None else team.notify
 
     def invalidate_team(self, team: str) -> None:
         """Drop the team's cached settings after a change."""

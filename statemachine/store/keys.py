@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
 from struct import Struct
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from statemachine.model.limits import JOB_ID_PATTERN, NAME_SORTED_BYTES_MAX, NONCE_LENGTH_MAX, TIME_MS_MAX
@@ -39,6 +40,7 @@ LANE_PINNED = LANE_TAGGED | LANE_UNMATCHED
 PINNED_START = bytes((LANE_PINNED,))
 """Keys of `waiting` that sort at or after this belong to node runs."""
 TAGS_BYTES = 8
+LABEL_DIGEST_BYTES = 12
 LANE_END = b"\xff"
 """A byte to append to a prefix to seek past all its keys. No team name starts with it."""
 
@@ -108,6 +110,11 @@ def parent_id_of(run_id: str) -> str:
 def is_tick(run: Run) -> bool:
     """Return whether the run is a scheduled run, or a node run of one."""
     return run.kind is _SCHEDULED or (run.kind is _NODE and parent_id_of(run.run_id).count("-") == 1)
+
+
+def is_backfill_id(run_id: str) -> bool:
+    """Return whether the id is that of a backfill run, or of a node run of one."""
+    return "".join(run_id.split("-", 2)[2:]).startswith(("b", "nb"))
 
 
 def fan_out_key(team: str, run_id: str, *, adds_runs: bool) -> bytes:
@@ -268,6 +275,31 @@ def name_key(name: str) -> bytes:
     """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
     folded = folded_name(name)
     return folded + b"\0\0" if folded == name.encode() and 0 not in folded else folded + b"\0\1" + pair_prefix(name)
+
+
+def health_prefix(team: str | None, health: str) -> bytes:
+    """Return a prefix of `health_jobs`. Each job is listed under its team and under None, which stands for all."""
+    return team_prefix(team or "") + health[:1].encode()
+
+
+@lru_cache(maxsize=1024)
+def label_prefix(team: str | None, name: str, value: str | None = None) -> bytes:
+    """Return the prefix of a label in `label_jobs`, or of all values of a name. `team` is as in `health_prefix`."""
+    digests = (pair_prefix(text)[:LABEL_DIGEST_BYTES] for text in (name, value) if text is not None)
+    return team_prefix(team or "") + b"".join(digests)
+
+
+def prefixes_in(cursor: Any, prefixes: Iterable[bytes]) -> set[bytes]:
+    """Return the prefixes that start a key of a table. One seek covers all that sort before the key it finds."""
+    key, found = b"", set()
+    for prefix in sorted(prefixes):
+        if prefix > key:
+            if not cursor.set_range(prefix):
+                break
+            key = cursor.key()
+        if key.startswith(prefix):
+            found.add(prefix)
+    return found
 
 
 def dead_key(team: str, run_id: str) -> bytes:

@@ -21,7 +21,7 @@ from statemachine.store.keys import U64
 
 MAP_SIZE_BYTES = 64 * 1024**3
 """The LMDB map size for tests and tools. A node passes its own, because a reader needs at least the writer's."""
-DATABASES_MAX = 128
+DATABASES_MAX = 256
 """Both sets of state tables, the Raft log's tables, and spare capacity."""
 READERS_MAX = 512
 
@@ -44,6 +44,7 @@ HISTORY_KEY = b"history"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 LATE_PINNED_KEY = b"late_pinned"
+INDEXED_UNTIL_KEY = b"indexed_until"
 VERSIONS_KEY = b"cluster_versions"
 
 
@@ -59,6 +60,11 @@ class Tables:
     team_names: Any  # team \0 name key → job_id
     paused_jobs: Any  # job_id → nothing
     source_jobs: Any  # digest of a source filter, job_id → nothing: imported jobs
+    label_jobs: Any  # team or nothing \0 digests of name, value, job_id → nothing
+    health_jobs: Any  # team or nothing \0 health, job_id → nothing, unless it is new or healthy (job_health.py)
+    health_counts: Any  # team or nothing \0 → number of jobs by health
+    late_jobs: Any  # job_id → JobError: why the job is late
+    last_failures: Any  # job_id → JobError
     team_jobs: Any  # team \0 job_id → nothing
     quarantine: Any  # job_id → nothing
     teams: Any  # team → Team

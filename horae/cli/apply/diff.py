@@ -22,6 +22,8 @@ Json = Mapping[str, Any]
 SERVER_FIELDS = frozenset(
     {
         "job_id",
+        "health",
+        "last_error",
         "paused_at",
         "quarantined_at",
         "quarantine_reason",

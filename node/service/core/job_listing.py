@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from node.interface import JobFilter, JobSort
+from node.interface import JobFilter, JobSort, LabelsInUse, LabelValues
 from node.service.core.cursors import invalid_cursor
 from node.service.core.scans import PAGE_BYTES_MAX, in_turns, stored_bytes
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX
@@ -23,6 +23,8 @@ JOBS_SCAN_MAX = 10_000
 """Jobs scanned per page. At this limit, the page ends early with a cursor."""
 JOBS_SORTED_MAX = 5_000
 """If an index narrows the list to this many jobs, they are sorted in memory instead of being searched for."""
+LABEL_NAMES_MAX = 100
+LABEL_VALUES_MAX = 50
 NO_TICK_MS = TIME_MS_MAX + 1
 """The position of the jobs that have no next tick."""
 PLAIN, STARTS_WITH, CONTAINS = "=", "^", "~"
@@ -56,10 +58,22 @@ async def find_jobs(view: ReadView, where: JobFilter, sort: JobSort | None, plac
             found.place = last
             break
         scanned, last = scanned + 1, position
-        if job is not None and where.fits(job):
+        if job is not None and where.fits(job) and (not where.health or view.job_health(job) in where.health):
             found.jobs.append(job)
             size += stored_bytes(job)
     return found
+
+
+async def labels_in_use(view: ReadView, team: str | None) -> LabelsInUse:
+    """Return up to LABEL_NAMES_MAX label names of a team's jobs, or of all, with up to LABEL_VALUES_MAX values each."""
+    index, items = view.job_index(), []
+    names = [name async for name in in_turns(islice(index.label_names(team), LABEL_NAMES_MAX + 1))]
+    async for name in in_turns(sorted(names)[:LABEL_NAMES_MAX]):
+        values = sorted(islice(index.label_values(team, name), LABEL_VALUES_MAX + 1))
+        items.append(
+            LabelValues(name=name, values=values[:LABEL_VALUES_MAX], has_more_values=len(values) > LABEL_VALUES_MAX)
+        )
+    return LabelsInUse(items=items, has_more=len(names) > LABEL_NAMES_MAX or not index.covers_all_jobs())
 
 
 async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None) -> Entries:
@@ -70,6 +84,7 @@ async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place:
     """
     if place is None:
         is_large = _count(view, where.team) > JOBS_SCAN_MAX and where.name is None and where.prefix is None
+        is_large = is_large and not ((where.labels or where.health) and _few(_by_id(view, where, None)) is not None)
         section, after = STARTS_WITH if is_large else PLAIN, None
     else:
         section, after = place[:1], place[1:]
@@ -103,8 +118,12 @@ def _by_id(view: ReadView, where: JobFilter, after_id: str | None) -> Iterable[s
         return index.by_source(where.source, after_id)
     if where.state == "quarantined":
         return (job.job_id for job in view.quarantined_jobs(after_id))
-    if where.state == "paused" and index.is_complete() and index.paused_count() <= _count(view, where.team):
+    is_indexed = bool(where.labels or where.health)
+    paused_max = min(_count(view, where.team), JOBS_SORTED_MAX) if is_indexed else _count(view, where.team)
+    if where.state == "paused" and index.is_complete() and index.paused_count() <= paused_max:
         return index.paused(after_id)
+    if is_indexed:
+        return (job_id for job_id, _ in index.matching(where.team, where.labels, where.health, after_id))
     return index.by_id(where.team, after_id)
 
 
@@ -153,7 +172,7 @@ def _scan_ticks(view: ReadView, where: JobFilter, after: DuePlace | None) -> Ite
 
 def _is_narrow(where: JobFilter) -> bool:
     """Return whether `_by_id` may have an index that lists fewer jobs than the team has."""
-    return where.state in ("paused", "quarantined") or bool(where.name or where.source)
+    return where.state in ("paused", "quarantined") or bool(where.name or where.source or where.labels or where.health)
 
 
 def _few(job_ids: Iterable[str]) -> list[str] | None:

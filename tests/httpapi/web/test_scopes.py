@@ -60,6 +60,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/cluster/unrunnable-jobs", "", None, 403),
     ("GET /v1/events", "", None, 200),
     ("GET /v1/events", "team={team}", None, 200),
+    ("GET /v1/labels", "", None, 200),
+    ("GET /v1/labels", "team={team}", None, 403),
     ("GET /v1/upcoming", "", None, 200),
     ("GET /v1/upcoming", "team={team}", None, 403),
     ("GET /v1/schedules:preview", "job_id={job_id}", None, 404),
@@ -127,7 +129,8 @@ async def red(backend: Backend) -> dict[str, str]:
     await service.calendars.put("holidays", CalendarRequest(days=[]))
     await service.secrets.put("key", SecretRequest(value="hunter2", team=RED))
     token = await service.tokens.create(TokenRequest(name="ci", role="viewer", team=RED))
-    job_id = await backend.create_job(team=RED)
+    job_id = await backend.create_job(team=RED, labels={"owner": RED})
+    backend.set_time(NOW_MS)  # The first renewal completes the label index.
     backend.audit_put_job("01JDAAAAAAAAAAAAAAAAAAAAAA", team=RED)
     backfill = await service.backfills.start(job_id, from_ms=NOW_MS - 60_000, to_ms=NOW_MS)
     return {

@@ -15,6 +15,7 @@ ROUTE_ROLES = {
     "GET /v1/runs/{run_id}": "viewer",
     "GET /v1/runs/{run_id}/nodes": "viewer",
     "GET /v1/runs/{run_id}/log": "viewer",
+    "GET /v1/labels": "viewer",
     "GET /v1/upcoming": "viewer",
     "GET /v1/events": "viewer",
     "GET /v1/schedules:preview": "viewer",

@@ -1,0 +1,130 @@
+"""Store the errors of jobs, and index and count jobs by health (cluster version 4).
+
+Health is a function of the job, its statistics and its row in `late_jobs`, so whatever changes one of these reports the
+health before and after. `new` and `healthy` jobs have no index rows, and creating a job writes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from struct import Struct
+from typing import Any, NamedTuple
+
+from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, health_of
+from statemachine.model.job_spec import LATE_DEFAULT_S
+from statemachine.model.records import Job, JobError, JobStats
+from statemachine.protocol.codec import decode_stats, decoder_of, encode
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import health_prefix, team_prefix
+from statemachine.store.tables import INDEXED_UNTIL_KEY, Tables
+
+INDEXED_HEALTHS: tuple[Health, ...] = ("quarantined", "paused", "failing", "late")
+COUNTED_HEALTHS = tuple(health for health in HEALTHS if health != "new")
+"""The jobs that are not counted are new."""
+ALL_INDEXED = b"\xff"
+"""The value of `indexed_until` once the migration is complete. It sorts after every job id."""
+
+_COUNTS = Struct(f">{len(COUNTED_HEALTHS)}Q")
+_decode_error = decoder_of(JobError)
+
+
+class HealthChange(NamedTuple):
+    """A change of a job's health. A job enters and leaves the index as `new`."""
+
+    job: Job
+    before: Health
+    after: Health
+
+
+def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
+    """Return the job's statistics as of the last rollup."""
+    value = transaction.get(job_id.encode(), db=tables.job_stats)
+    return JobStats() if value is None else decode_stats(value)
+
+
+def read_error(transaction: Any, table: Any, job_id: str) -> JobError | None:
+    """Return the job's row in `last_failures` or `late_jobs`."""
+    value = transaction.get(job_id.encode(), db=table)
+    return None if value is None else _decode_error(value)
+
+
+def read_health(transaction: Any, tables: Tables, job: Job) -> Health:
+    is_late = transaction.get(job.job_id.encode(), db=tables.late_jobs) is not None
+    return health_of(job, read_stats(transaction, tables, job.job_id), is_late=is_late)
+
+
+def read_health_counts(transaction: Any, tables: Tables, team: str | None) -> dict[Health, int]:
+    """Return the numbers of indexed jobs in COUNTED_HEALTHS, of one team or of all."""
+    value = transaction.get(team_prefix(team or ""), bytes(_COUNTS.size), db=tables.health_counts)
+    return dict(zip(COUNTED_HEALTHS, _COUNTS.unpack(value), strict=True))
+
+
+def indexed_until(transaction: Any, tables: Tables) -> bytes:
+    """Return the id up to which jobs are indexed by health and label (jobs/indexes.py); empty before version 4."""
+    position: bytes = transaction.get(INDEXED_UNTIL_KEY, b"", db=tables.meta)
+    return position
+
+
+def late_after_ms(ctx: ApplyContext, job: Job) -> float:
+    """Return how long a run may wait before its job is late."""
+    notify = ctx.notify_of(job)
+    return 1000 * (LATE_DEFAULT_S if notify is None else notify.late_s)
+
+
+def mark_late(ctx: ApplyContext, job: Job, cause: JobError) -> None:
+    """Make a job late until the run in `cause` moves on. The newest such run is kept, because it moves on last."""
+    transaction, tables = ctx.transaction, ctx.tables
+    known = read_error(transaction, tables.late_jobs, job.job_id)
+    if known is None or known.reason in LOST_TICK_DETAILS or known.run_id < cause.run_id:
+        before = read_health(transaction, tables, job)
+        transaction.put(job.job_id.encode(), encode(cause), db=tables.late_jobs)
+        index_health(ctx, [HealthChange(job, before, read_health(transaction, tables, job))])
+
+
+def reindex_health(ctx: ApplyContext, before: Job, after: Job) -> None:
+    """Update the index after a job was paused, resumed, quarantined or released."""
+    healths = (read_health(ctx.transaction, ctx.tables, job) for job in (before, after))
+    index_health(ctx, [HealthChange(after, *healths)])
+
+
+def forget_health(ctx: ApplyContext, job: Job) -> None:
+    """Remove a deleted job from the index, and delete its errors."""
+    index_health(ctx, [HealthChange(job, read_health(ctx.transaction, ctx.tables, job), "new")])
+    for table in (ctx.tables.late_jobs, ctx.tables.last_failures):
+        ctx.transaction.delete(job.job_id.encode(), db=table)
+
+
+def index_health(ctx: ApplyContext, changes: Iterable[HealthChange]) -> None:
+    """Update the index and the counts, except for jobs that the migration has not reached."""
+    transaction, tables = ctx.transaction, ctx.tables
+    until = indexed_until(transaction, tables).decode("latin-1")
+    moves: Counter[tuple[str, Health, Health]] = Counter()
+    for job, before, after in changes:
+        if before == after or job.job_id > until:
+            continue
+        moves[job.team, before, after] += 1
+        if before in INDEXED_HEALTHS:
+            transaction.delete_all(_keys(job, before), db=tables.health_jobs)
+        if after in INDEXED_HEALTHS:
+            transaction.put_all([(key, b"") for key in _keys(job, after)], db=tables.health_jobs)
+    _count(ctx, moves)
+
+
+def _keys(job: Job, health: Health) -> list[bytes]:
+    return [health_prefix(team, health) + job.job_id.encode() for team in (None, job.team)]
+
+
+def _count(ctx: ApplyContext, moves: Counter[tuple[str, Health, Health]]) -> None:
+    changes: defaultdict[str, Counter[Health]] = defaultdict(Counter)
+    for (team, before, after), jobs in moves.items():
+        for scope in ("", team):
+            changes[scope].update({before: -jobs, after: jobs})
+    for scope, change in changes.items():
+        stored = read_health_counts(ctx.transaction, ctx.tables, scope)
+        # A wrong count must not make a job impossible to delete.
+        counts = [max(count + change[health], 0) for health, count in stored.items()]
+        if any(counts):
+            ctx.transaction.put(team_prefix(scope), _COUNTS.pack(*counts), db=ctx.tables.health_counts)
+        else:
+            ctx.transaction.delete(team_prefix(scope), db=ctx.tables.health_counts)
