@@ -15,6 +15,7 @@ from statemachine.access.tokens import create_token
 from statemachine.cluster.digests import record_report
 from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, keep_with_node
 from statemachine.cluster.upgrades import set_first_version
+from statemachine.history.activity import sample_queue
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.jobs.indexes import migrate_job_indexes
@@ -110,10 +111,11 @@ def _run_maintenance(ctx: ApplyContext) -> None:
     if ctx.deferred is None:
         roll_up(ctx, ROLLUP_MAX)
         scan_late_runs(ctx)
+        sample_queue(ctx)
         migrate_job_indexes(ctx)
     else:
         slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
-        ctx.deferred += [*slices, scan_late_runs, migrate_job_indexes]
+        ctx.deferred += [*slices, scan_late_runs, sample_queue, migrate_job_indexes]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:

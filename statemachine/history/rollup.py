@@ -12,6 +12,7 @@ from functools import reduce
 
 from msgspec.structs import replace
 
+from statemachine.history.activity import NO_TEAM, record_activity
 from statemachine.history.health import HealthRollup
 from statemachine.history.outbox import enqueue_notification
 from statemachine.jobs.post_run import run_post_run_actions
@@ -36,8 +37,10 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
         entries[job_id_of(entry.run_id)].append(entry)
     rows, job_ids = [], sorted(entries)
     health = HealthRollup(ctx, job_ids)
+    by_team: defaultdict[str, list[RollupEntry]] = defaultdict(list)
     for job_id in ctx.each(job_ids):
         before = read_stats(ctx.transaction, ctx.tables, job_id)
+        by_team[_team_of(ctx, job_id)] += entries[job_id]
         if ctx.is_quarantined(job_id):
             _update_stats_only(ctx, job_id, before, entries[job_id], health)
         elif (stats := _roll_up_job(ctx, job_id, before, entries[job_id])) is not None:
@@ -45,6 +48,7 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
             rows.append((job_id.encode(), encode(stats)))
     ctx.transaction.put_all(rows, db=ctx.tables.job_stats)
     health.finish()
+    record_activity(ctx, by_team)
 
 
 def roll_up_excess(ctx: ApplyContext) -> None:
@@ -52,6 +56,14 @@ def roll_up_excess(ctx: ApplyContext) -> None:
     excess = backlog_of(ctx.transaction, ctx.tables) - ROLLUP_BACKLOG_MAX
     if excess > 0 and ctx.version >= 2 and ctx.now_ms != NO_TIME:
         roll_up(ctx, min(excess, ROLLUP_MAX))
+
+
+def _team_of(ctx: ApplyContext, job_id: str) -> str:
+    """Return the job's team, or NO_TEAM if the job is quarantined, and so may be unreadable, or has been removed."""
+    if ctx.is_quarantined(job_id):
+        return NO_TEAM
+    job = ctx.job(job_id) or last_version(ctx.transaction, ctx.tables, job_id)
+    return NO_TEAM if job is None else job.team
 
 
 def _roll_up_job(ctx: ApplyContext, job_id: str, stats: JobStats, entries: Iterable[RollupEntry]) -> JobStats | None:

@@ -237,6 +237,13 @@ NOTIFICATION_BACKOFF_MS = 5_000
 """Delay after the first failed delivery; it doubles with each failure."""
 NOTIFICATION_BACKOFF_MAX_MS = 3_600_000
 """With NOTIFICATION_TRIES_MAX, this covers a receiver outage of about six hours."""
+ACTIVITY_TEAMS_MAX = 2000
+"""Teams that have a row in one interval of the time series. With every interval full, the table takes about 40 MB."""
+ACTIVITY_PRUNED_MAX = 2048
+"""Expired rows of a time series that are deleted with each sample of the queue."""
+QUEUE_SAMPLE_INTERVAL_MS = 15_000
+QUEUE_SAMPLE_MAX = 5000
+"""The longest queue that a sample counts by team: about 10 ms."""
 LATE_ROWS_MAX = 256
 """Waiting runs checked for lateness per renewal: about 2 ms."""
 LATE_THRESHOLD_MS = 1000

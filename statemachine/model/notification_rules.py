@@ -44,7 +44,7 @@ def with_notified(stats: JobStats, event: NotifyEvent, now_ms: int) -> JobStats:
 
 
 def _events(notify: Notify, stats: JobStats, entry: RollupEntry) -> Iterator[NotifyEvent]:
-    if entry.late_ms is not None and entry.late_ms >= notify.late_s * 1000:
+    if entry.late_ms is not None and entry.late_ms >= notify.late_s * 1000 and entry.kind != "start_delay":
         yield "late"
     if entry.kind == "retried" and stats.failed_attempts >= notify.threshold:
         yield "failed"

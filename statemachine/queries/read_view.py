@@ -12,9 +12,11 @@ from msgspec.structs import replace
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
+from statemachine.history.activity import NO_TEAM, Interval, count_queued, read_series
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
+from statemachine.model.activity import Resolution
 from statemachine.model.health import Health, job_error_of
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
@@ -420,6 +422,11 @@ class ReadView:
         """Return the number of runs in the ready queue, indexed by priority (0-9)."""
         return read_depth(self._transaction, self._tables)
 
+    def queued_runs(self, team: str | None, now_ms: int) -> int | None:
+        """Count the due runs that wait for a slot. None if the queue is too long to count those of one team."""
+        total, teams = count_queued(self._transaction, self._tables, now_ms)
+        return total if team is None else None if teams is None else teams[team]
+
     # Sessions and buckets
 
     def session(self, node: str) -> Session | None:
@@ -580,6 +587,11 @@ class ReadView:
         run = self.run(stats.last_failure_run_id)  # It failed before cluster version 4.
         detail = run.attempts[-1].detail if run and run.state is RunState.DEAD and run.attempts else None
         return job_error_of(stats.last_failure_run_id, stats.last_failure_ms, run and run.reason, detail)
+
+    def activity(self, resolution: Resolution, team: str | None, now_ms: int) -> list[Interval]:
+        """Return the time series of one team or of all teams, oldest first."""
+        name = NO_TEAM if team is None else team[: TEAM_LENGTH_MAX + 1]
+        return read_series(self._transaction, self._tables, resolution, name, now_ms)
 
     def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:
         """Yield the pending notifications due by `horizon_ms`, earliest first."""

@@ -20,6 +20,8 @@ def record_creation(ctx: ApplyContext, run: Run) -> None:
 
 def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
     """Queue an entry if a state change affects statistics or notifications."""
+    if before.late_noted:
+        _record_start_delay(ctx, run, _late_ms(replace(before, late_noted=False), run))
     if run.state in FINAL_STATES:
         _record(ctx, run, "node_ended" if run.kind is _NODE else "ended", late_ms=_late_ms(before, run))
     elif run.state is RunState.RETRYING:
@@ -32,6 +34,8 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
             _record(ctx, run, "started", late_ms=late_ms)
         elif (before.late_noted or before.attempts) and before.state is RunState.CLAIMED and ctx.version >= 4:
             _record(ctx, run, "started")  # Not a late start, but its job may have been waiting for it.
+        if late_ms is not None and late_ms < LATE_THRESHOLD_MS:
+            _record_start_delay(ctx, run, late_ms)
 
 
 def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:
@@ -49,6 +53,12 @@ def request_completion_check(ctx: ApplyContext, job: Job) -> None:
     """Make a later renewal check whether the job is complete."""
     no_run = run_id_of(job.job_id, 0)
     ctx.add_rollup_entry(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
+
+
+def _record_start_delay(ctx: ApplyContext, run: Run, late_ms: int | None) -> None:
+    """Queue a start delay that no other entry has, so that the percentiles cover every run."""
+    if late_ms is not None and ctx.version >= 4:
+        _record(ctx, run, "start_delay", late_ms=late_ms)
 
 
 def _record(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None = None) -> None:

@@ -46,6 +46,7 @@ TOKENS_REQUIRED_KEY = b"tokens_required"
 LATE_PINNED_KEY = b"late_pinned"
 INDEXED_UNTIL_KEY = b"indexed_until"
 VERSIONS_KEY = b"cluster_versions"
+QUEUE_SAMPLED_KEY = b"queue_sampled"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -86,6 +87,7 @@ class Tables:
     stops: Any  # like claims: the claims that must be stopped
     run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
     ended: Any  # sequence number → RollupEntry, or a list of them (rollup_queue.py)
+    activity: Any  # step_ms, start_ms, team or nothing for the total → Activity (history/activity.py)
     history_files: Any  # day, sequence number → HistoryFile: the manifest of the archive
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing

@@ -82,14 +82,13 @@ def test_a_late_start_is_recorded_once(owned: Driver) -> None:
     assert (stats(owned).succeeded, stats(owned).last_outcome) == (1, RunState.SUCCEEDED)
 
 
-def test_a_small_start_delay_is_recorded_at_the_end_of_the_run(owned: Driver) -> None:
+def test_a_small_start_delay_is_not_recorded_as_a_late_start(owned: Driver) -> None:
     owned.put()
     owned.apply(fire(tick(DUE_MS, DUE_MS + 1000)))
     owned.apply(c.Start(now_ms=DUE_MS, run_id=RUN_ID, token=1, started_ms=DUE_MS + 999))
-    assert queued_entries(owned) == []
     owned.apply(fire(tick(DUE_MS + 1000)))
     owned.apply(finish(f"{DUE_MS + 1000:012x}-A", started_ms=DUE_MS + 1999))
-    assert [(entry.kind, entry.late_ms) for entry in queued_entries(owned)] == [("ended", 999)]
+    assert [(entry.kind, entry.late_ms) for entry in queued_entries(owned)] == [("start_delay", 999), ("ended", 999)]
 
 
 def test_a_late_start_is_not_recorded_again_when_the_retry_is_cancelled(owned: Driver) -> None:
