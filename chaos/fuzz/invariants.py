@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from typing import Protocol
 
+from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunKind, RunState, Session
 from statemachine.model.stats import with_rollup_entry
 from statemachine.model.targets import TARGET_TYPES
@@ -23,7 +24,9 @@ from statemachine.store.keys import (
     U64,
     bucket_of,
     dead_key,
+    health_prefix,
     kind_of_lane,
+    label_prefix,
     node_run_id,
     overlap_scope,
     parent_id_of,
@@ -34,9 +37,11 @@ from statemachine.store.keys import (
     split_fan_out_key,
     split_session_key,
     split_waiting_key,
+    team_prefix,
     waiting_key,
 )
 from statemachine.store.rollup_queue import entries_in
+from statemachine.store.tables import INDEXED_UNTIL_KEY
 from statemachine.store.workers import free_keys
 
 
@@ -63,6 +68,7 @@ def check(driver: Driver) -> None:
     check_due_index(driver)
     check_secondary_indexes(driver, runs)
     check_job_stats(driver, runs)
+    check_health_and_labels(driver)
     check_parked_runs(runs)
     check_node_runs(driver, runs)
     check_deadlines(driver, runs)
@@ -254,6 +260,31 @@ def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
         missing = {state: getattr(found, state.value) - states[state] for state in FINAL_STATES}
         assert all(count >= 0 for count in missing.values()) and (pruned or not any(missing.values()))
     assert {run.job_id for run in runs.values() if run.state in FINAL_STATES} <= set(stats)
+
+
+def check_health_and_labels(driver: Driver) -> None:
+    """Check the indexes and counts by health and label against a recount, and that a late job can recover."""
+    jobs = {key: decode_job(value) for key, value in driver.table("jobs").items()}
+    assert {*driver.table("late_jobs"), *driver.table("last_failures")} <= set(jobs)
+    until = driver.table("meta").get(INDEXED_UNTIL_KEY, b"")
+    indexed = [(key, job, team) for key, job in jobs.items() if key <= until for team in (None, job.team)]
+    labels = {label_prefix(team, *label) + key for key, job, team in indexed for label in job.labels.items()}
+    assert set(driver.table("label_jobs")) == labels
+    pending = {entry.run_id for row in driver.table("ended").items() for entry in entries_in(*row)}
+    with driver.read_view() as view:
+        rows = [(team, view.job_health(job), key) for key, job, team in indexed]
+        counts = Counter((team, health) for team, health, _ in rows)
+        for team in {team for team, _ in counts} if view.job_index().covers_all_jobs() else ():
+            assert view.job_index().health_counts(team) == {health: counts[team, health] for health in HEALTHS}
+        for key in driver.table("late_jobs"):
+            cause = view.last_error(key.decode(), "late", JobStats())
+            assert cause is not None
+            if cause.reason not in LOST_TICK_DETAILS and cause.run_id not in pending:
+                run = view.run(cause.run_id)
+                assert run is not None and run.state not in FINAL_STATES, "the end of this run must clear the mark"
+    listed = {health_prefix(team, health) + key for team, health, key in rows if health not in ("new", "healthy")}
+    assert set(driver.table("health_jobs")) == listed
+    assert set(driver.table("health_counts")) == {team_prefix(team or "") for team, health in counts if health != "new"}
 
 
 def check_parked_runs(runs: dict[str, Run]) -> None:

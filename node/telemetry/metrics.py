@@ -22,6 +22,7 @@ from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
 from statemachine.model.cluster_version import VERSION_MAX
+from statemachine.model.health import HEALTHS, Health
 from statemachine.model.records import Alarm, BackupStatus, Counters, KeyReport
 from statemachine.model.workers import WorkerTotals
 
@@ -52,6 +53,7 @@ class StateGauges:
     """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
     """Ticks that still have no run long after they were due, longer than a failover takes."""
+    jobs_by_health: Mapping[Health, int] = field(default_factory=dict)
     outstanding_runs: int = 0
     rollup_backlog: int = 0
     paused: bool = False
@@ -245,6 +247,9 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
     depth = {str(priority): gauges.queue_depth.get(priority, 0) for priority in PRIORITIES}
     text = "Queued runs that no node has claimed. Excludes claimed runs that wait on a node (`horae_claims_waiting`)."
     yield _labelled(GaugeMetricFamily, "horae_queue_depth", text, "priority", depth)
+    healths: dict[str, int] = {health: gauges.jobs_by_health.get(health, 0) for health in HEALTHS}
+    text = "Jobs by health, as in `horae job list --health`."
+    yield _labelled(GaugeMetricFamily, "horae_jobs_by_health", text, "health", healths)
     claims = gauges.team_claims
     yield _labelled(
         GaugeMetricFamily, "horae_team_claims", "Claimed or running runs per configured team.", "team", claims

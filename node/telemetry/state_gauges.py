@@ -35,6 +35,7 @@ def read_state_gauges(
             queue_depth=dict(enumerate(view.queue_depth())),
             due_not_queued=_due_before(view, now),
             jobs_overdue=_due_before(view, now - OVERDUE_AFTER_MS),
+            jobs_by_health=view.job_index().health_counts(),
             outstanding_runs=view.outstanding_runs(),
             rollup_backlog=view.rollup_backlog(),
             alarms=view.alarms(),

@@ -18,7 +18,8 @@ class HealthRollup:
     def __init__(self, ctx: ApplyContext, job_ids: Sequence[str]) -> None:
         self._ctx = ctx
         self._changes: list[HealthChange] = []
-        self._maybe_late = prefixes_in(ctx.transaction.cursor(db=ctx.tables.late_jobs), map(str.encode, job_ids))
+        keys = prefixes_in(ctx.transaction.cursor(db=ctx.tables.late_jobs), map(str.encode, job_ids))
+        self._maybe_late = {key.decode() for key in keys}
 
     def add(self, job_id: str, before: JobStats, after: JobStats, entries: Sequence[RollupEntry]) -> None:
         """Record a job's entries, given its statistics before and after them.
@@ -26,16 +27,19 @@ class HealthRollup:
         Call it after the post-run actions, which see the stored statistics, `before`.
         """
         ctx = self._ctx
+        is_routine = after.succeeded - before.succeeded == len(entries) and job_id not in self._maybe_late
+        if is_routine and before.succeeded and not before.failed_attempts:
+            return
         job = ctx.job(job_id)
         if job is None or ctx.version < 4:
             return
         was_late = is_late = False
-        if after.succeeded - before.succeeded != len(entries) or job_id.encode() in self._maybe_late:
+        if not is_routine:
             late = read_error(ctx.transaction, ctx.tables.late_jobs, job_id)
             was_late, is_late = late is not None, self._store_errors(job_id, late, entries)
         old, new = health_of(job, before, is_late=was_late), health_of(job, after, is_late=is_late)
         if old != new:
-            self._changes.append(HealthChange(job, old, new))
+            self._changes.append((job, old, new))
 
     def finish(self) -> None:
         if self._changes:

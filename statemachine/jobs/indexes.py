@@ -19,7 +19,7 @@ from statemachine.model.limits import MIGRATED_JOBS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job, decoder_of
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.job_health import ALL_INDEXED, HealthChange, index_health, indexed_until, read_health
+from statemachine.store.job_health import ALL_INDEXED, index_health, indexed_until, read_health
 from statemachine.store.keys import SEPARATOR, label_prefix, name_key, pair_key, pair_prefix, team_prefix
 from statemachine.store.tables import INDEXED_UNTIL_KEY, Tables
 
@@ -132,7 +132,7 @@ def _migrate_labels_and_health(ctx: ApplyContext) -> None:
     transaction.put(INDEXED_UNTIL_KEY, rows[-1][0] if len(rows) == MIGRATED_JOBS_MAX else ALL_INDEXED, db=tables.meta)
     jobs = [decode_job(value) for _, value in rows]
     _add_labels(ctx, jobs)
-    index_health(ctx, [HealthChange(job, "new", read_health(transaction, tables, job)) for job in jobs])
+    index_health(ctx, [(job, "new", read_health(transaction, tables, job)) for job in jobs])
 
 
 def _migrate_names(ctx: ApplyContext) -> None:

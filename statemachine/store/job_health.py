@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import Any
 
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, health_of
 from statemachine.model.job_spec import LATE_DEFAULT_S
@@ -28,13 +28,8 @@ ALL_INDEXED = b"\xff"
 _COUNTS = Struct(f">{len(COUNTED_HEALTHS)}Q")
 _decode_error = decoder_of(JobError)
 
-
-class HealthChange(NamedTuple):
-    """A change of a job's health. A job enters and leaves the index as `new`."""
-
-    job: Job
-    before: Health
-    after: Health
+HealthChange = tuple[Job, Health, Health]
+"""A job with its health before and after. A job enters and leaves the index as `new`."""
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
@@ -79,18 +74,18 @@ def mark_late(ctx: ApplyContext, job: Job, cause: JobError) -> None:
     if known is None or known.reason in LOST_TICK_DETAILS or known.run_id < cause.run_id:
         before = read_health(transaction, tables, job)
         transaction.put(job.job_id.encode(), encode(cause), db=tables.late_jobs)
-        index_health(ctx, [HealthChange(job, before, read_health(transaction, tables, job))])
+        index_health(ctx, [(job, before, read_health(transaction, tables, job))])
 
 
 def reindex_health(ctx: ApplyContext, before: Job, after: Job) -> None:
     """Update the index after a job was paused, resumed, quarantined or released."""
-    healths = (read_health(ctx.transaction, ctx.tables, job) for job in (before, after))
-    index_health(ctx, [HealthChange(after, *healths)])
+    old, new = (read_health(ctx.transaction, ctx.tables, job) for job in (before, after))
+    index_health(ctx, [(after, old, new)])
 
 
 def forget_health(ctx: ApplyContext, job: Job) -> None:
     """Remove a deleted job from the index, and delete its errors."""
-    index_health(ctx, [HealthChange(job, read_health(ctx.transaction, ctx.tables, job), "new")])
+    index_health(ctx, [(job, read_health(ctx.transaction, ctx.tables, job), "new")])
     for table in (ctx.tables.late_jobs, ctx.tables.last_failures):
         ctx.transaction.delete(job.job_id.encode(), db=table)
 

@@ -48,6 +48,8 @@ async def test_metrics_have_their_documented_names(idle: LiveNode) -> None:
         'horae_runs_total{outcome="succeeded"} 0.0',
         'horae_queue_depth{priority="5"} 0.0',
         "horae_jobs 1.0",
+        'horae_jobs_by_health{health="new"} 1.0',
+        'horae_jobs_by_health{health="failing"} 0.0',
         "horae_notifications_pending 0.0",
         "horae_notifications_sent_total 0.0",
         "horae_notifications_failed_total 0.0",
