@@ -33,6 +33,7 @@ PAGE_PATHS = (
     "/ui/jobs",
     "/ui/jobs/{job_id}",
     "/ui/jobs/{job_id}/edit",
+    "/ui/runs",
     "/ui/runs/{run_id}",
     "/ui/new",
     "/ui/upcoming",

@@ -6,6 +6,7 @@ import { showDead } from "./pages/dead.js";
 import { showJob } from "./pages/job.js";
 import { showJobs } from "./pages/jobs.js";
 import { showRun } from "./pages/run.js";
+import { showRuns } from "./pages/runs.js";
 import { showUpcoming } from "./pages/upcoming.js";
 
 const ROUTES = [
@@ -14,6 +15,7 @@ const ROUTES = [
   [/^\/ui\/new$/, "jobs", showCreate],
   [/^\/ui\/jobs\/([^/]+)\/edit$/, "jobs", showEdit],
   [/^\/ui\/jobs\/([^/]+)$/, "jobs", showJob],
+  [/^\/ui\/runs$/, "runs", showRuns],
   [/^\/ui\/runs\/([^/]+)$/, "runs", showRun],
   [/^\/ui\/upcoming$/, "upcoming", showUpcoming],
   [/^\/ui\/dead$/, "dead", showDead],

@@ -43,6 +43,7 @@ PAGES = {
     "job": "/ui/jobs/{job}",
     "paused": "/ui/jobs/{paused}",
     "gone": "/ui/jobs/01ARZ3NDEKTSV4RRFFQ69G5FAV",
+    "runs": "/ui/runs",
     "run": "/ui/runs/{dead_run}",
     "edit": "/ui/jobs/{job}/edit",
     "new": "/ui/new",

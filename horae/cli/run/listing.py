@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,23 +10,36 @@ import click
 from horae.cli.support.api import find_job, looks_like_an_id
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, table
+from horae.cli.support.options import TIME, selector_option
+from horae.cli.support.output import Json, fitted_table, output_option
 from horae.cli.support.paging import page_options, with_page_hint
+from horae.cli.support.times import parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 LIST_DEFAULT = 20
+EMPTY_PAGES_MAX = 10
+"""Empty pages that are skipped before the user is asked to continue the search."""
 
 
 @click.command("list")
 @click.argument("job", metavar="[JOB]", required=False, shell_complete=complete_jobs)
-@click.option("--state", "states", multiple=True, help="Filter by state. Can be repeated.")
-@click.option("--from", "from_", help="Show runs due at or after this time (RFC 3339 with offset).")
-@click.option("--to", help="Show runs due before this time.")
+@click.option(
+    "--state",
+    "states",
+    multiple=True,
+    metavar="STATE,…",
+    help="Filter by state: scheduled, queued, claimed, running, retrying, succeeded, dead, cancelled or skipped. "
+    "Can be repeated.",
+)
+@click.option("--team", help="Filter by team.")
+@selector_option
+@click.option("--node", help="Show runs that have an attempt on this node.")
+@click.option("--since", "--from", "from_", type=TIME, help="Show runs due at or after this time, such as 1h or 07:00.")
+@click.option("--until", "--to", "to", type=TIME, help="Show runs due before this time.")
 @page_options(limit=LIST_DEFAULT, has_all=False)
-@click.option("--team", help="Team that owns JOB. If JOB is omitted, list only this team's dead runs.")
 @watch_option
 @server_option
 @output_option
@@ -36,60 +49,98 @@ def list_runs(
     watch: bool,
     job: str | None,
     team: str | None,
-    states: tuple[str, ...],
-    from_: str | None,
-    to: str | None,
-    limit: int,
+    selector: tuple[str, ...],
+    node: str | None,
     cursor: str | None,
+    **query: Any,
 ) -> None:
-    """List a job's runs, newest first.
+    """List the runs of all jobs or of one job, newest first.
 
-    JOB is a job name or ID. Skipped ticks are listed as runs. To list the dead runs of all jobs, omit JOB and pass
-    --state dead.
+    JOB is a job name or ID. Skipped ticks are listed as runs. Without JOB, runs that are not due yet are listed only
+    with --until or --state scheduled,claimed. DELAY is the time from a run's release to its first attempt.
 
     \b
     Examples:
-      horae run list nightly-report
-      horae run list nightly-report --state dead --state skipped --from 2026-11-01T00:00:00Z
-      horae run list --state dead --team billing
+      horae run list --state running
+      horae run list --state dead,retrying --team billing --since 1h
+      horae run list -l env=prod --node n2 --since 07:00 --until 08:00
       horae run list nightly-report --watch
     """
-    if job is None and (states != ("dead",) or from_ is not None or to is not None):
-        raise click.UsageError(
-            "Missing argument JOB. To list the dead runs of all jobs, pass --state dead without --from or --to."
-        )
+
+    async def runs_of(client: Client, job_id: str | None) -> Json:
+        page: Json = {"next_cursor": cursor}
+        for _ in range(EMPTY_PAGES_MAX + 1):
+            paged = query | {"cursor": page["next_cursor"]}
+            if job_id is None or selector or node is not None:
+                page = await client.search_runs(job_id=job_id, team=team, labels=selector, node=node, **paged)
+            else:
+                page = await client.runs(job_id, **paged)
+            if page["items"] or page["next_cursor"] is None:
+                break
+        return page
 
     async def work(client: Client) -> Json:
         from httpapi.client.client import Refused
 
-        if job is None:
-            return await client.dead_runs(team=team, limit=limit, cursor=cursor)
-
-        async def runs_of(job_id: str) -> Json:
-            return await client.runs(job_id, states=states, from_=from_, to=to, limit=limit, cursor=cursor)
-
-        if looks_like_an_id(job):
+        if job is None or looks_like_an_id(job):
             try:
-                return await runs_of(job)  # A deleted job keeps its history but is found only by ID.
+                return await runs_of(client, job)  # A deleted job keeps its history but is found only by ID.
             except Refused as rejection:
-                if rejection.status != 404:
+                if job is None or rejection.status != 404:
                     raise
-        return await runs_of((await find_job(client, job, team))["job_id"])
+        return await runs_of(client, (await find_job(client, job, team))["job_id"])
 
     show_or_watch(server, work, output, lambda page: _run_table(page, with_job=job is None), watch=watch)
 
 
 def _run_table(page: Json, *, with_job: bool) -> str:
-    job_columns = {"TEAM": "team", "JOB ID": "job_id"} if with_job else {}
-    columns = (*job_columns, "DUE", "STATE", "KIND", "ATTEMPT", "NODE", "STARTED", "FINISHED", "REASON", "RUN ID")
-    rows = [(*(item[name] for name in job_columns.values()), *_run_row(item)) for item in page["items"]]
-    return with_page_hint(table(columns, rows), page, has_all=False)
+    rows = [_run_row(run) for run in page["items"]]
+    if not rows:
+        return with_page_hint("No runs found" + (" so far." if page["next_cursor"] else "."), page, has_all=False)
+    hidden = {"JOB": not with_job, "TEAM": len({row["TEAM"] for row in rows}) == 1}
+    columns = [name for name in rows[0] if not hidden.get(name)]
+    return with_page_hint(fitted_table(columns, [[row[name] for name in columns] for row in rows]), page, has_all=False)
 
 
-def _run_row(item: Json) -> Sequence[Any]:
-    reason = item["reason"] if item.get("count", 1) == 1 else f"{item['reason']} ({item['count']} ticks)"
-    node = f"all ({item['nodes']['total']})" if "nodes" in item else item["node"]
-    return (
-        *(item["due_at"], item["state"], item["kind"], item["attempt"], node),
-        *(item["started_at"], item["finished_at"], reason, item["run_id"]),
-    )
+def _run_row(run: Json) -> Json:
+    first = next((each for each in run["attempts"] if each["outcome"] != "lost" or each["started_at"]), run)
+    ended_at = parse_time("0s") if run["state"] == "running" else run["finished_at"]
+    return {
+        "JOB": run.get("job_name") or run["job_id"],
+        "STATE": run["state"],
+        "DUE": run["due_at"][:19] + "Z",
+        "DELAY": _time_between(run["release_at"], first["started_at"]),
+        "DURATION": _time_between(run["started_at"], ended_at),
+        "NODE": f"all ({run['nodes']['total']})" if "nodes" in run else run["node"],
+        "TEAM": run["team"],
+        "RUN ID": run["run_id"],
+        "REASON": _reason(run),
+    }
+
+
+def _reason(run: Json) -> str:
+    """Return the run's reason and the error of its last attempt, followed by what else is unusual about it."""
+    last = run["attempts"][-1] if run["attempts"] else None
+    error = None
+    if last is not None and last["outcome"] != "succeeded":
+        error = last.get("detail") or (last["outcome"] if last["status"] is None else f"status {last['status']}")
+    is_redundant = run["reason"] == error or (run["reason"] == "failed" and error)
+    text = ": ".join(filter(None, (None if is_redundant else run["reason"], error)))
+    notes = {
+        run["kind"]: run["kind"] != "scheduled",
+        f"attempt {run['attempt']}": run["attempt"] > 1,
+        f"{run.get('count')} ticks": run.get("count", 1) > 1,
+    }
+    note = ", ".join(note for note, applies in notes.items() if applies)
+    return f"{text} ({note})".lstrip() if note else text
+
+
+def _time_between(start: str | None, end: str | None) -> str | None:
+    """Format the time between two instants, such as 12ms, 4.2s, 3m05s or 26h10m."""
+    if start is None or end is None:
+        return None
+    seconds = max((datetime.fromisoformat(end) - datetime.fromisoformat(start)).total_seconds(), 0)
+    if seconds < 60:
+        return f"{seconds * 1000:.0f}ms" if seconds < 1 else f"{seconds:.1f}s"
+    minutes, rest = divmod(int(seconds), 60)
+    return f"{minutes}m{rest:02}s" if minutes < 60 else f"{minutes // 60}h{minutes % 60:02}m"

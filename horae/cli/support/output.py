@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import sys
+import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -12,6 +15,8 @@ Json = Mapping[str, Any]
 
 CELL_LENGTH_MAX = 80
 """Maximum characters in a table cell. Large enough that run IDs are never truncated."""
+TEXT_WIDTH_MIN = 40
+"""Terminal columns that free text needs to be readable next to other cells."""
 STATE_COLORS = {
     **dict.fromkeys(("succeeded", "completed", "active", "ok", "yes", "True"), "green"),
     **dict.fromkeys(("dead", "failed", "timed_out", "lost", "quarantined", "no", "low", "False", "error"), "red"),
@@ -70,6 +75,39 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bo
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     states = [name.lower() in STATE_COLUMNS for name in columns]
     return "\n".join(_line(row, widths, states if number else ()) for number, row in enumerate(cells))
+
+
+def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
+    """Format a table whose last column is free text to the terminal's width, without cutting anything off.
+
+    The text is wrapped. The columns that do not fit, counted from the right, move to indented lines below their row.
+    In a pipe, each row is one line unless COLUMNS is set.
+    """
+    if not (wants_table(None) or "COLUMNS" in os.environ):
+        return table(columns, rows, truncate=False)
+    width = shutil.get_terminal_size().columns
+    cells = [list(columns), *([cell(value, truncate=False) for value in row] for row in rows)]
+    widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
+    widths[-1] = min(widths[-1], TEXT_WIDTH_MIN)
+    kept = max((n for n in range(1, len(widths) + 1) if sum(widths[:n]) + 2 * (n - 1) <= width), default=1)
+    has_text = kept == len(columns)
+    indent = " " * (sum(widths[:-1]) + 2 * (kept - 1) if has_text else 2)
+
+    def wrap(text: str) -> list[str]:
+        return textwrap.wrap(text, max(width - len(indent), 1), break_on_hyphens=False, break_long_words=False)
+
+    first_lines, below = [], list[list[str]]([[]])
+    for row in cells[1:]:
+        if has_text:
+            text, *rest = wrap(row[-1]) or ["-"]
+            first_lines.append([*row[:-1], text])
+        else:
+            moved = ("  ".join(text for text in part if text != "-") for part in (row[kept:-1], row[-1:]))
+            rest = [line for text in moved for line in wrap(text)]
+            first_lines.append(row[:kept])
+        below.append(rest)
+    lines = table(columns[:kept], first_lines, truncate=False).split("\n")
+    return "\n".join(f"\n{indent}".join([line, *rest]) for line, rest in zip(lines, below, strict=True))
 
 
 def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> str:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from heapq import merge
 from itertools import chain, cycle
+from operator import attrgetter
 
 from node.base.clock import Clock
 from node.history.selection import Newest, Selection
@@ -75,9 +76,9 @@ async def find_runs(view: ReadView, selection: Selection, limit: int, clock: Clo
                 plan.reached = run_id
             if number == QUICK_STEPS:
                 await stack.enter_async_context(long.wait_and_hold())
-            elif number > QUICK_STEPS and number % 256 == 0:
-                best = min(plans, key=lambda plan: plan.reached)
-                if clock.monotonic() - started_s > (SEARCH_S if best.runs else EMPTY_SEARCH_S):
+            elif number > QUICK_STEPS and (elapsed_s := clock.monotonic() - started_s) > SEARCH_S:
+                best = min(plans, key=attrgetter("reached"))
+                if best.runs or elapsed_s > EMPTY_SEARCH_S:
                     break
     return Newest(best.runs, best.reached)
 

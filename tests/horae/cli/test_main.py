@@ -97,7 +97,7 @@ def test_summary_matches_the_first_line_of_the_help(name: str) -> None:
         (["job", "list", "--limit", "0"], "--limit"),
         (["job", "list", "--server", "ftp://a"], "ftp://a"),
         (["job", "list", "-o", "xml"], "xml"),
-        (["run", "list"], "JOB"),
+        (["run", "list", "--since", "soon"], "--since"),
     ],
 )
 def test_usage_error_exits_with_2_and_names_the_problem(arguments: list[str], message: str) -> None:

@@ -1,0 +1,180 @@
+// The Runs page: the runs of all jobs, with filters, cancel and redrive.
+
+import { element, keepFocus } from "../lib/dom.js";
+import { jobUrl, runUrl } from "../lib/urls.js";
+import { read, readLocal, runPath } from "../lib/api.js";
+import { now, sleep } from "../lib/clock.js";
+import { count, duration, durationOf, formatTime, startDelayOf, timeElement } from "../lib/format.js";
+import { filterBar } from "../components/filters.js";
+import { runButton } from "../components/run_actions.js";
+import { reasonOf } from "../components/run_table.js";
+import { FINAL, RUN_STATES, badge } from "../components/states.js";
+import { row, table } from "../components/table.js";
+import { asOf, empty, failed, loading, staleNotice } from "../components/view.js";
+
+const PAGE = 50;
+const POLL_MS = 3000; // A busy cluster has too many events for a browser to follow.
+const REREAD_MAX = 10;
+const STATES = [
+  ["", "Any state"],
+  ["queued,retrying", "Queued or retrying"],
+  ["dead,retrying", "Dead or retrying"],
+  ...RUN_STATES.map((state) => [state, state[0].toUpperCase() + state.slice(1)]),
+];
+const COLUMNS = [
+  { title: "Job", class: "column-name column-wide runs-job" },
+  { title: "Due", class: "column-time column-plain runs-due" },
+  { title: "State", class: "column-plain runs-state" },
+  { title: "Start delay", class: "column-number runs-number" },
+  { title: "Duration", class: "column-number runs-number" },
+  { title: "Node", class: "runs-node" },
+  { title: "Reason", class: "column-wide column-plain" },
+  { title: "Action", hidden: true, class: "column-wide runs-action" },
+];
+
+export function showRuns(page) {
+  page.title("Runs");
+  const state = page.query.getAll("state").join(",");
+  if (state) page.query.set("state", state);
+  const fields = [
+    { name: "state", label: "State", type: "select", options: STATES.some(([value]) => value === state) ? STATES : [...STATES, [state, state]] },
+    { name: "team", label: "Team" },
+    { name: "label", label: "Labels", multiple: true },
+    { name: "node", label: "Node" },
+    ...(page.query.has("job_id") ? [{ name: "job_id", label: "Job ID" }] : []),
+    { name: "from", label: "From", type: "time" },
+    { name: "to", label: "To", type: "time" },
+  ];
+  const bar = filterBar(page, fields, () => list.restart());
+  const list = new RunList(bar, page.signal);
+  page.show(element("div", { class: "head" }, page.heading, list.updated), bar.root, list.status, list.root, list.more);
+  list.poll();
+}
+
+/** The table. While the user points at it, or has scrolled or paged down, rows are updated in place and new runs wait. */
+class RunList {
+  constructor(bar, signal) {
+    Object.assign(this, { bar, signal, rows: new Map(), cursor: null, isPaged: false, generation: 0 });
+    this.table = table("Runs, newest first", COLUMNS, "dense runs");
+    this.root = element("div", { class: "place" }, loading("runs"));
+    this.updated = element("span");
+    this.total = element("span", { class: "soft", role: "status" });
+    this.newer = element("button", { type: "button", class: "small", hidden: true, on: { click: () => this.restart() } });
+    this.status = element("div", { class: "runs-status" }, this.total, this.newer);
+    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.#load(this.cursor) } }, "Show older runs");
+  }
+
+  async poll() {
+    while (!this.signal.aborted) {
+      if (document.visibilityState === "visible" || !this.rows.size) await this.#load();
+      await sleep(POLL_MS, this.signal).catch(() => {});
+    }
+  }
+
+  restart() {
+    Object.assign(this, { isPaged: false, generation: this.generation + 1 });
+    this.rows.clear();
+    this.newer.hidden = this.more.hidden = true;
+    this.total.textContent = "";
+    this.root.replaceChildren(loading("runs"));
+    this.#load();
+  }
+
+  async #load(cursor = null) {
+    const { generation, signal } = this;
+    try {
+      const { body, staleSeconds } = await read("/v1/runs", { query: { ...this.bar.values(), limit: PAGE, cursor }, signal });
+      if (generation !== this.generation || signal.aborted || (cursor !== null && cursor !== this.cursor)) return;
+      this.updated.replaceChildren(asOf());
+      if (cursor === null && this.#isHeld()) await this.#updateInPlace(body.items);
+      else this.#draw(body, cursor !== null);
+      for (const notice of this.root.querySelectorAll(":scope > .stale")) notice.remove();
+      if (staleSeconds !== 0) this.root.prepend(staleNotice(staleSeconds));
+    } catch (problem) {
+      if (generation === this.generation && !signal.aborted) failed(this.root, problem, () => this.#load(cursor));
+    }
+  }
+
+  #isHeld() {
+    const { root } = this.table;
+    const isUsed = root.matches(":hover, :has(:focus-visible)") || root.getBoundingClientRect().top < 0;
+    return this.isPaged || (this.rows.size > 0 && (isUsed || document.querySelector("dialog[open]") !== null));
+  }
+
+  #draw({ items, next_cursor }, append) {
+    if (!append) this.rows.clear();
+    Object.assign(this, { cursor: next_cursor, isPaged: append });
+    for (const run of items) this.rows.set(run.run_id, { run, node: this.#row(run) });
+    keepFocus(this.root, () => {
+      this.table.body.replaceChildren(...[...this.rows.values()].map(({ node }) => node));
+      this.root.replaceChildren(this.rows.size ? this.table.root : this.#empty());
+    });
+    this.total.textContent = this.rows.size ? `${count(this.rows.size, "run")}${next_cursor === null ? "" : ", and more"}` : "";
+    this.more.hidden = next_cursor === null;
+    if (!append) this.newer.hidden = true;
+  }
+
+  #empty() {
+    if (this.cursor !== null) return empty("No matching runs so far.", "Older runs have not been searched yet.");
+    if (Object.keys(this.bar.values()).length === 0) return empty("There are no runs yet.", "A run appears here when it is due.");
+    return empty("No matching runs.", element("button", { type: "button", on: { click: this.bar.clear } }, "Clear filters"));
+  }
+
+  async #updateInPlace(runs) {
+    const added = runs.filter((run) => !this.rows.has(run.run_id)).length;
+    this.newer.hidden = added === 0;
+    this.newer.textContent = added === PAGE ? `Show ${PAGE}+ new runs` : `Show ${count(added, "new run")}`;
+    for (const run of runs) this.#replace(run);
+    // An unfinished run that has left the first page may have changed. The rows that were read longest ago go first.
+    const listed = new Set(runs.map((run) => run.run_id));
+    const left = [...this.rows.values()].filter(({ run }) => !listed.has(run.run_id) && !FINAL.has(run.state));
+    left.sort((a, b) => (a.readAt ?? 0) - (b.readAt ?? 0));
+    await Promise.all(left.slice(0, REREAD_MAX).map(({ run }) => this.#reread(run)));
+  }
+
+  async #reread(run) {
+    const found = await readLocal(runPath(run.run_id), { signal: this.signal }).catch(() => null);
+    this.#replace(found?.body ?? run);
+  }
+
+  /** Redraw a listed run's row at its current height, so that the rows below it do not move. */
+  #replace(run) {
+    const entry = this.rows.get(run.run_id);
+    if (entry === undefined) return;
+    entry.readAt = now();
+    const node = this.#row(run);
+    if (node.textContent === entry.node.textContent) return;
+    const heights = [...entry.node.querySelectorAll(".cell")].map((cell) => cell.getBoundingClientRect().height);
+    if (getComputedStyle(entry.node).display === "table-row") {
+      node.style.height = `${entry.node.getBoundingClientRect().height}px`;
+      for (const cell of node.querySelectorAll(".cell")) cell.style.maxHeight = `${Math.max(...heights)}px`;
+      node.classList.add("runs-held");
+    }
+    keepFocus(this.root, () => entry.node.replaceWith(node));
+    Object.assign(entry, { run, node });
+  }
+
+  #row(run) {
+    const name = run.job_name ?? run.job_id;
+    const filterLink = (field, attributes = {}) => {
+      const query = new URLSearchParams(location.search);
+      query.set(field, run[field]);
+      return element("a", { href: `/ui/runs?${query}`, title: `Filter by this ${field}`, "data-key": `${field} ${run.run_id}`, ...attributes }, run[field]);
+    };
+    const notes = [run.kind === "scheduled" ? null : run.kind, run.attempt > 1 ? `attempt ${run.attempt}` : null].filter(Boolean);
+    const isRunning = run.state === "running" && run.started_at !== null;
+    const [delayMs, durationMs] = [startDelayOf(run), isRunning ? Math.max(now() - Date.parse(run.started_at), 0) : durationOf(run)];
+    const reason = [reasonOf(run), run.count > 1 ? `(${count(run.count, "tick")})` : null].filter(Boolean).join(" ");
+    const subject = `the run of ${name} due ${formatTime(run.due_at)}`;
+    return row(COLUMNS, [
+      [element("a", { href: jobUrl(run.job_id), class: "job-name", "data-key": `job ${run.run_id}` }, name), filterLink("team", { class: "chip" })],
+      element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at)),
+      [badge(run.state), notes.length ? element("span", { class: "soft" }, notes.join(", ")) : null],
+      delayMs === null ? "–" : duration(delayMs),
+      durationMs === null ? "–" : duration(durationMs),
+      run.nodes ? count(run.nodes.total, "node") : run.node && filterLink("node"),
+      reason || [],
+      runButton(run, subject, () => this.#reread(run)) ?? [],
+    ]);
+  }
+}

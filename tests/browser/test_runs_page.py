@@ -1,0 +1,57 @@
+"""The Runs page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from selenium.webdriver import ActionChains, Chrome
+from selenium.webdriver.common.keys import Keys
+
+from tests.support.browser.guarded import Guarded, guarded_dashboard
+
+TOPS = "return [...document.querySelectorAll('tbody tr')].map(row => row.getBoundingClientRect().top)"
+
+
+@pytest.fixture
+def site(driver: Chrome) -> Iterator[Guarded]:
+    with guarded_dashboard(driver) as site:
+        yield site
+
+
+def test_runs_are_filtered_by_the_url_and_operators_can_redrive_and_cancel(site: Guarded) -> None:
+    screen, backend = site.screen, site.backend
+    dead = backend.exhaust(backend.fire(backend.create_job(name="frail", team="red", max_retries=0)))
+    backend.finish(backend.fire(backend.create_job(name="steady", team="blue")))
+    site.sign_in("viewer")
+    screen.open("/ui/runs?state=dead&state=succeeded")
+    screen.see("2 runs", "main")
+    screen.fill("Team", "red" + Keys.ENTER)
+    screen.see("1 run", "main")
+    assert screen.driver.current_url.endswith("state=dead%2Csucceeded&team=red")
+    assert "status 500" in screen.text_of("tbody", "frail") and "Redrive" not in screen.text()
+    site.sign_in("operator", "red")
+    screen.open("/ui/runs")
+    screen.click("button[aria-label^='Redrive the run of frail']")
+    screen.click("button[aria-label^='Cancel the run of frail']")
+    screen.press("Cancel run", "dialog")
+    screen.see("cancelled", "tbody")
+    assert backend.run(dead).state == "cancelled" and "steady" not in screen.text()
+
+
+def test_rows_under_the_pointer_are_updated_but_do_not_move(site: Guarded) -> None:
+    screen, backend = site.screen, site.backend
+    job_id = backend.create_job(max_retries=0)
+    backend.finish(backend.fire(job_id))
+    backend.start(running := backend.fire(job_id))
+    site.sign_in("operator")
+    screen.open("/ui/runs")
+    ActionChains(screen.driver).move_to_element(screen.find("table")).perform()
+    tops = screen.until("rows are shown", TOPS)
+    backend.finish(running, outcome="failed", detail="a long error " * 30)
+    backend.fire(job_id)
+    screen.see("dead", "tbody")
+    screen.see("Show 1 new run", "main")
+    assert screen.until("rows are shown", TOPS) == tops
+    screen.press("Show 1 new run")
+    screen.see("3 runs", "main")

@@ -1,0 +1,56 @@
+"""Tests for `horae run list` across jobs."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
+
+ERROR = "cannot connect to db.internal:5432: the certificate has expired; renew it, or set tls.verify to false " * 2
+
+
+@pytest.fixture
+def runs(horae: Horae, server: Server) -> list[str]:
+    """A succeeded run of team red with a label, then a retrying and a queued run of team blue."""
+    labelled = create(horae, "--name", "nightly-billing-report", "--team", "red", "--label", "env=prod")["job_id"]
+    other = create(horae, "--team", "blue", "--max-retries", "1")["job_id"]
+    succeeded = server.backend.finish(server.backend.fire(labelled))
+    retry_at_ms = server.backend.clock.now_ms + 3_600_000
+    retrying = server.backend.finish(
+        server.backend.fire(other), outcome="failed", detail=ERROR, retry_at_ms=retry_at_ms
+    )
+    return [succeeded, retrying, server.backend.fire(other)]
+
+
+def test_each_option_filters_the_runs_of_all_jobs(horae: Horae, runs: list[str]) -> None:
+    expected = {
+        "": {0, 1, 2},
+        "--state queued,retrying": {1, 2},
+        "--state queued --state succeeded": {0, 2},
+        "--team red": {0},
+        "-l env=prod": {0},
+        "-l env,tier": set(),
+        "--node n1": {0, 1},
+        "beat --node n1": {1},
+        "--since 2026-11-30T01:00:10Z": {2},
+        "--until 2026-11-30T01:00:10Z": {0, 1},
+    }
+    for options, numbers in expected.items():
+        listed = json.loads(horae("run", "list", *options.split()).stdout)["items"]
+        assert {runs.index(run["run_id"]) for run in listed} == numbers, options
+    assert horae("run", "list", "--node", "n2", "-o", "table").stdout == "No runs found.\n"
+
+
+@pytest.mark.parametrize("width", [80, 200])
+def test_table_fits_the_terminal_and_cuts_nothing_off(
+    horae: Horae, runs: list[str], width: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", str(width))
+    text = horae("run", "list", "-o", "table").stdout
+    assert max(map(len, text.splitlines())) <= width
+    words = " ".join(text.split())
+    assert ERROR.strip() in words and all(run_id in words for run_id in runs)
+    assert "nightly-billing-report succeeded 2026-11-30T01:00:05Z 4ms 1.0s n1 red" in words
