@@ -104,7 +104,7 @@ def _run_table(page: Json, *, with_job: bool) -> str:
 
 def _run_row(run: Json) -> Json:
     first = next((each for each in run["attempts"] if each["outcome"] != "lost" or each["started_at"]), run)
-    ended_at = parse_time("0s") if run["state"] == "running" else run["finished_at"]
+    ended_at = parse_time("now") if run["state"] == "running" else run["finished_at"]
     return {
         "JOB": run.get("job_name") or run["job_id"],
         "STATE": run["state"],

@@ -57,7 +57,7 @@ class _Plan:
 async def find_runs(view: ReadView, selection: Selection, limit: int, clock: Clock, long: SharedLimit) -> Newest:
     """Return up to `limit` selected runs. Raise Overloaded if the search is long and `long` stays full."""
     has_labels = label_test(view, selection)
-    plans = [_Plan(steps, selection.before_id) for steps in _plans(view, selection, has_labels)]
+    plans = [_Plan(steps, selection.before_id) for steps in _plans(view, selection)]
     started_s = clock.monotonic()
     async with AsyncExitStack() as stack:
         async for number, plan in in_turns(enumerate(cycle(plans))):
@@ -98,26 +98,28 @@ def label_test(view: ReadView, selection: Selection) -> Callable[[str], bool]:
 async def labelled_jobs(view: ReadView, selection: Selection) -> tuple[str, ...] | None:
     """Return sorted ids that include those of the jobs with the selected labels, or None if there are too many."""
     job_ids: list[str] = []
-    async for job_id in in_turns(_live_jobs(view, selection)):
-        if len(job_ids) == JOB_IDS_MAX:
+    async for number, job_id in in_turns(enumerate(_live_jobs(view, selection))):
+        if number == JOB_IDS_MAX:
             return None
-        job_ids.append(job_id)
+        if job_id is not None:
+            job_ids.append(job_id)
     return tuple(job_ids)
 
 
-def _live_jobs(view: ReadView, selection: Selection) -> Iterator[str]:
-    """Yield, in order, ids that include those of the live jobs with the selected team and labels."""
-    return view.job_index().by_id(selection.team)
+def _live_jobs(view: ReadView, selection: Selection) -> Iterator[str | None]:
+    """Yield, in order, ids that include those of the live jobs with the selected team and labels, and None for work."""
+    candidates = view.job_index().matching(selection.team, selection.labels)
+    return (job_id if may_match else None for job_id, may_match in candidates)
 
 
-def _plans(view: ReadView, selection: Selection, has_labels: Callable[[str], bool]) -> Iterator[Iterator[Step]]:
+def _plans(view: ReadView, selection: Selection) -> Iterator[Iterator[Step]]:
     if selection.states and selection.states & FINAL_STATES <= {RunState.DEAD}:
         yield _by_state(view, selection)
     if selection.job_id is not None:
         yield _by_job(view, selection, [selection.job_id])
         return
     if selection.labels:
-        yield _by_job(view, selection, (each if has_labels(each) else None for each in _live_jobs(view, selection)))
+        yield _by_job(view, selection, _live_jobs(view, selection))
     elif selection.team is not None:
         deleted = _in_steps(view.run_index().deleted_jobs(selection.team))
         yield _by_job(view, selection, chain(_live_jobs(view, selection), chain.from_iterable(deleted)))

@@ -47,7 +47,12 @@ async def random_history(backend: Backend, rng: random.Random) -> tuple[list[Run
             with backend.reader.read_view() as view:
                 ready = [run for run in stored().values() if view.is_archivable(view.job(run.job_id), run, FOREVER_MS)]
             moved = {run.run_id: run for run in ready if rng.random() < 0.7}
+            for _ in range(7):  # The cluster clock moves only with both nodes.
+                now_ms = backend.clock.now_ms + 10_000
+                for node in nodes:
+                    node.set_time(now_ms)
             backend.archive(moved)
+            nodes[1].set_time(backend.clock.now_ms)
             archived |= moved
             await backend.service.jobs.delete(job_id)
             del labels[job_id]
