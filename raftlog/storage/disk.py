@@ -13,7 +13,7 @@ import lmdb
 from raftlog.base.config import MIB
 from raftlog.storage.corruption import DATA_NAME, check_catalog, check_files, check_length
 
-DATABASES_MAX = 128
+DATABASES_MAX = 256
 READERS_MAX = 512
 VOLUME_GROWTH = 4
 """Factor by which the file system may be enlarged while a node runs."""
