@@ -32,6 +32,7 @@ from node.service.core.history import RunHistory
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
 from node.service.events import RunEvents
+from node.service.explanations import Explanations
 from node.service.jobs import Jobs
 from node.service.logs import Logs
 from node.service.notifications import Notifications
@@ -174,6 +175,7 @@ def _services(
     return Scheduler(
         jobs=Jobs(deps, history=history),
         runs=Runs(deps, history=history, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),
+        explanations=Explanations(deps, history=history),
         logs=Logs(deps, history=history, logs=logs),
         events=RunEvents(deps.log),
         backfills=Backfills(deps),

@@ -116,6 +116,10 @@ class Client:
         """Return a job."""
         return await self._json("GET", path_of("jobs", job_id), query=query_of(consistency=consistency))
 
+    async def explain_job(self, job_id: str, *, at: str | None = None, run_id: str | None = None) -> Json:
+        """Return what is wrong with a job now, or what happened to its tick at an RFC 3339 time, or to a run."""
+        return await self._json("GET", f"{path_of('jobs', job_id)}/explain", query=query_of(at=at, run_id=run_id))
+
     async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
         """Return a page of jobs.
 

@@ -134,6 +134,7 @@ METHODS = (
     Method("PauseJob", jobs.route, jobs.pause),
     Method("ResumeJob", jobs.route, jobs.resume),
     Method("TriggerJob", jobs.route, jobs.run_now),
+    Method("ExplainJob", jobs.route, jobs.explain),
     Method("GetRun", runs.route, runs.show),
     Method("ListRuns", runs.route, runs.list_runs),
     Method("ListNodeRuns", runs.route, runs.list_nodes),

@@ -42,6 +42,7 @@ from httpapi.wire.merge_patch import merged
 from httpapi.wire.operations import NDJSON, Response
 from httpapi.wire.problem import UnsupportedMediaType
 from httpapi.wire.responses import (
+    ExplanationResponse,
     JobChangedResponse,
     JobCreatedResponse,
     JobDeletedResponse,
@@ -111,6 +112,8 @@ SORT = parameters.choice(
     "A cursor is valid for one order only.",
     JobSort,
 )
+AT = parameters.instant("at", "Explain the tick at this time, or the last one before it.")
+RUN_ID = parameters.text("run_id", "Explain this run of the job.")
 
 
 class RunNowBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -221,6 +224,33 @@ async def show(api: Scheduler, job_id: str, consistency: ReadConsistency) -> web
     view, read = await api.jobs.get(job_id, consistency=consistency)
     scopes.check_owner(view.job.team, "job", job_id)
     return json_response(render.job(view), headers=read_headers(read) | etag(view.job.version))
+
+
+@route(
+    "GET",
+    "/v1/jobs/{job_id}/explain",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("The explanation.", ExplanationResponse)},
+)
+async def explain(
+    api: Scheduler, job_id: str, at_ms: Annotated[int | None, AT], run_id: Annotated[str | None, RUN_ID]
+) -> web.Response:
+    """Explain a job, a tick or a run.
+
+    Says why it is late, skipped, failing or waiting, and what to do. Without parameters, explains the job's present
+    state.
+    """
+    await scopes.check_job_history(api, job_id)
+    if at_ms is not None and run_id is not None:
+        raise Invalid.of_field("run_id", "cannot be combined with at; send only one of them")
+    if run_id is not None:
+        found = await api.explanations.of_run(job_id, run_id)
+    elif at_ms is not None:
+        found = await api.explanations.of_time(job_id, at_ms)
+    else:
+        found = await api.explanations.of_job(job_id)
+    return json_response(render.explanation(found))
 
 
 @route(

@@ -21,6 +21,7 @@ from node.interface import (
     Caller,
     ClusterPause,
     ClusterView,
+    Explanation,
     Heartbeat,
     Job,
     JobCreated,
@@ -100,6 +101,7 @@ def job(view: JobView) -> Json:
         "last_error": error and _fill(responses.JobErrorResponse, error, at=rfc3339(error.at_ms)),
         "paused_at": instant_or_null(record.paused_ms),
         "pause_reason": record.pause_reason,
+        "paused_by": record.paused_by,
         "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
         "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
         "version": record.version,
@@ -116,6 +118,11 @@ def job(view: JobView) -> Json:
 
 def labels(found: LabelsInUse) -> Json:
     return _fill(responses.LabelListResponse, found, items=[_fill(responses.LabelResponse, one) for one in found.items])
+
+
+def explanation(found: Explanation) -> Json:
+    findings = [_fill(responses.FindingResponse, finding) for finding in found.findings]
+    return _fill(responses.ExplanationResponse, found, findings=findings)
 
 
 def job_definition(record: Job) -> Json:

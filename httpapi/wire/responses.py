@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from node.interface import (
     AttemptOutcome,
+    FindingCode,
     Health,
     JobRequest,
     JobSpec,
@@ -18,6 +19,7 @@ from node.interface import (
     OverlapPolicy,
     RunKind,
     RunState,
+    Severity,
     TeamRequest,
     TokenRequest,
     TokenRole,
@@ -199,6 +201,9 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     ]
     paused_at: Annotated[Instant | None, doc("Time of the pause, or null if the job is not paused.")]
     pause_reason: Annotated[str | None, doc("Reason given for the pause.")]
+    paused_by: Annotated[
+        str | None, doc("Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown.")
+    ]
     quarantined_at: Annotated[Instant | None, doc("Time of the quarantine, or null if the job is not quarantined.")]
     quarantine_reason: Annotated[
         str | None, doc("The internal error that caused the quarantine: its type, operation and log index.")
@@ -228,6 +233,28 @@ class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):
 
 class JobPageResponse(PageResponse[JobResponse], frozen=True, kw_only=True):
     """A page of jobs."""
+
+
+class FindingResponse(ResponseBody, frozen=True, kw_only=True):
+    """A cause, or a fact that bears on it. Times in its text are RFC 3339 in UTC."""
+
+    code: Annotated[FindingCode, doc("Type of finding. Later releases may add types.")]
+    severity: Annotated[Severity, doc("`error`, `warning`, or `info` for intended behaviour.")]
+    message: Annotated[str, doc("What happened.")]
+    remedy: Annotated[str | None, doc("What to do, or null if there is nothing to do.")]
+    commands: Annotated[list[str], doc("Shell commands that carry out the remedy, in order.")]
+    run_id: Annotated[str | None, doc("The run that the message is about, such as the blocking run.")]
+    attempt: Annotated[int | None, doc("An attempt of that run whose log may show the cause.")]
+
+
+class ExplanationResponse(ResponseBody, frozen=True, kw_only=True):
+    """An explanation of a job's state, a tick or a run."""
+
+    summary: Annotated[str, doc("What happened, in a few sentences.")]
+    severity: Annotated[Severity, doc("Overall severity. `ok` if nothing is wrong.")]
+    tick_at: Annotated[Instant | None, doc("The tick that is explained, if any.")]
+    run_id: Annotated[str | None, doc("The run that is explained, if any.")]
+    findings: Annotated[list[FindingResponse], doc("The causes, most severe first.")]
 
 
 class UpcomingResponse(ResponseBody, frozen=True, kw_only=True):

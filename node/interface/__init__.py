@@ -51,6 +51,7 @@ from node.interface.errors import (
     Unauthorized,
     Unavailable,
 )
+from node.interface.explanations import Explanation, Finding, FindingCode, Severity
 from node.interface.jobs import (
     ANY_JOB,
     LABEL_FILTERS_MAX,

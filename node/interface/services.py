@@ -17,6 +17,7 @@ from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
 from node.interface.cluster import ClusterView, NodeView, ResumePreview, UnrunnableJobs
 from node.interface.errors import HoraeError
+from node.interface.explanations import Explanation
 from node.interface.jobs import (
     ANY_JOB,
     DeliveryResult,
@@ -182,6 +183,19 @@ class RunService(Protocol):
 
         Raise Fenced if the attempt has ended.
         """
+
+
+class ExplanationService(Protocol):
+    """Says why a job does or did not run as scheduled, and what to do. Methods raise NotFound."""
+
+    async def of_job(self, job_id: str) -> Explanation:
+        """Explain what is wrong with a job now, or that nothing is."""
+
+    async def of_time(self, job_id: str, at_ms: int) -> Explanation:
+        """Explain the job's tick at a time, or the last one before it."""
+
+    async def of_run(self, job_id: str, run_id: str) -> Explanation:
+        """Explain one of the job's runs."""
 
 
 class LogService(Protocol):
@@ -436,6 +450,7 @@ class Scheduler:
 
     jobs: JobService
     runs: RunService
+    explanations: ExplanationService
     logs: LogService
     events: EventService
     backfills: BackfillService

@@ -64,6 +64,7 @@ from statemachine.model.cluster_version import VERSION_FIRST, version_of
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
+    PAUSE_FIELDS,
     Job,
     Run,
     RunState,
@@ -98,7 +99,7 @@ EVERY_VERSION = INT_MAX
 TRIES_MAX = 5
 """Attempts to apply a change to a job that is being modified or fired concurrently."""
 RETRY_CODES = ("version_conflict", "not_due")
-_SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", "paused_ms", "pause_reason")
+_SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", *PAUSE_FIELDS)
 """Job fields that a request cannot set."""
 
 

@@ -69,7 +69,9 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
     before = _subject(ctx, inner)
+    ctx.caller = command.caller
     reply = handle(ctx, inner)
+    ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
         _append(ctx, command, list(map(_create_action, inner.creates, reply.replies)))
         _prune_own(ctx, command.caller_team, len(reply.replies))

@@ -16,24 +16,31 @@ from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import PauseCluster, PlainReply, Reply, ResumeCluster
 from statemachine.protocol.events import ClusterPaused
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_clock_ms, read_scheduling
-from statemachine.store.tables import SCHEDULING_KEY, Tables
+from statemachine.store.interruptions import read_cluster_pauses, with_interruption
+from statemachine.store.tables import INTERRUPTIONS_KEY, SCHEDULING_KEY, Tables
 
 
 def pause_cluster(ctx: ApplyContext, command: PauseCluster) -> Reply:
     """Pause the cluster. A paused cluster keeps its original time and reason."""
     if ctx.scheduling.pause is None:
-        _put(ctx, replace(ctx.scheduling, pause=ClusterPause(since_ms=ctx.now_ms, reason=command.reason)))
+        pause = ClusterPause(since_ms=ctx.now_ms, reason=command.reason, by=ctx.caller)
+        _put(ctx, replace(ctx.scheduling, pause=pause))
         ctx.emit(EVERY_NODE, ClusterPaused())
     return PlainReply()
 
 
 def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
     """Resume the cluster. A cluster that is not paused is left unchanged."""
-    if ctx.scheduling.pause is None:
+    pause = ctx.scheduling.pause
+    if pause is None:
         return PlainReply()
     if ctx.is_clock_skewed(command.now_ms):
         # The cluster clock of a restored cluster starts at the time of the backup, so too few ticks would be skipped.
         return PlainReply(code="clock_off")
+    earlier = read_cluster_pauses(ctx.transaction, ctx.tables)
+    past = with_interruption(ctx, earlier, "cluster_paused", since_ms=pause.since_ms, by=pause.by, reason=pause.reason)
+    if past:
+        ctx.transaction.put(INTERRUPTIONS_KEY, encode(past), db=ctx.tables.meta)
     skip_until_ms = ctx.now_ms if command.skip_missed else ctx.scheduling.skip_until_ms
     _put(ctx, replace(ctx.scheduling, pause=None, skip_until_ms=skip_until_ms))
     return PlainReply()

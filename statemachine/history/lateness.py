@@ -4,20 +4,23 @@ Each session renewal scans the next LATE_ROWS_MAX rows of the ready queue; 50,00
 that is reported as late is marked, so that it is not reported again when it starts.
 
 The scan also removes superseded and quarantined runs that the dispatcher never reaches because no node can run them,
-and ends node runs whose node is unavailable.
+and ends node runs whose node is unavailable. It records why each run waits, so that a late start can be explained.
 """
 
 from __future__ import annotations
 
+from functools import cached_property
+
 from msgspec.structs import replace
 
+from statemachine.dispatch.obstacles import Obstacles, format_tags
 from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
-from statemachine.model.records import Job, JobError, Run, RunKind
+from statemachine.model.records import Job, JobError, Run, RunKind, Wait
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
-from statemachine.runs.lifecycle import move_lane
+from statemachine.runs.lifecycle import move_lane, with_wait
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.runs.unavailable import end_if_unavailable, end_if_unmatched
 from statemachine.store.apply_context import ApplyContext
@@ -45,16 +48,41 @@ def scan_late_runs(ctx: ApplyContext) -> None:
     """Continue the scan for late runs."""
     if not ctx.waiting or ctx.scheduling.pause is not None:
         return
+    recorder = _WaitRecorder(ctx)
     for name, first, end in _SCANS:
         start = ctx.transaction.get(name, db=ctx.tables.meta)
-        position = _scan(ctx, start or first, end)
+        position = _scan(ctx, start or first, end, recorder)
         if position:
             ctx.transaction.put(name, position, db=ctx.tables.meta)
         elif start:
             ctx.transaction.delete(name, db=ctx.tables.meta)
 
 
-def _scan(ctx: ApplyContext, position: bytes, end: bytes) -> bytes:
+class _WaitRecorder:
+    """Adds obstacles to `Run.waits`. Runs with the same requirements have the same obstacle, which is found once."""
+
+    def __init__(self, ctx: ApplyContext) -> None:
+        self._ctx = ctx
+        self._found: dict[tuple[bytes, str], Wait | None] = {}
+
+    @cached_property
+    def _obstacles(self) -> Obstacles:
+        return Obstacles(self._ctx.nodes.values(), self._ctx.workers.pools.values(), self._ctx.now_ms)
+
+    def record(self, key: bytes, run: Run) -> Run:
+        """Store the obstacle of the run with this `waiting` key, and return the run."""
+        ctx, requirements = self._ctx, (queue_of(key), format_tags(run.run_on))
+        if requirements not in self._found:
+            own_node = ctx.session(str(run.node)) if run.kind is RunKind.NODE else None
+            use = ctx.usage[run.team]
+            self._found[requirements] = self._obstacles.of(run, ctx.team_record(run.team), use, own_node)
+        wait = self._found[requirements]
+        if wait is not None and (waits := with_wait(ctx, run, wait)) != run.waits:
+            ctx.put_run(run := replace(run, waits=waits))
+        return run
+
+
+def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorder) -> bytes:
     """Scan the next rows. Return the key to resume at, or b"" at the end."""
     for _ in range(LATE_ROWS_MAX):
         key = ctx.waiting.first_from(position)
@@ -66,7 +94,7 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes) -> bytes:
             position = queue_of(key) + lane[:1] + LANE_END  # the team's other runs in this lane are newer
         else:
             ctx.subject = run_id
-            _check(ctx, key, run_id, late_ms)
+            _check(ctx, key, run_id, late_ms, recorder)
             ctx.subject = None
             position = key + SEPARATOR
     return position
@@ -79,7 +107,7 @@ def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
     )
 
 
-def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
+def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _WaitRecorder) -> None:
     if ctx.is_quarantined(run_id):
         ctx.waiting.discard(key)
         abort_run(ctx, run_id)
@@ -98,6 +126,8 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
         moved = replace(run, job_version=job.version, run_on=job.run_on)
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return
+    if ctx.version >= 4:
+        run = recorder.record(key, run)
     _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:

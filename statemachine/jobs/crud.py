@@ -12,7 +12,7 @@ from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
 from statemachine.jobs.new_jobs import NewJobs
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.concurrency import has_concurrency_limit
-from statemachine.model.records import Job
+from statemachine.model.records import PAUSE_FIELDS, Job
 from statemachine.model.validation import job_error
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
@@ -144,7 +144,7 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     clear_next_due(ctx, before)
     if command.skip is not None:
         record_skip(ctx, before, command.skip, pack_row(before.version, None))
-    job = msgspec.structs.replace(job, paused_ms=before.paused_ms, pause_reason=before.pause_reason)
+    job = msgspec.structs.replace(job, **{name: getattr(before, name) for name in PAUSE_FIELDS})
     if job.max_runs is None:
         delete_budget(ctx, before)
     _unindex(ctx, before)

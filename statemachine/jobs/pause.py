@@ -17,6 +17,7 @@ from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
 from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import clear_next_due, next_tick, notify_bucket_owner, set_next_due
@@ -33,7 +34,7 @@ def pause_job(ctx: ApplyContext, command: PauseJob) -> JobReply:
     if command.expected_version not in (None, job.version):
         return JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
     if job.paused_ms is None:
-        job = pause(ctx, job, command.reason)
+        job = pause(ctx, job, command.reason, by=ctx.caller)
     store_idempotency_key(ctx, job, command)
     return JobReply(job_id=job.job_id, version=job.version)
 
@@ -67,18 +68,22 @@ def resume_job(ctx: ApplyContext, command: ResumeJob) -> JobReply:
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
 
 
-def pause(ctx: ApplyContext, job: Job, reason: str | None) -> Job:
+def pause(ctx: ApplyContext, job: Job, reason: str | None, *, by: str | None = None) -> Job:
     """Pause an active job, on request or automatically, and return its new version."""
     next_ms = next_tick(ctx.transaction, ctx.tables, job)
     clear_next_due(ctx, job)
-    return _put_next_version(
-        ctx, job, paused_ms=ctx.now_ms, pause_reason=reason, first_due_ms=next_ms, updated_ms=ctx.now_ms
-    )
+    return _put_next_version(ctx, job, paused_ms=ctx.now_ms, pause_reason=reason, paused_by=by, first_due_ms=next_ms)
 
 
 def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     due_ms = command.first_due_ms
-    resumed = _put_next_version(ctx, job, paused_ms=None, pause_reason=None, first_due_ms=due_ms, updated_ms=ctx.now_ms)
+    assert job.paused_ms is not None
+    past = with_interruption(
+        ctx, job.interruptions, "job_paused", since_ms=job.paused_ms, by=job.paused_by, reason=job.pause_reason
+    )
+    resumed = _put_next_version(
+        ctx, job, paused_ms=None, pause_reason=None, paused_by=None, interruptions=past, first_due_ms=due_ms
+    )
     if command.skip is not None:
         record_skip(ctx, resumed, command.skip, pack_row(resumed.version, due_ms))
     if due_ms is not None:
@@ -88,9 +93,9 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     return resumed
 
 
-def _put_next_version(ctx: ApplyContext, job: Job, **fields: str | int | None) -> Job:
+def _put_next_version(ctx: ApplyContext, job: Job, **fields: object) -> Job:
     archive(ctx, job)
-    changed = msgspec.structs.replace(job, version=job.version + 1, **fields)
+    changed = msgspec.structs.replace(job, version=job.version + 1, updated_ms=ctx.now_ms, **fields)
     ctx.put_job(changed)
     index_pause_state(ctx, changed)
     reindex_health(ctx, job, changed)

@@ -246,6 +246,11 @@ QUEUE_SAMPLE_MAX = 5000
 """The longest queue that a sample counts by team: about 10 ms."""
 LATE_ROWS_MAX = 256
 """Waiting runs checked for lateness per renewal: about 2 ms."""
+WAIT_NODES_MAX = 5
+"""Nodes named in a `Wait`."""
+INTERRUPTIONS_KEPT_MAX = 8
+"""Ended pauses and quarantines that are kept per job, and for the cluster."""
+INTERRUPTION_REASON_LENGTH_MAX = 200
 LATE_THRESHOLD_MS = 1000
 """A run that starts at least this late is reported to the rollup when it starts, instead of when it ends."""
 SCAN_SEEKS_MAX = 400

@@ -75,6 +75,17 @@ class Quarantine(Record, frozen=True, kw_only=True):
     reason: str
 
 
+@since(4)
+class Interruption(Record, frozen=True, kw_only=True):
+    """A period in which a job or the whole cluster fired no ticks. `until_ms` is None while it lasts."""
+
+    kind: Literal["job_paused", "quarantined", "cluster_paused"]
+    since_ms: int
+    until_ms: int | None = None
+    by: str | None = None
+    reason: str | None = None
+
+
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """A stored job: its spec, its parsed times and its status. Ticks never rewrite it.
 
@@ -100,10 +111,18 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The time of the pause. A paused job has no next tick, and stays paused when it is updated."""
     pause_reason: str | None = None
     quarantine: Quarantine | None = None
+    paused_by: Annotated[str | None, since(4)] = None
+    """The name of the token that paused the job. None if `pause_on_failure` did, or if it was not recorded."""
+    interruptions: Annotated[tuple[Interruption, ...], since(4)] = ()
+    """The job's recent pauses and quarantines that have ended, oldest first."""
 
     @property
     def target_type(self) -> str:
         return str(self.target.__struct_config__.tag)
+
+
+PAUSE_FIELDS = ("paused_ms", "pause_reason", "paused_by", "interruptions")
+"""The fields of a job that an update keeps, and cannot set."""
 
 
 class Team(Record, frozen=True, kw_only=True):
@@ -202,6 +221,34 @@ class FanOut(Record, frozen=True, kw_only=True):
         return ", ".join(f"{getattr(self, name)} {name}" for name in names if getattr(self, name))
 
 
+WaitCause = Literal[
+    "overlap",
+    "no_matching_node",
+    "target_type_disabled",
+    "target_type_down",
+    "team_quota",
+    "nodes_draining",
+    "nodes_unavailable",
+    "node_unavailable",
+    "slow_target",
+    "slots_reserved",
+    "no_free_slot",
+]
+
+
+@since(4)
+class Wait(Record, frozen=True, kw_only=True):
+    """An obstacle that kept a due run from starting, as it was seen at `at_ms` (dispatch/obstacles.py)."""
+
+    cause: WaitCause
+    at_ms: int
+    about: str = ""
+    """The id of the blocking run, the required tags, or the nodes concerned."""
+    target_type: str = ""
+    limit: int = 0
+    used: int = 0
+
+
 class Run(Record, frozen=True, kw_only=True):
     """A run of a job or, in state `skipped`, a range of skipped ticks.
 
@@ -284,6 +331,8 @@ class Run(Record, frozen=True, kw_only=True):
     """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
     fan_out: Annotated[FanOut | None, since(3)] = None
     """Set in a parent, from its release on."""
+    waits: Annotated[tuple[Wait, ...], since(4)] = ()
+    """The obstacles to its first start, one per cause. Empty for a run that started on time."""
 
     @property
     def has_executed(self) -> bool:
@@ -508,6 +557,8 @@ class ClusterPause(Record, frozen=True, kw_only=True):
     reason: str | None = None
     restored: bool = False
     """True if the state comes from another cluster, which may still exist. Notifications and retention wait too."""
+    by: Annotated[str | None, since(4)] = None
+    """The name of the token that paused the cluster."""
 
 
 class Scheduling(Record, frozen=True, kw_only=True):

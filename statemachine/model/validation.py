@@ -48,7 +48,7 @@ def _invalid_field(job: Job) -> str | None:
     # Only quarantine, DeleteJob and PauseJob set these fields; PutJob must not.
     if job.quarantine is not None or job.deleted_ms is not None:
         return "deleted_ms" if job.quarantine is None else "quarantine"
-    if job.paused_ms is not None or job.pause_reason is not None:
+    if job.paused_ms is not None or job.pause_reason is not None or job.paused_by is not None or job.interruptions:
         return "paused_ms"
     for field in ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms"):
         if not 0 <= (getattr(job, field) or 0) <= TIME_MS_MAX:

@@ -45,6 +45,7 @@ from statemachine.model.records import (
     DigestReport,
     DueEntry,
     IdempotencyEntry,
+    Interruption,
     Job,
     JobError,
     JobStats,
@@ -88,6 +89,7 @@ from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_count
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.idempotency import read_idempotency_entry
+from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
     LANE_END,
@@ -101,7 +103,9 @@ from statemachine.store.keys import (
     job_backfill_key,
     need_of,
     outbox_key,
+    overlap_scope,
     parent_id_of,
+    parked_prefix,
     parse_run_id,
     row_prefix,
     row_run_id,
@@ -337,6 +341,13 @@ class ReadView:
                 items.append(run)
         return RunsPage(items, None)
 
+    def blocking_run_id(self, run: Run) -> str | None:
+        """Return the oldest active run in the scope of a parked run."""
+        prefix = parked_prefix(overlap_scope(run))
+        return next(
+            (key[len(prefix) :].decode() for key, _ in self._scan_prefix(self._tables.active_by_job, prefix)), None
+        )
+
     def dead_runs(
         self, team: str | None = None, job_id: str | None = None, before_key: str | None = None, limit: int = 50
     ) -> RunsPage:
@@ -482,6 +493,10 @@ class ReadView:
 
     def scheduling(self) -> Scheduling:
         return read_scheduling(self._transaction, self._tables)
+
+    def cluster_pauses(self) -> tuple[Interruption, ...]:
+        """Return the cluster's recent pauses that have ended, oldest first."""
+        return read_cluster_pauses(self._transaction, self._tables)
 
     def counters(self) -> Counters:
         dead = {key.decode(): U64.unpack(value)[0] for key, value in self._scan_prefix(self._tables.dead_counts, b"")}

@@ -12,6 +12,7 @@ from statemachine.model.records import Job, Quarantine
 from statemachine.protocol.commands import JobReply, ReleaseQuarantine
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.errors import best_effort
+from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
 from statemachine.store.keys import bucket_of, due_key
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
@@ -45,7 +46,9 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
     if job is None:
         return JobReply(code="unknown_job")
     if job.quarantine is not None:
-        quarantined, job = job, clear_quarantine(ctx, job)
+        since_ms, reason = job.quarantine.since_ms, job.quarantine.reason
+        past = with_interruption(ctx, job.interruptions, "quarantined", since_ms=since_ms, reason=reason)
+        quarantined, job = job, replace(clear_quarantine(ctx, job), interruptions=past)
         ctx.put_job(job)
         reindex_health(ctx, quarantined, job)
         due_ms = next_tick(ctx.transaction, ctx.tables, job)

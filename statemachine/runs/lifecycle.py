@@ -11,7 +11,7 @@ from typing import Any, Literal
 import msgspec
 
 from statemachine.model.limits import ATTEMPTS_KEPT_MAX
-from statemachine.model.records import FINAL_STATES, Attempt, Job, Run, RunKind, RunState, TimerEntry
+from statemachine.model.records import FINAL_STATES, Attempt, Job, Run, RunKind, RunState, TimerEntry, Wait
 from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
 from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
@@ -194,6 +194,12 @@ def deactivate(ctx: ApplyContext, run: Run) -> None:
 
 def with_attempt(run: Run, attempt: Attempt) -> tuple[Attempt, ...]:
     return (*run.attempts, attempt)[-ATTEMPTS_KEPT_MAX:]
+
+
+def with_wait(ctx: ApplyContext, run: Run, wait: Wait) -> tuple[Wait, ...]:
+    """Return the run's waits, with `wait` if it delays the first start and has a new cause."""
+    is_new = ctx.version >= 4 and not run.has_started and all(seen.cause != wait.cause for seen in run.waits)
+    return (*run.waits, wait) if is_new else run.waits
 
 
 def reason_code(reason: str) -> str:

@@ -17,14 +17,14 @@ from statemachine.model.concurrency import concurrency_limit, has_concurrency_li
 from statemachine.model.health import REPLACED
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
-from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState, SkipReason, Wait
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.blocked import note_blocked
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.early_release import take_back
-from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip
+from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip, with_wait
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -63,13 +63,13 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     is_next = blockers.parked is None or (limit is None and not in_order)
     if is_next and _may_start(run, limit, blockers):
         if withdrawing and not _may_start(run, limit, _blockers_of(ctx, scope)):
-            _park(ctx, run)
+            _park(ctx, run, blockers)
         else:
             change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
     elif policy == "replace" and not in_order:
         _replace(ctx, job, run, blockers)
     elif run.catch_up or _may_park(ctx, run, policy, blockers, in_order=in_order):
-        _park(ctx, run)
+        _park(ctx, run, blockers)
         note_blocked(ctx, job, run, blockers.active_id)
     else:
         cause = blockers.parked if policy == "queue_one" and blockers.parked is not None else blockers.cause
@@ -209,8 +209,9 @@ def is_backlog_full(ctx: ApplyContext, scope: str) -> bool:
     return any(islice(_scan_prefix(ctx, ctx.tables.parked, parked_prefix(scope)), PARKED_MAX - 1, None))
 
 
-def _park(ctx: ApplyContext, run: Run) -> None:
-    change(ctx, run, Transition.PARK, parked=True)
+def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
+    wait = Wait(cause="overlap", at_ms=ctx.now_ms, about=blockers.cause or "")
+    change(ctx, run, Transition.PARK, parked=True, waits=with_wait(ctx, run, wait))
     ctx.freed.add(overlap_scope(run))
 
 
@@ -222,7 +223,7 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
     for run_id in remaining[: max(surplus, 0)]:
         stop(ctx, _existing(ctx, run_id), f"{REPLACED}: {run.run_id}")
-    _park(ctx, run)
+    _park(ctx, run, blockers)
 
 
 def _promote(ctx: ApplyContext, scope: str) -> None:

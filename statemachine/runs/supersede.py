@@ -40,7 +40,7 @@ _tick_settings = attrgetter(
     "max_runs",
 )
 _TICK, _QUEUED = RunKind.SCHEDULED, RunState.QUEUED  # see lifecycle.py
-_KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id")
+_KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id", "waits")
 
 
 def scheduled_run(

@@ -82,6 +82,8 @@ class ApplyContext:
         """The cluster version. New behaviour must depend on it, as in `if ctx.version >= 2`."""
         self.subject: str | None = None
         """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
+        self.caller: str | None = None
+        """The name of the token whose command is being applied, if it is audited."""
         self.items = 0
         """Batch items processed so far: the work that a rollback discards."""
         self.deferred: list[Step] | None = None

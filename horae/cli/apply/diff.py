@@ -25,6 +25,7 @@ SERVER_FIELDS = frozenset(
         "health",
         "last_error",
         "paused_at",
+        "paused_by",
         "quarantined_at",
         "quarantine_reason",
         "version",

@@ -8,6 +8,7 @@ from horae.cli.apply.command import apply
 from horae.cli.commands.backfill import backfill_job
 from horae.cli.commands.batch import batch
 from horae.cli.job.create import create
+from horae.cli.job.explain import explain
 from horae.cli.job.listing import list_jobs, show_job
 from horae.cli.job.state import delete, pause, release, resume
 from horae.cli.job.trigger import run_job
@@ -20,6 +21,7 @@ from horae.cli.job.trigger import run_job
         batch,
         create,
         delete,
+        explain,
         list_jobs,
         pause,
         release,

@@ -114,7 +114,7 @@ class RunHistory(BaseService):
     def _files(self, view: ReadView, selection: Selection) -> tuple[Selection, list[HistoryFile]]:
         """Return the selection limited to its job's retention, and the files that may have such runs."""
         if selection.job_id is not None and (job := view.job(selection.job_id)) is not None:
-            ended_from_ms = max(self._retention(view, job).after_ms, job.created_ms - CREATED_MARGIN_MS)
+            ended_from_ms = max(self.retention(view, job).after_ms, job.created_ms - CREATED_MARGIN_MS)
             selection = replace(selection, ended_from_ms=ended_from_ms)
         if selection.states and selection.states.isdisjoint(FINAL_STATES):
             return selection, []
@@ -128,7 +128,7 @@ class RunHistory(BaseService):
         """Return the ids of the runs that retention would have deleted from LMDB. Both lists are newest first."""
         oldest_ids = {run.job_id: run.run_id for run in archived}
         with self._reads.open_at(0) as (view, _):
-            rules = {job_id: self._retention(view, job) for job_id in oldest_ids if (job := view.job(job_id))}
+            rules = {job_id: self.retention(view, job) for job_id in oldest_ids if (job := view.job(job_id))}
         kept_from = dict.fromkeys(rules, FIRST)
         for job_id, rule in rules.items():
             if rule.runs is not None:
@@ -149,7 +149,8 @@ class RunHistory(BaseService):
             await asyncio.sleep(0)
         return before_id or from_id
 
-    def _retention(self, view: ReadView, job: Job) -> RetentionRule:
+    def retention(self, view: ReadView, job: Job) -> RetentionRule:
+        """Return the history that a job keeps now."""
         now_ms = view.clock_ms()
         if now_ms is None or job.quarantine is not None or view.scheduling().is_restored:
             return RetentionRule(after_ms=0, runs=None)

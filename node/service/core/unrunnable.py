@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from node.interface import UnrunnableJob, UnrunnableJobs
-from node.policy.pending_reasons import LiveNodes, unplaceable
+from node.policy.pending_reasons import describe_wait, obstacles_in, unplaceable
 from node.service.core.cursors import decode_cursor, encode_cursor
 from node.service.core.reads import Reads
 from node.service.core.scans import in_turns
@@ -20,10 +20,11 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:
     after = decode_cursor(LISTING, cursor)
     checked, found = 0, []
     async with reads.scan_at(await reads.read_index()) as (view, _):
-        live = LiveNodes(view)
+        obstacles = obstacles_in(view)
         async for job in in_turns(islice(view.jobs_after(after_id=after), JOBS_CHECKED_MAX)):
             checked, after = checked + 1, job.job_id
-            reason = live.unmet_requirement(job.team, job.run_on, job.target_type) or view.missing_grant(job)
+            unmet = obstacles.unmet_requirement(job.team, job.run_on, job.target_type)
+            reason = view.missing_grant(job) if unmet is None else describe_wait(unmet, job.team)
             if reason is not None and job.paused_ms is None and view.next_run_ms(job.job_id) is not None:
                 found.append(UnrunnableJob(job_id=job.job_id, team=job.team, name=job.name, reason=reason))
         has_more = next(view.jobs_after(after_id=after), None) is not None

@@ -38,6 +38,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/jobs/{job_id}:resume", "", None, 404),
     ("POST /v1/jobs/{job_id}:release", "", None, 404),
     ("POST /v1/jobs/{job_id}:backfill", "", None, 404),
+    ("GET /v1/jobs/{job_id}/explain", "", None, 404),
+    ("GET /v1/jobs/{job_id}/explain", "at=2026-11-30T01:00:00Z", None, 404),
     ("GET /v1/jobs/{job_id}/backfills", "", None, 404),
     ("POST /v1/backfills/{backfill_id}:cancel", "", None, 404),
     ("GET /v1/jobs/{job_id}/runs", "", None, 404),

@@ -9,6 +9,7 @@ ROUTE_ROLES = {
     **_PAGES,
     "GET /v1/jobs": "viewer",
     "GET /v1/jobs/{job_id}": "viewer",
+    "GET /v1/jobs/{job_id}/explain": "viewer",
     "GET /v1/jobs/{job_id}/runs": "viewer",
     "GET /v1/jobs/{job_id}/backfills": "viewer",
     "GET /v1/runs": "viewer",

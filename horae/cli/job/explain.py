@@ -1,0 +1,109 @@
+"""The `horae job explain` command."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import textwrap
+from collections.abc import Iterator
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from horae.cli.support.api import call, find_job
+from horae.cli.support.completers import complete_jobs
+from horae.cli.support.connection import server_option
+from horae.cli.support.options import TIME, team_option
+from horae.cli.support.output import Json, output_option, sanitize, show
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client
+
+LOG_LINES = 10
+LOG_LINE_LENGTH_MAX = 500
+WIDTH_MAX = 120
+_COLORS = {"ok": "green", "info": "cyan", "warning": "yellow", "error": "red"}
+_INSTANT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
+_ANSI_ESCAPE = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
+
+
+@click.command()
+@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@click.option("--at", type=TIME, help="Explain the tick at this time, or the last one before it.")
+@click.option("--run", "run_id", metavar="RUN_ID", help="Explain this run of the job.")
+@team_option
+@server_option
+@output_option
+def explain(server: str, output: str | None, team: str | None, job: str, at: str | None, run_id: str | None) -> None:
+    """Explain why a job is failing, late or not running.
+
+    Each finding comes with a remedy, and a failure with the last lines of its log. Without options, the job's present
+    state is explained. Times are shown in the local time zone.
+
+    \b
+    Examples:
+      horae job explain nightly-report
+      horae job explain nightly-report --at 02:00
+      horae job explain nightly-report --at '2026-11-30 02:00'
+    """
+    if at is not None and run_id is not None:
+        raise click.UsageError("--at and --run cannot be combined")
+
+    async def work(client: Client) -> Json:
+        found = await client.explain_job((await find_job(client, job, team))["job_id"], at=at, run_id=run_id)
+        for finding in found["findings"]:
+            if finding["attempt"] is not None:
+                finding["log_tail"] = await _log_tail(client, finding["run_id"], finding["attempt"])
+        return found
+
+    show(call(server, work), output, _as_text)
+
+
+async def _log_tail(client: Client, run_id: str, attempt: int) -> list[str]:
+    """Return the last lines of a log. The explanation is still useful if the log is out of reach."""
+    from httpapi.client.client import ClientError
+
+    try:
+        log = await client.run_log(run_id, attempt=attempt)
+    except ClientError as error:
+        return [f"(the log is unavailable: {error})"]
+    lines = _ANSI_ESCAPE.sub("", log.decode(errors="replace")).rstrip().splitlines()
+    return [line[:LOG_LINE_LENGTH_MAX] for line in lines[-LOG_LINES:]]
+
+
+def _as_text(found: Json) -> str:
+    lines = [click.style(_paragraph(found["summary"], ""), fg=_COLORS.get(found["severity"]), bold=True)]
+    if found["run_id"] is not None:
+        lines.append(f"Run {sanitize(found['run_id'])}")
+    for finding in found["findings"]:
+        lines += ["", *_finding_lines(finding)]
+    return "\n".join(lines)
+
+
+def _finding_lines(finding: Json) -> Iterator[str]:
+    yield click.style(f"{finding['severity']}: {sanitize(finding['code'])}", fg=_COLORS.get(finding["severity"]))
+    yield _paragraph(finding["message"], "  ")
+    yield from (click.style("    | ", dim=True) + sanitize(line) for line in finding.get("log_tail", ()))
+    if finding["remedy"] is not None:
+        yield _paragraph(finding["remedy"], "  ")
+    # Commands are never wrapped, so that they can be pasted.
+    yield from (f"    {click.style(sanitize(command), bold=True)}" for command in finding["commands"])
+
+
+def _paragraph(text: str, indent: str) -> str:
+    """Wrap text to the terminal, with its times in the local zone. Times and ids are not split."""
+    width = min(shutil.get_terminal_size().columns, WIDTH_MAX)
+    text = _INSTANT.sub(_local_time, sanitize(text))
+    wrapped = textwrap.fill(
+        text, width, initial_indent=indent, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+    )
+    return wrapped.replace(_NO_BREAK, " ")
+
+
+def _local_time(found: re.Match[str]) -> str:
+    try:
+        return f"{datetime.fromisoformat(found[0]).astimezone():%Y-%m-%d %H:%M:%S %Z}".replace(" ", _NO_BREAK)
+    except (ValueError, OverflowError):  # text from a target that only looks like a time
+        return found[0]

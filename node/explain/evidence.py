@@ -1,0 +1,115 @@
+"""The state that an explanation is built from, and the wording that all findings share."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import get_args
+
+from node.base.clock import rfc3339
+from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
+from node.interface import Finding, Severity
+from node.policy.excluded_days import ExcludedDays, excluded_days
+from node.policy.misfire import next_allowed
+from node.policy.plans import excluded_days_of
+from node.policy.validation import spec_of
+from statemachine.model.records import Job, Run
+from statemachine.queries.read_view import ReadView
+
+LATE_MS = 5_000
+"""A shorter delay needs no explanation."""
+_SEVERITIES = get_args(Severity)
+_UNITS_S = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
+_PLAIN_NAME = re.compile(r"\w[\w .:/@+-]*", re.ASCII)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Evidence:
+    """A job and a view of the state."""
+
+    view: ReadView
+    job: Job
+    now_ms: int
+    sees_all_teams: bool
+    archived: Mapping[str, Run] = field(default_factory=dict)
+    """Runs that the explanation may name, and that are no longer in the view."""
+
+    def run(self, run_id: str) -> Run | None:
+        return self.view.run(run_id) or self.archived.get(run_id)
+
+    @cached_property
+    def schedule(self) -> Schedule:
+        return schedule_of(self.job)
+
+    @cached_property
+    def excluded(self) -> ExcludedDays | None:
+        return excluded_days_of(self.view, self.job)
+
+    @cached_property
+    def next_tick_ms(self) -> int | None:
+        """The next tick that is to run. It is in the past if it is overdue."""
+        tick_ms = None if self.job.deleted_ms is not None else self.view.upcoming_ms(self.job)
+        return None if tick_ms is None else next_allowed(self.schedule, self.excluded, tick_ms - 1)
+
+    @property
+    def jitter_ms(self) -> int:
+        return stable_jitter_ms(self.job.job_id, self.job.jitter_s)
+
+    def calendars_excluding(self, tick_ms: int) -> list[str]:
+        """Return the names of the job's calendars that now exclude a tick."""
+        calendars = filter(None, map(self.view.calendar, self.job.exclude_calendars))
+        return [one.name for one in calendars if excluded_days((one,), self.job.tz).excluded_until(tick_ms) is not None]
+
+    def command(self, verb: str, options: str = "") -> str:
+        """Return a `horae job` command for this job. A name that a shell or the CLI could misread is not used."""
+        job = self.job
+        name = f"{shlex.quote(job.name)} --team {job.team}" if _PLAIN_NAME.fullmatch(job.name) else job.job_id
+        return f"horae job {verb} {name} {options}".rstrip()
+
+    def rerun_command(self, tick_ms: int) -> str:
+        """Return the command that makes up for a tick: a backfill if the schedule allows it, else a manual run."""
+        is_tick = self.schedule.next(tick_ms - 1) == tick_ms and not self.calendars_excluding(tick_ms)
+        if not (is_tick and self.job.expressions and tick_ms + 1000 <= self.now_ms):
+            return self.command("run")
+        return self.command("backfill", f"--from {instant(tick_ms)} --to {instant(tick_ms + 1000)}")
+
+
+def schedule_of(job: Job) -> Schedule:
+    return compile_schedule(spec_of(job), job.job_id)
+
+
+def ranked(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the first finding of each code, most severe first."""
+    first: dict[str, Finding] = {}
+    for finding in findings:
+        first.setdefault(finding.code, finding)
+    return sorted(first.values(), key=lambda finding: -_SEVERITIES.index(finding.severity))
+
+
+def worst(findings: Iterable[Finding], at_least: Severity = "ok") -> Severity:
+    severities: list[Severity] = [at_least, *(finding.severity for finding in findings)]
+    return max(severities, key=_SEVERITIES.index)
+
+
+def instant(time_ms: int) -> str:
+    """Format a time to the second, such as 2026-11-30T01:00:00Z."""
+    return rfc3339(time_ms)[:-5] + "Z"
+
+
+def duration(ms: float) -> str:
+    """Format a duration with up to two units, such as "0.4 s" or "4 min 10 s"."""
+    if ms < 10_000:
+        return f"{round(max(ms, 0) / 1000, 1 if ms >= 100 else 3):g} s"
+    parts, left_s = [], round(ms / 1000)
+    for name, unit_s in _UNITS_S:
+        count, left_s = divmod(left_s, unit_s)
+        if count or parts:
+            parts.append(f"{count} {name}")
+    return " ".join(part for part in parts[:2] if not part.startswith("0"))
+
+
+def sentence(clause: str) -> str:
+    return f"{clause[:1].upper()}{clause[1:].rstrip('.')}."

@@ -1,0 +1,160 @@
+"""Findings for attempts that failed and runs that are dead."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+
+import msgspec
+
+from executor.base.secret_refs import expand
+from node.explain.evidence import Evidence, duration, instant, sentence
+from node.explain.interruptions import interruptions_between
+from node.interface import Finding, FindingCode
+from statemachine.model.job_spec import TIMEOUT_S_MAX
+from statemachine.model.records import Attempt, AttemptOutcome, Run
+
+_GRANT_COMMAND = re.compile(r"; an admin can grant \w+ with `(horae team set [^`]+)`")
+_DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(
+    (re.compile(pattern), code, remedy)  # type: ignore[misc]
+    for pattern, code, remedy in (
+        (r"team \S+ has no secret ", "missing_secret", "Make sure that the secret exists."),
+        (r"team \S+ may not use \S+ (targets|namespace)", "target_not_granted", "Make sure that the team may use it."),
+        (r"cannot resolve ", "dns_error", "Correct the target's host name, or its DNS record."),
+        (r"cannot connect to \S+ Connection refused", "connection_refused", "Start the service, or correct its port."),
+        (r"cannot connect to ", "connection_error", "Check the route and the firewall between node and target."),
+        (r"the TLS certificate ", "tls_error", "Renew the certificate, or give the job its CA with `--tls-ca-cert`."),
+        (
+            r"the TLS handshake ",
+            "tls_error",
+            "Check that the port serves TLS, and the client certificate.",
+        ),
+    )
+)
+"""The executors' descriptions of failures. tests/node/explain produces each with the real executor."""
+
+
+def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
+    """Explain a dead run. The last finding has the command that redrives it."""
+    code, _, detail = (run.reason or "").partition(": ")
+    found = [] if not run.attempts else [attempt_finding(evidence, run, run.attempts[-1])]
+    if code == "run_timeout":
+        found.append(_run_timeout(evidence, run))
+    elif code == "quarantined":
+        at_ms = run.finished_ms or run.due_ms
+        periods = [one for one in interruptions_between(evidence, at_ms, at_ms) if one.code == "quarantined"]
+        found += periods[:1] or [Finding(code="quarantined", severity="error", message="The job was in quarantine.")]
+    elif code in ("node_unavailable", "no_matching_node"):
+        remedy = "Bring the node back, or correct the job's run_on."
+        kind: FindingCode = "node_unavailable" if code == "node_unavailable" else "no_matching_node"
+        found.append(Finding(code=kind, severity="error", message=sentence(detail), remedy=remedy))
+    elif run.fan_out is not None:
+        message, remedy = f"The run failed {detail}.", "Fix the cause on those nodes."
+        found.append(Finding(code="node_runs_failed", severity="error", message=message, remedy=remedy))
+    if not found or evidence.job.deleted_ms is not None:
+        return found
+    last = found[-1]
+    remedy = f"{last.remedy} Then redrive the run." if last.remedy else "Redrive the run."
+    commands = [*last.commands, f"horae run redrive {run.run_id}"]
+    return [*found[:-1], replace(last, severity="error", remedy=remedy, commands=commands)]
+
+
+def _run_timeout(evidence: Evidence, run: Run) -> Finding:
+    limit_s = evidence.job.run_timeout_s
+    return Finding(
+        code="run_timeout",
+        severity="error",
+        message=f"The run and its retries did not fit into run_timeout_s{_limit(evidence, run, 'run_timeout_s')}.",
+        remedy=None if limit_s is None else "Raise the limit.",
+        commands=[] if limit_s is None else [evidence.command("update", f"--run-timeout {_doubled(limit_s)}")],
+    )
+
+
+def _limit(evidence: Evidence, run: Run, setting: str) -> str:
+    """Return a setting of the run's own job version in parentheses, or "" if that version is gone."""
+    limit_s = getattr(evidence.view.job_version(run.job_id, run.job_version), setting, None)
+    return "" if limit_s is None else f" ({duration(limit_s * 1000)})"
+
+
+def _doubled(seconds: float) -> str:
+    return f"{min(math.ceil(2 * seconds), int(TIMEOUT_S_MAX))}s"
+
+
+def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
+    """Explain an attempt that did not succeed."""
+    detail = attempt.detail or ("no details" if attempt.status is None else f"status {attempt.status}")
+    verb = {AttemptOutcome.TIMED_OUT: "timed out", AttemptOutcome.FAILED: "failed"}.get(attempt.outcome)
+    when = "" if attempt.finished_ms is None else f" at {instant(attempt.finished_ms)}"
+    what = f"Attempt {attempt.attempt} {verb or f'was {attempt.outcome}'} on node {attempt.node}{when}"
+    code, remedy, commands = _diagnose(evidence, run, attempt)
+    if attempt.outcome is AttemptOutcome.LOST:
+        detail = detail.partition(": ")[2] or detail
+    return Finding(
+        code=code,
+        severity="error",
+        message=f"{what}: {detail.rstrip('.')}.",
+        remedy=remedy,
+        commands=commands,
+        run_id=run.run_id,
+        attempt=attempt.attempt if attempt.log_bytes else None,
+    )
+
+
+def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCode, str | None, list[str]]:
+    job = evidence.view.job_version(run.job_id, run.job_version) or evidence.job
+    if attempt.outcome is AttemptOutcome.LOST:
+        return "node_lost", "Check whether the attempt did its work, because its result is unknown.", []
+    if attempt.outcome is AttemptOutcome.CANCELLED:
+        return "cancelled", None, []
+    if attempt.outcome is AttemptOutcome.TIMED_OUT:
+        command = evidence.command("update", f"--timeout {_doubled(max(job.timeout_s, evidence.job.timeout_s))}")
+        return "timeout", "Find out why the target is slow, or raise the timeout.", [command]
+    if attempt.status is not None and job.target_type == "http" and attempt.token is None:
+        return "http_status", _http_remedy(attempt.status), []
+    if attempt.status is not None and job.target_type in ("command", "container", "kubernetes"):
+        return "exit_code", "Fix the error that the log shows.", []
+    for pattern, code, remedy in _DETAILS:
+        if pattern.match(attempt.detail or ""):
+            # The commands come from the current state, because a target can choose the text of a detail.
+            fixes = [command for one in missing_requirements(evidence) if one.code == code for command in one.commands]
+            return code, remedy, fixes
+    return "attempt_failed", "Fix the error.", []
+
+
+def _http_remedy(status: int) -> str:
+    if status in (401, 403):
+        return "Check the credentials in the job's target."
+    if status == 429 or status >= 500:
+        return "The target reported a problem of its own; fix it there."
+    return "Check the job's URL, method, body and success codes."
+
+
+def missing_requirements(evidence: Evidence) -> Iterator[Finding]:
+    """Explain the missing secrets and grants that would fail the job's next attempt."""
+    job, names = evidence.job, {}
+
+    def note(name: str) -> str:
+        names[name] = evidence.view.secret(job.team, name)
+        return ""
+
+    with suppress(ValueError):
+        expand(msgspec.to_builtins(job.target), note)
+    if missing := [name for name, secret in names.items() if secret is None]:
+        yield Finding(
+            code="missing_secret",
+            severity="error",
+            message=f"The target refers to secrets that team {job.team} does not have: {', '.join(missing)}.",
+            remedy="Create them.",
+            commands=[f"horae secret set {name} --team {job.team}" for name in missing],
+        )
+    if denial := evidence.view.missing_grant(job):
+        yield Finding(
+            code="target_not_granted",
+            severity="error",
+            message=sentence(_GRANT_COMMAND.sub("", denial)),
+            remedy="Have an admin grant it.",
+            commands=[command.replace("*", r"\*") for command in _GRANT_COMMAND.findall(denial)],
+        )

@@ -1,0 +1,112 @@
+"""Explain a job's present state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, worst
+from node.explain.failures import missing_requirements
+from node.explain.interruptions import current_interruptions
+from node.explain.runs import explain_run, is_waiting
+from node.explain.ticks import not_started, overdue, why_no_next_tick
+from node.explain.waits import ready_at_ms, wait_finding
+from node.interface import Explanation, Finding, Severity
+from node.policy.pending_reasons import obstacles_in
+from statemachine.model.records import FINAL_STATES, Job, JobError, Run, RunKind, RunState
+from statemachine.queries.read_view import ReadView
+
+_STOPPED = {
+    "quarantined": "The job is quarantined.",
+    "paused_on_failure": "The job was paused because it kept failing.",
+    "job_paused": "The job is paused.",
+    "cluster_paused": "The cluster is paused.",
+}
+_SEVERITY_OF_HEALTH: dict[str, Severity] = {"failing": "error", "late": "warning"}
+
+
+def current_error(view: ReadView, job: Job) -> JobError | None:
+    """Return the error that makes a job failing or late, also if a pause hides that."""
+    stats, health = view.job_stats(job.job_id), view.job_health(job)
+    return view.last_error(job.job_id, health, stats) if stats.failed_attempts or health == "late" else None
+
+
+def notable_runs(runs: Sequence[Run], now_ms: int) -> list[Run]:
+    """Return those of a job's runs that show its state, most telling first. `runs` are newest first.
+
+    They are the last result if it is a failure, the oldest unfinished run in each state, and the last one that ended.
+    """
+    due = [run for run in runs if run.due_ms <= now_ms]
+    ended = [run for run in due if run.state in FINAL_STATES and run.kind is not RunKind.NODE]
+    results = [run for run in ended if run.state in (RunState.SUCCEEDED, RunState.DEAD)]
+    last = max(results, key=lambda run: run.finished_ms or 0, default=None)
+    found = [last] if last is not None and last.state is RunState.DEAD else []
+    unfinished = {(run.parked, run.state): run for run in due if run.state not in FINAL_STATES}
+    found += [unfinished[key] for key in sorted(unfinished)]
+    return found + [run for run in ended[:1] if run.state is RunState.SKIPPED and not _is_history(run, last)]
+
+
+def _is_history(skipped: Run, last_result: Run | None) -> bool:
+    """Return whether a skip says nothing about the present: it was asked for, or a run has had a result since."""
+    if (skipped.reason or "").startswith(("paused", "superseded", "calendar")):
+        return True
+    return last_result is not None and (last_result.finished_ms or 0) >= (skipped.finished_ms or 0)
+
+
+def explain_job(evidence: Evidence, runs: Iterable[Run], error: JobError | None) -> Explanation:
+    """Explain what is wrong with a job now, given its `notable_runs` and its `current_error` with that error's run."""
+    stopped, unmet = current_interruptions(evidence), list(_unmet_requirements(evidence))
+    explained = {run.run_id: (run, explain_run(evidence, run)) for run in runs}
+    of_runs = [one for _, found in explained.values() for one in found.findings]
+    findings = [*stopped, *(one for one in of_runs if one.severity != "info" or one.code == "running"), *unmet]
+    if error is not None and error.run_id not in explained:
+        message = (
+            f"The last error, at {instant(error.at_ms)}, was: {error.detail or error.reason}. Its run has expired."
+        )
+        findings.append(Finding(code="history_expired", severity="warning", message=message))
+    if not stopped:
+        findings += [*why_no_next_tick(evidence), *not_started(evidence, evidence.now_ms)]
+        findings += overdue(evidence, evidence.next_tick_ms or evidence.now_ms)
+    health = evidence.view.job_health(evidence.job)
+    severity = worst(findings, _SEVERITY_OF_HEALTH.get(health, "ok"))
+    problems = (pair for pair in explained.values() if pair[1].severity in ("warning", "error"))
+    run, found = next(problems, (None, None))
+    if stopped:
+        headline = _STOPPED[stopped[0].code]
+    elif health == "failing" or (run is not None and run.state is RunState.DEAD):
+        failures = evidence.view.job_stats(evidence.job.job_id).consecutive_failures
+        headline = f"The job is failing{f': its last {failures:,} runs failed' if failures > 1 else ''}."
+    elif run is not None and is_waiting(evidence, run):
+        headline = f"A run has been waiting for {duration(evidence.now_ms - ready_at_ms(evidence, run))}."
+    elif found is not None:
+        headline = found.summary
+    elif severity in ("warning", "error"):
+        headline = "The job cannot run." if unmet else "The job is behind its schedule."
+    else:
+        headline, severity = "Nothing is wrong.", "ok"
+    return Explanation(
+        summary=" ".join([headline, *_last_and_next(evidence, is_stopped=bool(stopped))]),
+        severity=severity,
+        tick_ms=None if found is None else found.tick_ms,
+        run_id=None if found is None else found.run_id,
+        findings=ranked(findings),
+    )
+
+
+def _unmet_requirements(evidence: Evidence) -> Iterator[Finding]:
+    """Explain what would keep the job's next tick from succeeding."""
+    job = evidence.job
+    if job.deleted_ms is not None or evidence.view.first_unrecorded_ms(job.job_id) is None:
+        return
+    yield from missing_requirements(evidence)
+    if unmet := obstacles_in(evidence.view).unmet_requirement(job.team, job.run_on, job.target_type):
+        yield wait_finding(evidence, unmet)
+
+
+def _last_and_next(evidence: Evidence, *, is_stopped: bool) -> Iterator[str]:
+    stats = evidence.view.job_stats(evidence.job.job_id)
+    if stats.last_success_ms is not None:
+        yield f"It last succeeded at {instant(stats.last_success_ms)}."
+    else:
+        yield "It has never succeeded." if stats.last_run_id else "No run has finished yet."
+    if not is_stopped and (tick_ms := evidence.next_tick_ms) is not None and tick_ms > evidence.now_ms - LATE_MS:
+        yield f"The next tick is at {instant(tick_ms)}."

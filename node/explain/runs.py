@@ -1,0 +1,208 @@
+"""Explain one run, or one tick of a skipped range."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, sentence, worst
+from node.explain.failures import attempt_finding, why_dead
+from node.explain.interruptions import interruptions_between
+from node.explain.waits import first_start_ms, jitter, overlap_finding, ready_at_ms, why_late, why_waiting
+from node.interface import Explanation, Finding, Severity
+from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState, SkipReason
+from statemachine.store.keys import is_tick, parse_run_id
+
+
+def explain_run(evidence: Evidence, run: Run, tick_ms: int | None = None) -> Explanation:
+    """Explain a run. `tick_ms` selects a tick of a skipped range, by default the first."""
+    tick_ms = run.due_ms if tick_ms is None else tick_ms
+    subject = f"The tick at {instant(tick_ms)}"
+    if run.kind is not RunKind.SCHEDULED:
+        subject = f"The {run.kind} run for {instant(run.due_ms)}"
+    predicate, severity, findings = _describe(evidence, run, tick_ms)
+    return Explanation(
+        summary=f"{subject} {predicate}.",
+        severity=worst(findings, severity),
+        tick_ms=tick_ms if is_tick(run) else None,
+        run_id=run.run_id,
+        findings=ranked(findings),
+    )
+
+
+def related_run_ids(run: Run) -> list[str]:
+    """Return the ids of the runs that blocked or replaced a run."""
+    texts = [(run.reason or "").partition(": ")[2], *(wait.about for wait in run.waits)]
+    return [text for text in texts if (key := parse_run_id(text)) is not None and key.job_id == run.job_id]
+
+
+def is_waiting(evidence: Evidence, run: Run) -> bool:
+    """Return whether a run is due and its next attempt has not started."""
+    return run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED) and run.release_ms <= evidence.now_ms
+
+
+def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity, list[Finding]]:
+    """Return what happened to a run as a predicate, the least severity of that, and the findings."""
+    if run.state is RunState.SKIPPED:
+        others = (
+            f", as one of {run.count:,} ticks up to {instant(run.until_ms)}" if run.until_ms and run.count > 1 else ""
+        )
+        is_ahead = tick_ms > evidence.now_ms
+        return f"{'is' if is_ahead else 'was'} skipped{others}", "info", _why_skipped(evidence, run, tick_ms)
+    start_ms, ready_ms = first_start_ms(run), ready_at_ms(evidence, run)
+    if is_waiting(evidence, run):
+        findings = why_waiting(evidence, run) + list(_earlier_attempts(evidence, run))
+        if run.attempts:
+            return f"is waiting for attempt {run.attempt}", "info", findings
+        findings += why_late(evidence, run, evidence.now_ms)
+        return f"has been waiting for {duration(evidence.now_ms - ready_ms)}", "info", findings
+    if run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED):
+        return f"starts at {instant(run.release_ms)}", "ok", list(jitter(evidence, run.release_ms - run.due_ms))
+    findings = [] if start_ms is None else why_late(evidence, run, start_ms)
+    late = (
+        ""
+        if start_ms is None or start_ms - ready_ms < LATE_MS
+        else f"started {duration(start_ms - ready_ms)} late and "
+    )
+    match run.state:
+        case RunState.RUNNING:
+            return f"{late}is running", "ok", [*_earlier_attempts(evidence, run), *findings, _running(evidence, run)]
+        case RunState.RETRYING:
+            return f"{late}is being retried", "warning", [*_earlier_attempts(evidence, run), _backoff(run), *findings]
+        case RunState.DEAD:
+            tries = f" after {run.attempt} attempts" if len(run.attempts) > 1 else ""
+            return f"{late}failed{tries}", "error", why_dead(evidence, run) + findings
+        case RunState.CANCELLED:
+            return f"{late}was cancelled", "info", [_why_cancelled(evidence, run), *findings]
+        case _:
+            tries = f" at attempt {run.attempt}" if run.attempt > 1 else ""
+            nodes = "" if run.fan_out is None else f" (node runs: {run.fan_out.summary()})"
+            earlier = [replace(one, remedy=None, commands=()) for one in _earlier_attempts(evidence, run)]
+            return f"{late}succeeded{tries}{nodes}", "ok", earlier + findings
+
+
+def _earlier_attempts(evidence: Evidence, run: Run) -> Iterator[Finding]:
+    """Explain the last unsuccessful attempt of a run that is not dead."""
+    failed = [attempt for attempt in run.attempts if attempt.outcome is not AttemptOutcome.SUCCEEDED]
+    if failed:
+        yield replace(attempt_finding(evidence, run, failed[-1]), severity="warning")
+
+
+def _running(evidence: Evidence, run: Run) -> Finding:
+    if run.fan_out is not None or run.started_ms is None:
+        message = f"Its node runs: {run.fan_out.summary() if run.fan_out else 'none yet'}."
+    else:
+        since = f"since {instant(run.started_ms)} ({duration(evidence.now_ms - run.started_ms)})"
+        message = f"Attempt {run.attempt} has been running on node {run.node} {since}."
+    if run.lease is not None:
+        message += f" The target accepted it, and must report by {instant(run.lease.until_ms)}."
+    if run.stop is not None:
+        message += f" It is being stopped ({run.stop})."
+    commands = [f"horae run logs -f {run.run_id}"]
+    return Finding(
+        code="running", severity="info", message=message, remedy="Follow its log.", commands=commands, run_id=run.run_id
+    )
+
+
+def _backoff(run: Run) -> Finding:
+    assert run.retry_at_ms is not None
+    return Finding(
+        code="retry_backoff",
+        severity="warning",
+        message=f"Attempt {run.attempt + 1} of {run.attempts_max} backs off until {instant(run.retry_at_ms)}.",
+        remedy="Wait for the retry, or cancel the run to stop retrying.",
+        commands=[f"horae run cancel {run.run_id}"],
+        run_id=run.run_id,
+    )
+
+
+def _why_cancelled(evidence: Evidence, run: Run) -> Finding:
+    code, _, detail = (run.reason or "").partition(": ")
+    when = "" if run.finished_ms is None else f" at {instant(run.finished_ms)}"
+    if code == "replaced":
+        return Finding(
+            code="replaced",
+            severity="warning",
+            message=f"Run {detail} replaced it{when}, under the overlap policy replace.",
+            remedy="To let each run finish, change the policy.",
+            commands=[evidence.command("update", "--overlap-policy queue_one")],
+            run_id=detail,
+        )
+    message = f"It was cancelled{when}{f' ({detail})' if detail else ''}."
+    return _with_rerun(evidence, Finding(code="cancelled", severity="info", message=message), run.due_ms)
+
+
+def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
+    reason, _, detail = (run.reason or "").partition(": ")
+    skipped_ms = run.finished_ms or run.created_ms
+    if reason == SkipReason.OVERLAP:
+        return [overlap_finding(evidence, next(iter(related_run_ids(run)), ""), is_skipped=True)]
+    if reason == SkipReason.CALENDAR:
+        return [calendar_finding(evidence, tick_ms)]
+    if reason == SkipReason.PAUSED:
+        unknown = Finding(code="no_record", severity="warning", message=_PAUSE_UNKNOWN)
+        found = interruptions_between(evidence, min(tick_ms, skipped_ms), skipped_ms) or [unknown]
+    elif reason == SkipReason.MISFIRE:
+        found = [_misfire(evidence, run, detail), *interruptions_between(evidence, tick_ms, skipped_ms)]
+    elif reason == SkipReason.DEADLINE:
+        found = [_start_deadline(evidence, run), *why_late(evidence, run, max(skipped_ms, run.due_ms + LATE_MS))]
+    else:
+        found = [_superseded(evidence, run)]
+    if evidence.job.deleted_ms is not None or tick_ms > evidence.now_ms or found[0].commands:
+        return found
+    return [_with_rerun(evidence, found[0], tick_ms), *found[1:]]
+
+
+_PAUSE_UNKNOWN = "The job or the cluster was paused. The details of that pause are not stored."
+
+
+def _with_rerun(evidence: Evidence, finding: Finding, tick_ms: int) -> Finding:
+    remedy = f"{finding.remedy or ''} If the work is still needed, run it now.".strip()
+    return replace(finding, remedy=remedy, commands=[evidence.rerun_command(tick_ms)])
+
+
+def calendar_finding(evidence: Evidence, tick_ms: int) -> Finding:
+    names = evidence.calendars_excluding(tick_ms)
+    if not names:
+        return Finding(code="calendar", severity="info", message="A calendar excluded that day, but no longer does.")
+    return Finding(
+        code="calendar",
+        severity="info",
+        message=f"Calendar {' and '.join(names)} excludes that day.",
+        remedy="Change the calendar with `horae calendar set`, or run the job once regardless.",
+        commands=[evidence.command("run")],
+    )
+
+
+def _misfire(evidence: Evidence, run: Run, detail: str) -> Finding:
+    job = evidence.view.job_version(run.job_id, run.job_version)
+    grace = "" if job is None else f" of {duration(job.misfire_grace_s * 1000)}"
+    message = f"The scheduler reached the tick only at {instant(run.created_ms)}, after its misfire_grace_s{grace}."
+    message += f" {sentence(detail or 'the misfire policy was skip')}"
+    remedy = "To run missed ticks in future, set `--misfire-policy run_once` or `catch_up`."
+    return Finding(
+        code="misfire",
+        severity="warning",
+        message=message,
+        remedy=remedy if evidence.job.misfire_policy == "skip" else None,
+    )
+
+
+def _start_deadline(evidence: Evidence, run: Run) -> Finding:
+    deadline = "" if run.start_by_ms is None else f", {instant(run.start_by_ms)}"
+    message = f"It had not started by its start deadline{deadline}."
+    remedy = "To let runs wait longer, raise `--start-deadline`."
+    return Finding(code="start_deadline", severity="warning", message=message, remedy=remedy)
+
+
+def _superseded(evidence: Evidence, run: Run) -> Finding:
+    after = evidence.view.job_version(run.job_id, run.job_version + 1)
+    if after is None and evidence.job.deleted_ms is not None:
+        return deleted_finding(evidence.job.deleted_ms)
+    when = "" if after is None else f" at {instant(after.updated_ms)}"
+    message = f"The job was updated{when} before the run started, and version {run.job_version + 1} did not keep it."
+    return Finding(code="superseded", severity="info", message=message)
+
+
+def deleted_finding(deleted_ms: int) -> Finding:
+    return Finding(code="job_deleted", severity="info", message=f"The job was deleted at {instant(deleted_ms)}.")

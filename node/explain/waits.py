@@ -1,0 +1,169 @@
+"""Findings for runs that wait, or that started late."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import replace
+
+from node.explain.evidence import LATE_MS, Evidence, duration, instant, sentence
+from node.explain.interruptions import interruptions_between
+from node.interface import Finding, Severity
+from node.policy.pending_reasons import current_wait, describe_wait
+from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait
+
+_STATUS = "horae cluster status"
+
+
+def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
+    """Explain a due run that is scheduled, queued or claimed."""
+    stopped = interruptions_between(evidence, evidence.now_ms, evidence.now_ms)
+    found = [one for one in stopped if one.remedy and (one.code == "cluster_paused" or one.code == "quarantined")]
+    if (wait := current_wait(evidence.view, run)) is not None:
+        found.append(wait_finding(evidence, wait))
+    elif run.fan_out is not None:
+        message = f"Team {run.team} has reached its limit on unfinished node runs."
+        remedy = "The run continues when node runs of the team finish."
+        found.append(Finding(code="node_run_limit", severity="warning", message=message, remedy=remedy))
+    if found or evidence.now_ms - max(run.release_ms, run.claimed_ms or 0) < LATE_MS:
+        return found
+    if run.job_version != evidence.job.version and not run.retries and run.state is RunState.SCHEDULED:
+        return []  # Its release skips it, or moves it to the new version.
+    where = f"assigned to node {run.node}, which has not reported a start" if run.node else run.state.value
+    message = f"The run is {where}. No quota, missing node or lack of slots accounts for the wait."
+    return [_check_cluster(Finding(code="waiting", severity="warning", message=message, run_id=run.run_id))]
+
+
+def first_start_ms(run: Run) -> int | None:
+    """Return when the first attempt started, or None if none has or its record is no longer kept."""
+    if run.attempts and run.attempts[0].attempt > 1:
+        return None
+    starts = [attempt.started_ms for attempt in run.attempts] + [run.started_ms]
+    return next((start_ms for start_ms in starts if start_ms is not None), None)
+
+
+def why_late(evidence: Evidence, run: Run, until_ms: int) -> list[Finding]:
+    """Explain why a run had not started before `until_ms`, from what was recorded meanwhile."""
+    ready_ms = ready_at_ms(evidence, run)
+    found = [] if run.kind is not RunKind.SCHEDULED else list(jitter(evidence, ready_ms - run.due_ms))
+    if until_ms - ready_ms < LATE_MS:
+        return found
+    causes = interruptions_between(evidence, ready_ms, until_ms)
+    if run.kind is not RunKind.SCHEDULED:  # A job's pause does not stop these.
+        causes = [one for one in causes if one.code in ("cluster_paused", "quarantined")]
+    causes += [wait_finding(evidence, wait, is_past=True) for wait in run.waits]
+    causes += _other_delays(evidence, run, ready_ms, until_ms)
+    if not causes and run.state is not RunState.SKIPPED and not run.attempts[1:] and first_start_ms(run) is not None:
+        message = "No pause, overlap, quota or lack of nodes was recorded while it waited."
+        causes.append(_check_cluster(Finding(code="started_late", severity="warning", message=message)))
+    return causes + found
+
+
+def ready_at_ms(evidence: Evidence, run: Run) -> int:
+    """Return when a run was first allowed to start. `release_ms` moves when it is unparked or redriven."""
+    if run.kind is RunKind.SCHEDULED or run.kind is RunKind.NODE:
+        has_moved = run.retries or run.exclusive or run.waits or run.kind is RunKind.NODE
+        return min(run.release_ms, run.due_ms + evidence.jitter_ms) if has_moved else run.release_ms
+    return run.created_ms
+
+
+def jitter(evidence: Evidence, jitter_ms: int) -> Iterator[Finding]:
+    if jitter_ms >= 1000 and evidence.job.jitter_s:
+        yield Finding(
+            code="jitter",
+            severity="info",
+            message=f"The job's jitter delays each run by {duration(jitter_ms)}.",
+            remedy="To start exactly at the tick, remove the jitter.",
+            commands=[evidence.command("update", "--jitter 0")],
+        )
+
+
+def _other_delays(evidence: Evidence, run: Run, ready_ms: int, until_ms: int) -> Iterator[Finding]:
+    if run.kind is RunKind.SCHEDULED and run.created_ms - ready_ms >= LATE_MS:
+        how = ", to catch up on missed ticks" if run.catch_up else ""
+        message = f"The run was created only at {instant(run.created_ms)}, {duration(run.created_ms - ready_ms)} late"
+        yield Finding(code="fired_late", severity="warning", message=f"{message}{how}.")
+    if run.redelivered and not any(attempt.outcome == "lost" for attempt in run.attempts):
+        message = "The node that held the run was lost before it started, so the run was assigned again."
+        yield _check_cluster(Finding(code="node_lost", severity="warning", message=message))
+    if run.attempt == 1 and run.claimed_ms and run.started_ms and until_ms - max(run.claimed_ms, ready_ms) >= LATE_MS:
+        message = f"Node {run.node} had the run from {instant(run.claimed_ms)}, but did not start it at once."
+        yield _check_cluster(Finding(code="started_late", severity="warning", message=message))
+
+
+def _check_cluster(finding: Finding) -> Finding:
+    remedy = "Check that the nodes are healthy and not overloaded."
+    return replace(finding, remedy=remedy, commands=["horae doctor"])
+
+
+def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Finding:
+    """Explain an obstacle that exists now, or that was recorded while a run waited."""
+    if wait.cause == "overlap":
+        return overlap_finding(evidence, wait.about)
+    clause = describe_wait(wait, evidence.job.team)
+    remedy, commands = _remedy(evidence, wait)
+    if is_past:
+        message = f"Recorded at {instant(wait.at_ms)}: {clause}."
+        return Finding(code=wait.cause, severity="warning", message=message, remedy=f"If it recurs: {remedy}")
+    needs_change = wait.cause in ("no_matching_node", "target_type_disabled")
+    severity: Severity = "error" if needs_change else "warning"
+    return Finding(code=wait.cause, severity=severity, message=sentence(clause), remedy=remedy, commands=commands)
+
+
+def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
+    job = evidence.job
+    running = f"horae run list --state running --team {job.team}"
+    match wait.cause:
+        case "no_matching_node" if wait.about:
+            tags = " ".join(f"--tag {shlex.quote(f'{name}={value}')}" for name, value in sorted(job.run_on.items()))
+            remedy = f"Start a node or worker with `{tags or '--tag'}`, or let the job run on any node."
+            return remedy, [evidence.command("update", "--unset run_on")]
+        case "target_type_disabled":
+            return f"Start a node or worker that runs {wait.target_type} targets.", [_STATUS]
+        case "team_quota":
+            remedy = "Wait for the team's runs to finish, or have an admin raise the limit."
+            return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
+        case "nodes_draining":
+            return "Have an admin end the drain.", [f"horae cluster drain {wait.about.partition(',')[0]} --undo"]
+        case "slow_target":
+            return "Fix the target or raise the job's timeout. Attempts that succeed in time lift the limit.", [running]
+        case "slots_reserved" | "no_free_slot":
+            return "Cancel runs that are stuck, or add capacity with `horae worker` or a higher `--slots`.", [running]
+        case _:
+            return "Restart or repair the node.", [_STATUS]
+
+
+def overlap_finding(evidence: Evidence, blocker_id: str, *, is_skipped: bool = False) -> Finding:
+    """Explain that another run of the job held a run up, or made it skip."""
+    job, blocker = evidence.job, evidence.run(blocker_id)
+    subject = "another run of the job" if not blocker_id else f"run {blocker_id}"
+    message = f"It overlapped with {subject}{'' if blocker is None else f', which {_activity(evidence, blocker)}'}."
+    message += f" The job's overlap_policy is {job.overlap_policy}."
+    if blocker is not None and blocker.state not in FINAL_STATES:
+        remedy, commands = "Wait for that run, or cancel it if it is stuck.", [f"horae run cancel {blocker_id}"]
+    elif is_skipped and job.overlap_policy == "skip":
+        remedy = "To run such a tick afterwards instead of skipping it, change the policy."
+        commands = [evidence.command("update", "--overlap-policy queue_one")]
+    elif job.overlap_policy == "allow" and job.max_concurrent is None:
+        remedy, commands = None, []
+    else:
+        remedy = "If the job's runs may overlap, allow more of them at once."
+        commands = [evidence.command("update", f"--max-concurrent {(job.max_concurrent or 1) + 1}")]
+    return Finding(
+        code="overlap", severity="warning", message=message, remedy=remedy, commands=commands, run_id=blocker_id or None
+    )
+
+
+def _activity(evidence: Evidence, run: Run) -> str:
+    """Return what a run does or did, such as "has been running on node n1 since …"."""
+    start_ms = first_start_ms(run)
+    if run.state in FINAL_STATES and run.finished_ms is not None:
+        if start_ms is None:
+            return f"ended at {instant(run.finished_ms)} without starting"
+        return f"ran on node {run.node} from {instant(start_ms)} to {instant(run.finished_ms)}"
+    if run.state is RunState.RETRYING and run.retry_at_ms is not None:
+        return f"failed and is retried at {instant(run.retry_at_ms)}"
+    if run.started_ms is None:
+        return "has not started yet"
+    running_for = duration(evidence.now_ms - run.started_ms)
+    return f"has been running on node {run.node} since {instant(run.started_ms)} ({running_for})"

@@ -1,0 +1,89 @@
+"""The explanation service. It reads the runs concerned from both tiers of the history, and node/explain words them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+
+from node.explain.evidence import Evidence
+from node.explain.job import current_error, explain_job, notable_runs
+from node.explain.runs import explain_run, related_run_ids
+from node.explain.ticks import explain_time, record_of, tick_before
+from node.history.selection import Selection, bound_at
+from node.interface import CALLER, Explanation, NotFound
+from node.service.core.base import BaseService, Dependencies
+from node.service.core.history import RunHistory
+from statemachine.model.limits import TIME_MS_MAX
+from statemachine.model.records import Job, Run
+from statemachine.queries.read_view import ReadView
+from statemachine.store.keys import parse_run_id, run_id_of
+
+RECENT_RUNS_MAX = 200
+"""Runs read to find a job's unfinished runs, or the record of a tick."""
+
+
+class Explanations(BaseService):
+    """Implements ExplanationService."""
+
+    def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
+        super().__init__(deps)
+        self._history = history
+
+    async def of_job(self, job_id: str) -> Explanation:
+        with await self._reads.open() as (view, _):
+            error, now_ms = current_error(view, _job(view, job_id)), self._clock.wall_ms()
+            runs = notable_runs(view.runs_of_job(job_id, to_ms=now_ms + 1, limit=RECENT_RUNS_MAX).items, now_ms)
+        # The run of the error may be older than those, or archived.
+        if error is not None and all(run.run_id != error.run_id for run in runs):
+            runs += await self._runs([error.run_id])
+        return await self._explain(job_id, runs, lambda evidence: explain_job(evidence, runs, error))
+
+    async def of_time(self, job_id: str, at_ms: int) -> Explanation:
+        at_ms = min(max(at_ms, 0), TIME_MS_MAX)
+        with await self._reads.open() as (view, _):
+            job = _job(view, job_id)
+            tick_ms, keep = tick_before(view, job, at_ms), self._history.retention(view, job)
+        selection = Selection(job_id=job_id, before_id=bound_at(at_ms + 1))
+        runs = (await self._history.newest(selection, RECENT_RUNS_MAX, 0))[0].runs
+        if tick_ms is not None and all(run.run_id != run_id_of(job_id, tick_ms) for run in runs):
+            runs += await self._runs([run_id_of(job_id, tick_ms)])  # Node runs or manual runs may fill the page.
+        record = record_of(runs, tick_ms)
+        records = [] if record is None else [record]
+        return await self._explain(
+            job_id, records, lambda evidence: explain_time(evidence, at_ms, tick_ms, record, keep)
+        )
+
+    async def of_run(self, job_id: str, run_id: str) -> Explanation:
+        if (key := parse_run_id(run_id)) is None or key.job_id != job_id:
+            raise NotFound.of("run", run_id)
+        run, _ = await self._history.get(run_id)
+        return await self._explain(job_id, [run], lambda evidence: explain_run(evidence, run))
+
+    async def _explain(self, job_id: str, runs: Sequence[Run], build: Callable[[Evidence], Explanation]) -> Explanation:
+        related = await self._runs({run_id for run in runs for run_id in related_run_ids(run)})
+        caller = CALLER.get()
+        with self._reads.open_at(0) as (view, _):
+            return build(
+                Evidence(
+                    view=view,
+                    job=_job(view, job_id),
+                    now_ms=self._clock.wall_ms(),
+                    sees_all_teams=caller is None or caller.team is None,
+                    archived={run.run_id: run for run in related},
+                )
+            )
+
+    async def _runs(self, run_ids: Iterable[str]) -> list[Run]:
+        """Return those of the runs that have not expired."""
+        runs = []
+        for run_id in run_ids:
+            with suppress(NotFound):
+                runs.append((await self._history.get(run_id, "local"))[0])
+        return runs
+
+
+def _job(view: ReadView, job_id: str) -> Job:
+    """Return a job, even if it is deleted: its remaining runs can still be explained."""
+    if (job := view.job(job_id)) is None:
+        raise NotFound.of("job", job_id)
+    return job
