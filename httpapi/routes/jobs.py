@@ -231,26 +231,25 @@ async def show(api: Scheduler, job_id: str, consistency: ReadConsistency) -> web
     "/v1/jobs/{job_id}/explain",
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("The explanation.", ExplanationResponse)},
+    responses={200: Response("The explanation.", ExplanationResponse, headers=READ_HEADERS)},
 )
 async def explain(
-    api: Scheduler, job_id: str, at_ms: Annotated[int | None, AT], run_id: Annotated[str | None, RUN_ID]
+    api: Scheduler,
+    job_id: str,
+    at_ms: Annotated[int | None, AT],
+    run_id: Annotated[str | None, RUN_ID],
+    consistency: ReadConsistency,
 ) -> web.Response:
     """Explain a job, a tick or a run.
 
     Says why it is late, skipped, failing or waiting, and what to do. Without parameters, explains the job's present
     state.
     """
-    await scopes.check_job_history(api, job_id)
+    await scopes.check_job_history(api, job_id, consistency)
     if at_ms is not None and run_id is not None:
         raise Invalid.of_field("run_id", "cannot be combined with at; send only one of them")
-    if run_id is not None:
-        found = await api.explanations.of_run(job_id, run_id)
-    elif at_ms is not None:
-        found = await api.explanations.of_time(job_id, at_ms)
-    else:
-        found = await api.explanations.of_job(job_id)
-    return json_response(render.explanation(found))
+    found, read = await api.explanations.explain(job_id, at_ms=at_ms, run_id=run_id, consistency=consistency)
+    return json_response(render.explanation(found), headers=read_headers(read))
 
 
 @route(

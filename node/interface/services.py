@@ -186,16 +186,17 @@ class RunService(Protocol):
 
 
 class ExplanationService(Protocol):
-    """Says why a job does or did not run as scheduled, and what to do. Methods raise NotFound."""
+    """Says why a job does or did not run as scheduled, and what to do."""
 
-    async def of_job(self, job_id: str) -> Explanation:
-        """Explain what is wrong with a job now, or that nothing is."""
-
-    async def of_time(self, job_id: str, at_ms: int) -> Explanation:
-        """Explain the job's tick at a time, or the last one before it."""
-
-    async def of_run(self, job_id: str, run_id: str) -> Explanation:
-        """Explain one of the job's runs."""
+    async def explain(
+        self,
+        job_id: str,
+        *,
+        at_ms: int | None = None,
+        run_id: str | None = None,
+        consistency: Consistency = "linearizable",
+    ) -> tuple[Explanation, Read]:
+        """Explain one of a job's runs, its last tick up to a time, or else its present state. Raise NotFound."""
 
 
 class LogService(Protocol):

@@ -10,7 +10,7 @@ from node.explain.job import current_error, explain_job, notable_runs
 from node.explain.runs import explain_run, related_run_ids
 from node.explain.ticks import explain_time, record_of, tick_before
 from node.history.selection import Selection, bound_at
-from node.interface import CALLER, Explanation, NotFound
+from node.interface import CALLER, Consistency, Explanation, NotFound, Read
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.history import RunHistory
 from statemachine.model.limits import TIME_MS_MAX
@@ -29,18 +29,32 @@ class Explanations(BaseService):
         super().__init__(deps)
         self._history = history
 
-    async def of_job(self, job_id: str) -> Explanation:
-        with await self._reads.open() as (view, _):
+    async def explain(
+        self,
+        job_id: str,
+        *,
+        at_ms: int | None = None,
+        run_id: str | None = None,
+        consistency: Consistency = "linearizable",
+    ) -> tuple[Explanation, Read]:
+        with await self._reads.open(consistency) as (view, read):  # Later views are at least as recent.
+            _job(view, job_id)
+        if run_id is not None:
+            return await self._of_run(job_id, run_id), read
+        return await (self._of_job(job_id) if at_ms is None else self._of_time(job_id, at_ms)), read
+
+    async def _of_job(self, job_id: str) -> Explanation:
+        with self._reads.open_at(0) as (view, _):
             error, now_ms = current_error(view, _job(view, job_id)), self._clock.wall_ms()
             runs = notable_runs(view.runs_of_job(job_id, to_ms=now_ms + 1, limit=RECENT_RUNS_MAX).items, now_ms)
         # The run of the error may be older than those, or archived.
         if error is not None and all(run.run_id != error.run_id for run in runs):
             runs += await self._runs([error.run_id])
-        return await self._explain(job_id, runs, lambda evidence: explain_job(evidence, runs, error))
+        return await self._with_evidence(job_id, runs, lambda evidence: explain_job(evidence, runs, error))
 
-    async def of_time(self, job_id: str, at_ms: int) -> Explanation:
+    async def _of_time(self, job_id: str, at_ms: int) -> Explanation:
         at_ms = min(max(at_ms, 0), TIME_MS_MAX)
-        with await self._reads.open() as (view, _):
+        with self._reads.open_at(0) as (view, _):
             job = _job(view, job_id)
             tick_ms, keep = tick_before(view, job, at_ms), self._history.retention(view, job)
         selection = Selection(job_id=job_id, before_id=bound_at(at_ms + 1))
@@ -49,17 +63,19 @@ class Explanations(BaseService):
             runs += await self._runs([run_id_of(job_id, tick_ms)])  # Node runs or manual runs may fill the page.
         record = record_of(runs, tick_ms)
         records = [] if record is None else [record]
-        return await self._explain(
+        return await self._with_evidence(
             job_id, records, lambda evidence: explain_time(evidence, at_ms, tick_ms, record, keep)
         )
 
-    async def of_run(self, job_id: str, run_id: str) -> Explanation:
+    async def _of_run(self, job_id: str, run_id: str) -> Explanation:
         if (key := parse_run_id(run_id)) is None or key.job_id != job_id:
             raise NotFound.of("run", run_id)
-        run, _ = await self._history.get(run_id)
-        return await self._explain(job_id, [run], lambda evidence: explain_run(evidence, run))
+        run, _ = await self._history.get(run_id, "local")
+        return await self._with_evidence(job_id, [run], lambda evidence: explain_run(evidence, run))
 
-    async def _explain(self, job_id: str, runs: Sequence[Run], build: Callable[[Evidence], Explanation]) -> Explanation:
+    async def _with_evidence(
+        self, job_id: str, runs: Sequence[Run], build: Callable[[Evidence], Explanation]
+    ) -> Explanation:
         related = await self._runs({run_id for run in runs for run_id in related_run_ids(run)})
         caller = CALLER.get()
         with self._reads.open_at(0) as (view, _):

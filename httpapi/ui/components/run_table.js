@@ -1,10 +1,13 @@
 // Table of runs for a job's history.
 
 import { element } from "../lib/dom.js";
+import { now } from "../lib/clock.js";
 import { runUrl } from "../lib/urls.js";
 import { badge } from "./states.js";
 import { row, table } from "./table.js";
-import { count, duration, durationOf, startDelayOf, timeElement } from "../lib/format.js";
+import { count, duration, durationOf, formatTime, startDelayOf, timeElement } from "../lib/format.js";
+
+const LATE_MS = 5000; // As in node/explain/evidence.py.
 
 export const RUN_COLUMNS = [
   { title: "Due", class: "column-time" },
@@ -20,7 +23,8 @@ export function runTable(label) {
   return table(label, RUN_COLUMNS, "dense");
 }
 
-export function runRow(run) {
+/** Render a run. With `explain`, a run that did not simply run on time gets a "Why?" button that calls it. */
+export function runRow(run, explain = null) {
   const link = element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at));
   return row(RUN_COLUMNS, [
     [link, run.kind === "scheduled" ? null : element("span", { class: "soft" }, run.kind)],
@@ -29,8 +33,20 @@ export function runRow(run) {
     millis(startDelayOf(run)),
     millis(durationOf(run)),
     run.nodes ? count(run.nodes.total, "node") : (run.node ?? "–"),
-    [reasonOf(run) ?? [], run.count > 1 ? count(run.count, "tick") : []],
+    [reasonOf(run) ?? [], run.count > 1 ? count(run.count, "tick") : [], explain && needsExplanation(run) ? whyButton(run, explain) : []],
   ]);
+}
+
+function needsExplanation(run) {
+  if (["skipped", "dead", "cancelled", "retrying"].includes(run.state)) return true;
+  const startedAt = run.attempts[0]?.started_at ?? run.started_at;
+  return (startedAt ? Date.parse(startedAt) : now()) - Date.parse(run.due_at) >= LATE_MS && (Boolean(startedAt) || !run.nodes);
+}
+
+function whyButton(run, explain) {
+  const label = `Why? Explain the run due ${formatTime(run.due_at)}`;
+  const on = { click: () => explain(run.run_id) };
+  return element("button", { type: "button", class: "small", "aria-label": label, "data-key": `why-${run.run_id}`, on }, "Why?");
 }
 
 /** Return the run's reason and the error of its last attempt as one string, or null if it has neither. */

@@ -11,7 +11,9 @@ import { durationOf, startDelayOf } from "../lib/format.js";
 const PAGE = 60;
 
 export class History {
-  constructor(jobId, signal) {
+  /** `explain` is called with a run's ID when the user asks why it was late or skipped, or still waits. */
+  constructor(jobId, signal, explain) {
+    this.explain = explain;
     this.jobId = jobId;
     this.signal = signal;
     this.runs = new Map();
@@ -79,7 +81,7 @@ export class History {
       element("div", { class: "card" }, barPlot({ title: "Start delay", runs: ended, valueOf: startDelayOf })),
       element("div", { class: "card" }, barPlot({ title: "Duration", runs: ended, valueOf: durationOf })),
     );
-    keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map(runRow)));
+    keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map((run) => runRow(run, this.explain))));
     if (this.list.childElementCount !== 1 || !this.table.root.isConnected) this.list.replaceChildren(this.table.root);
   }
 }

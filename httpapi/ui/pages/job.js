@@ -1,26 +1,32 @@
-// The job page: details, next runs, history and actions.
+// The job page: health and its explanation, details, next runs, history and actions.
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobPath, preview, read } from "../lib/api.js";
 import { everySecond, coalesce, now } from "../lib/clock.js";
 import { jobActions } from "../jobs/job_actions.js";
+import { questionPanel, statusPanel } from "../jobs/explain_panels.js";
 import { History } from "../jobs/history.js";
+import { runUrl } from "../lib/urls.js";
 import { liveRuns } from "../lib/live.js";
 import { previewOf } from "../components/preview.js";
-import { badge } from "../components/states.js";
+import { badge, healthBadge } from "../components/states.js";
 import { empty, failed, loading, place, staleNotice } from "../components/view.js";
-import { commandLine, count, countdown, refreshCountdowns, scheduleLines, timeElement } from "../lib/format.js";
+import { commandLine, count, countdown, duration, refreshCountdowns, scheduleLines, timeElement, wholeDuration } from "../lib/format.js";
 
 const COALESCE_MS = 500;
+const STATUS_FIELDS = ["stats", "next_run_at", "notification_failures", "health", "last_error"];
 const STATS_LAG_MS = 2500; // Job statistics lag a second or two behind the runs.
 
 export function showJob(page) {
   page.title("Job");
   const top = element("div", { class: "place" }, page.heading, loading("the job"));
-  const history = new History(page.id, page.signal);
+  const status = statusPanel(page);
+  const question = questionPanel(page);
+  const history = new History(page.id, page.signal, question.explainRun);
   let nextRuns = null;
   let settings = null;
   let version = null;
+  let statusKey = null;
   let nextRunsKey = null;
   let latestRequest = 0;
 
@@ -35,6 +41,9 @@ export function showJob(page) {
       nextRunsKey = key;
       if (version !== job.version) settings = settingsOf(job, settings?.open ?? false);
       version = job.version;
+      const condition = `${job.version} ${job.state} ${job.health} ${job.last_error?.at}`;
+      if (statusKey !== null && condition !== statusKey) status.refresh();
+      statusKey = condition;
       keepFocus(top, () => top.replaceChildren(...content(job, staleSeconds)));
     } catch (problem) {
       if (requestId !== latestRequest || page.signal.aborted) return;
@@ -48,25 +57,33 @@ export function showJob(page) {
   }
 
   function content(job, staleSeconds) {
+    const title = element("div", { class: "job-title" }, page.heading, healthBadge(job));
+    const team = element("a", { href: `/ui/jobs?${new URLSearchParams({ team: job.team })}` }, job.team);
     const done = () => {
       load();
+      status.refresh();
       history.reload();
     };
     return [
-      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), ` / ${job.team}`),
-      element("div", { class: "head" }, page.heading, jobActions(job, { changed: done, go: page.go })),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", team),
+      element("div", { class: "head" }, title, jobActions(job, { changed: done, go: page.go })),
       staleNotice(staleSeconds),
+      status.root,
       element("div", { class: "cards" }, factsCard(job, settings), nextRuns),
     ].filter(Boolean);
   }
 
-  page.show(top, history.root);
+  page.show(top, question.root, history.root);
   const refresh = () => {
     load();
     history.refresh();
   };
   const scheduleRefresh = coalesce(refresh, COALESCE_MS, page.signal);
-  const scheduleStatsLoad = coalesce(load, STATS_LAG_MS, page.signal);
+  const loadWithStatus = () => {
+    load();
+    status.refresh();
+  };
+  const scheduleStatsLoad = coalesce(loadWithStatus, STATS_LAG_MS, page.signal);
   liveRuns({
     query: { job_id: page.id },
     signal: page.signal,
@@ -77,7 +94,7 @@ export function showJob(page) {
     onGap: refresh,
   });
   everySecond(() => refreshCountdowns(top), page.signal);
-  load();
+  loadWithStatus();
 }
 
 function noSuchJob() {
@@ -88,20 +105,21 @@ function noSuchJob() {
 function factsCard(job, settings) {
   const stats = job.stats;
   const facts = [
-    ["State", [badge(job.state), job.quarantine_reason || job.pause_reason ? element("span", { class: "soft" }, ` ${job.quarantine_reason ?? job.pause_reason}`) : null]],
+    ["State", badge(job.state)],
     ["Next run", countdown(job.next_run_at)],
     ["Schedule", scheduleLines(job)],
-    ["Time zone", job.tz],
+    ["Schedule's time zone", job.tz],
     ["Target", describeTarget(job.target)],
     ...optionalFacts(job),
-    ["Attempts", `up to ${job.max_retries + 1}, ${job.timeout_s} s timeout`],
+    ["Attempts", `up to ${job.max_retries + 1}, ${seconds(job.timeout_s)} timeout`],
     ["Delivery", job.delivery.replaceAll("_", " ")],
     ["Priority", String(job.priority)],
     ["Overlap", job.overlap_policy.replaceAll("_", " ")],
     ["Runs", `${stats.runs.succeeded} succeeded, ${stats.runs.dead} dead, ${stats.runs.cancelled} cancelled`],
     ["Skipped", count(stats.ticks_skipped, "tick")],
-    ["Last success", timeElement(stats.last_success?.at, { missing: "never" })],
-    ["Last failure", timeElement(stats.last_failure?.at, { missing: "never" })],
+    ["Last success", runLink(stats.last_success, "success")],
+    ["Last failure", runLink(stats.last_failure, "failure")],
+    ...(job.last_error ? [["Last error", job.last_error.detail ?? job.last_error.reason.replaceAll("_", " ")]] : []),
     ...(job.notification_failures ?? []).map((failure) => [
       "Notification failed",
       element("span", { class: "text-bad" }, `${failure.destination}: ${failure.error} (${failure.retry_at ? "retrying" : "dropped"})`),
@@ -115,9 +133,18 @@ function factsCard(job, settings) {
   );
 }
 
+function runLink(ended, key) {
+  if (!ended) return element("span", { class: "soft" }, "never");
+  return element("a", { href: runUrl(ended.run_id), "data-key": key }, timeElement(ended.at));
+}
+
+function seconds(value) {
+  return Number.isInteger(value) ? wholeDuration(value * 1000) : duration(value * 1000);
+}
+
 /** Create the settings panel. It is created once per job version, so that it stays open across redraws. */
 function settingsOf(job, open) {
-  const { stats: _, next_run_at: __, notification_failures: ___, ...definition } = job;
+  const definition = Object.fromEntries(Object.entries(job).filter(([name]) => !STATUS_FIELDS.includes(name)));
   const text = element("pre", { class: "json", tabindex: "0" }, JSON.stringify(definition, null, 2));
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }
@@ -127,6 +154,7 @@ function optionalFacts(job) {
   const tags = Object.entries(job.run_on).map(([name, value]) => `${name}=${value}`).join(", ");
   const nodes = `${job.all_nodes ? "all nodes" : "one node"}${tags && ` with ${tags}`}`;
   const facts = [["Runs on", (job.all_nodes || tags) && nodes], ["User", job.target.user], ["Imported from", job.source?.name]];
+  facts.push(["Jitter", job.jitter_s && `up to ${seconds(job.jitter_s)}`]);
   return facts.filter(([, value]) => value);
 }
 

@@ -1,0 +1,92 @@
+// Explanations: why a job, a tick or a run is failing, late, skipped or waiting. The server writes the text.
+
+import { element } from "../lib/dom.js";
+import { jobPath, read, request, runPath } from "../lib/api.js";
+import { timeElement } from "../lib/format.js";
+import { runUrl } from "../lib/urls.js";
+import { toast } from "./dialogs.js";
+
+const TONES = { ok: "calm", info: "calm", warning: "warn", error: "bad" };
+const LOG_LINES = 8;
+const LOG_LINE_LENGTH_MAX = 500;
+const ANSI_ESCAPE = /\x1b\[[0-?]*[ -/]*[@-~]/g;
+const TIME = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z/;
+const RUN_ID = /\b[0-9a-f]{12}-[0-9A-Z]{26}(?:-[\w-]+)?/;
+const MARKUP = new RegExp(`(\`[^\`]+\`|${TIME.source}|${RUN_ID.source})`);
+let lastTail = { key: null, text: null };
+
+/** Read the explanation of a job's state. `query` may have `at` (RFC 3339) or `run_id` instead. */
+export async function readExplanation(jobId, query, signal) {
+  return (await read(jobPath(jobId, "/explain"), { query, signal })).body;
+}
+
+/** Render an explanation. `logs` adds the end of a failed attempt's log, and `omitRun` is a run not to link to. */
+export function explanationOf(explanation, { logs = true, omitRun = null } = {}) {
+  const { summary, severity, findings, run_id: runId } = explanation;
+  const link = runId && runId !== omitRun ? element("a", { href: runUrl(runId), "data-key": "explained-run" }, "Open the run") : null;
+  return element(
+    "div",
+    { class: `explanation tone-${TONES[severity] ?? "calm"}`, "data-severity": severity },
+    element("p", { class: "explanation-summary" }, element("strong", {}, marked(summary, omitRun)), link && " ", link),
+    findings.length ? element("ul", {}, findings.map((finding) => findingOf(finding, logs, omitRun))) : null,
+  );
+}
+
+function findingOf(finding, logs, omitRun) {
+  return element(
+    "li",
+    { "data-code": finding.code },
+    element("p", {}, marked(finding.message, omitRun)),
+    logs && finding.attempt !== null ? logTail(finding.run_id, finding.attempt) : null,
+    finding.remedy ? element("p", { class: "soft" }, marked(finding.remedy, omitRun)) : null,
+    finding.commands.map(commandOf),
+  );
+}
+
+/** Split a text into plain parts, code, times in the display zone and links to runs. */
+function marked(text, omitRun) {
+  return text.split(MARKUP).map((part, index) => {
+    if (index % 2 === 0) return part;
+    if (part.startsWith("`")) return element("code", {}, part.slice(1, -1));
+    if (TIME.test(part)) return Number.isNaN(Date.parse(part)) ? part : timeElement(part);
+    const id = element("code", {}, part);
+    return part === omitRun ? id : element("a", { href: runUrl(part), "data-key": `named-${part}` }, id);
+  });
+}
+
+function commandOf(command) {
+  const code = element("code", {}, command);
+  const copy = async () => {
+    try {
+      await navigator.clipboard.writeText(command);
+      toast("Command copied.");
+    } catch {
+      getSelection().selectAllChildren(code); // The clipboard is available only on HTTPS and localhost.
+    }
+  };
+  const button = { type: "button", class: "small", "aria-label": `Copy: ${command}`, "data-key": command, on: { click: copy } };
+  return element("div", { class: "command" }, code, element("button", button, "Copy"));
+}
+
+/** Create a box that shows the last lines of a log. The latest one is kept, because explanations are redrawn often. */
+function logTail(runId, attempt) {
+  const key = `${runId} ${attempt}`;
+  if (lastTail.key !== key) lastTail = { key, text: readTail(runId, attempt) };
+  const box = element("pre", { class: "log-tail", hidden: true });
+  lastTail.text.then((text) => {
+    box.textContent = text;
+    box.hidden = text === "";
+  });
+  return box;
+}
+
+async function readTail(runId, attempt) {
+  try {
+    const text = await (await request("GET", runPath(runId, "/log"), { query: { attempt } })).text();
+    const lines = text.replace(ANSI_ESCAPE, "").trimEnd().split("\n").slice(-LOG_LINES);
+    return lines.map((line) => line.slice(0, LOG_LINE_LENGTH_MAX)).join("\n");
+  } catch (problem) {
+    lastTail.key = null;
+    return `The log is unavailable. ${problem.message}`;
+  }
+}
