@@ -79,9 +79,15 @@ function controlOf({ name, label, type = "text", options = [], placeholder = lab
     write(items) {
       const [first = ""] = items;
       if (type === "time") input.value = Number.isNaN(Date.parse(first)) ? "" : toLocalTime(first);
-      else if (type === "select") input.selectedIndex = Math.max(options.findIndex(([value]) => value === first), 0);
+      else if (type === "select") select(input, items.join(","));
       else input.value = multiple ? items.join(", ") : first;
       written = { text: input.value, items };
     },
   };
+}
+
+/** A value from the URL that is not among the options is added, because ignoring it would silently widen the filter. */
+function select(input, value) {
+  if (value && ![...input.options].some((option) => option.value === value)) input.append(element("option", { value }, value));
+  input.selectedIndex = Math.max([...input.options].findIndex((option) => option.value === value), 0);
 }

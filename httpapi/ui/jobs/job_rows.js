@@ -1,133 +1,135 @@
-// Rows of the job list. A row loads its recent outcomes when it scrolls into view or its job changes.
-// Only a few rows load at a time.
+// Rows of the job list. The list response has everything but a job's recent outcomes, which are loaded only for rows
+// on the screen, and again only after another run has finished.
 
 import { element } from "../lib/dom.js";
 import { jobUrl } from "../lib/urls.js";
 import { jobPath, readLocal } from "../lib/api.js";
-import { sleep } from "../lib/clock.js";
-import { healthBadge } from "../components/states.js";
+import { count, countdown, localizeTimes, scheduleLines } from "../lib/format.js";
+import { badge, healthBadge } from "../components/states.js";
 import { strip, STRIP_RUNS } from "../components/strip.js";
 import { row, table } from "../components/table.js";
-import { count, countdown, scheduleLines } from "../lib/format.js";
 
 const MAX_CONCURRENT_LOADS = 3;
-const STATS_LAG_MS = 700; // Job statistics lag slightly behind the runs.
+const LABELS_SHOWN_MAX = 4;
 const COLUMNS = [
-  { title: "Job", class: "column-name" },
-  { title: "Schedule", class: "column-schedule" },
-  { title: "State", class: "column-state" },
-  { title: "Next run", class: "column-next" },
-  { title: "Recent runs", class: "column-strip" },
+  { title: "Job", class: "column-job column-wide" },
+  { title: "Health", class: "column-health column-plain column-wide" },
+  { title: "Schedule", class: "column-schedule column-plain" },
+  { title: "Next run", class: "column-next column-plain" },
+  { title: "Recent runs", class: "column-strip column-plain column-wide" },
 ];
 
 export class JobRows {
-  constructor(signal) {
-    this.signal = signal;
-    this.rows = new Map();
-    this.visible = new Set();
-    this.pending = new Set();
-    this.loading = 0;
-    const created = table("Jobs", COLUMNS);
-    this.root = created.root;
-    this.body = created.body;
-    this.observer = new IntersectionObserver((entries) => entries.forEach((entry) => this.#onVisibilityChange(entry)), { rootMargin: "100px" });
+  /** By job ID: {job, node, drawn, stripOf}. `drawn` is the job as it was drawn, and `stripOf` the strip's last run. */
+  #rows = new Map();
+  #visible = new Set();
+  #loading = 0;
+
+  constructor({ filters, selection, signal }) {
+    Object.assign(this, { filters, selection, signal }, table("Jobs", COLUMNS, "dense jobs"));
+    this.observer = new IntersectionObserver((entries) => this.#onVisibilityChange(entries));
     signal.addEventListener("abort", () => this.observer.disconnect());
   }
 
-  get size() {
-    return this.rows.size;
-  }
-
-  show(jobs, { append }) {
-    if (!append) {
-      this.observer.disconnect();
-      this.visible.clear();
-      const before = this.rows;
-      this.rows = new Map();
-      for (const job of jobs) this.rows.set(job.job_id, before.get(job.job_id) ?? this.#row(job));
-      this.body.replaceChildren(...this.rows.values());
-    } else {
-      for (const job of jobs) this.rows.has(job.job_id) || this.body.append(this.#put(job.job_id, this.#row(job)));
+  /** Show these jobs. Unchanged rows are left alone, so that a refresh keeps the focus and selected text. */
+  show(jobs) {
+    const before = this.#rows;
+    this.#rows = new Map(jobs.map((job) => [job.job_id, before.get(job.job_id) ?? this.#create(job)]));
+    for (const [id, { node }] of before) {
+      if (this.#rows.has(id)) continue;
+      this.observer.unobserve(node);
+      this.#visible.delete(id);
+      node.remove();
     }
+    let next = this.body.firstChild;
     for (const job of jobs) {
-      this.#fill(this.rows.get(job.job_id), job);
-      this.observer.observe(this.rows.get(job.job_id));
+      const entry = this.#rows.get(job.job_id);
+      this.#fill(entry, job);
+      if (entry.node === next) next = next.nextSibling;
+      else this.body.insertBefore(entry.node, next);
     }
+    this.#loadStrips();
   }
 
-  /** Refresh a job's row after one of its runs changed. Returns false if the job is not listed. */
-  runChanged(id) {
-    if (!this.rows.has(id)) return false;
-    if (this.visible.has(id)) this.#queueRefresh(id, { delayed: true });
-    return true;
+  #create(job) {
+    const node = row(COLUMNS, [[], [], [], [], element("span", { class: "strip-place" }, strip([]))], { "data-job": job.job_id });
+    this.observer.observe(node);
+    return { node, stripOf: undefined };
   }
 
-  #put(id, node) {
-    this.rows.set(id, node);
-    return node;
-  }
-
-  #row(job) {
-    const created = row(COLUMNS, [[], [], [], [], element("span", { class: "strip-place" })]);
-    created.dataset.job = job.job_id;
-    return created;
-  }
-
-  #fill(created, job) {
-    const [name, schedule, state, next] = created.querySelectorAll(".cell");
-    const link = name.querySelector("a") ?? element("a", { class: "job-name", href: jobUrl(job.job_id) });
-    link.textContent = job.name;
-    const where = element("span", { class: "soft" }, `${job.team} · ${job.target.type}`);
-    if (!link.isConnected) name.replaceChildren(link, where);
-    else name.lastElementChild.replaceWith(where);
-    const zone = job.schedule === null || job.tz === "UTC" ? "" : job.tz;
-    schedule.replaceChildren(...scheduleLines(job), element("span", { class: "soft" }, zone));
-    state.replaceChildren(healthBadge(job));
-    if (job.stats.consecutive_failures > 0) state.append(element("span", { class: "text-bad" }, count(job.stats.consecutive_failures, "consecutive failure")));
+  #fill(entry, job) {
+    const drawn = JSON.stringify(job);
+    if (drawn === entry.drawn) return;
+    Object.assign(entry, { job, drawn });
+    const [name, health, schedule, next] = entry.node.querySelectorAll(".cell");
+    const link = element("a", { class: "job-name", href: jobUrl(job.job_id), "data-key": job.job_id }, job.name);
+    name.replaceChildren(this.selection.checkbox(job) ?? "", element("div", {}, link, this.#chips(job)));
+    health.replaceChildren(...healthOf(job).filter(Boolean));
+    const zone = job.schedule === null ? "" : element("span", { class: "soft", title: "Time zone of the schedule" }, job.tz);
+    schedule.replaceChildren(...scheduleLines(job), zone);
     next.replaceChildren(countdown(job.next_run_at));
   }
 
-  #onVisibilityChange(entry) {
-    const id = entry.target.dataset.job;
-    if (!entry.isIntersecting) {
-      this.visible.delete(id);
-    } else if (!this.visible.has(id)) {
-      this.visible.add(id);
-      this.#queueRefresh(id, { delayed: false });
+  #chips(job) {
+    const labels = Object.entries(job.labels).map(([name, value]) => `${name}=${value}`);
+    const hidden = labels.slice(LABELS_SHOWN_MAX);
+    return element(
+      "div",
+      { class: "chips" },
+      this.#chip(job, "team", job.team),
+      labels.slice(0, LABELS_SHOWN_MAX).map((label) => this.#chip(job, "label", label)),
+      hidden.length > 0 && element("span", { class: "soft", title: hidden.join(", ") }, `+${hidden.length}`),
+    );
+  }
+
+  /** A plain click adds the chip to the current filters. */
+  #chip(job, name, value) {
+    const click = (event) => {
+      if (event.metaKey || event.ctrlKey || event.shiftKey) return;
+      event.preventDefault();
+      this.filters.set({ [name]: name === "team" ? value : [...new Set([...(this.filters.values().label ?? []), value])] });
+    };
+    const [href, title] = [`/ui/jobs?${new URLSearchParams({ [name]: value })}`, `Filter by ${name} ${value}`];
+    return element("a", { class: `chip chip-${name}`, href, title, "data-key": `${job.job_id} ${value}`, on: { click } }, value);
+  }
+
+  #onVisibilityChange(entries) {
+    for (const { target, isIntersecting } of entries) this.#visible[isIntersecting ? "add" : "delete"](target.dataset.job);
+    this.#loadStrips();
+  }
+
+  #loadStrips() {
+    for (const id of this.#visible) {
+      if (this.#loading >= MAX_CONCURRENT_LOADS || this.signal.aborted) return;
+      const entry = this.#rows.get(id);
+      if (entry && entry.stripOf !== lastRunOf(entry.job)) this.#loadStrip(entry);
     }
   }
 
-  #queueRefresh(id, { delayed }) {
-    if (this.pending.has(id)) return;
-    this.pending.add(id);
-    if (delayed) sleep(STATS_LAG_MS, this.signal).then(() => this.#processQueue(), () => {});
-    else this.#processQueue();
+  async #loadStrip(entry) {
+    entry.stripOf = lastRunOf(entry.job);
+    this.#loading += 1;
+    const options = { query: { limit: STRIP_RUNS + 5 }, signal: this.signal };
+    const runs = await readLocal(jobPath(entry.job.job_id, "/runs"), options).catch(() => null);
+    entry.node.querySelector(".strip-place").replaceChildren(runs ? strip(runs.body.items) : "–");
+    this.#loading -= 1;
+    this.#loadStrips();
   }
+}
 
-  async #processQueue() {
-    if (this.loading >= MAX_CONCURRENT_LOADS || this.signal.aborted) return;
-    const [id] = this.pending;
-    if (id === undefined) return;
-    this.pending.delete(id);
-    this.loading += 1;
-    try {
-      await this.#refresh(id);
-    } catch {
-      // Keep the old content. The connection indicator already shows that the node is unreachable.
-    } finally {
-      this.loading -= 1;
-      this.#processQueue();
-    }
-  }
+function lastRunOf(job) {
+  return job.stats.last_run ? JSON.stringify(job.stats.last_run) : undefined;
+}
 
-  async #refresh(id) {
-    const [job, runs] = await Promise.all([
-      readLocal(jobPath(id), { signal: this.signal }),
-      readLocal(jobPath(id, "/runs"), { query: { limit: STRIP_RUNS + 5 }, signal: this.signal }),
-    ]);
-    const created = this.rows.get(id);
-    if (!created) return;
-    this.#fill(created, job.body);
-    created.querySelector(".strip-place").replaceChildren(strip(runs.body.items));
-  }
+/** Return the badge and, for a job that needs attention, the cause. It links to the job page, which explains it. */
+function healthOf(job) {
+  const failures = job.stats.consecutive_failures;
+  const error = ["failing", "late"].includes(job.health) ? job.last_error : null;
+  const cause = localizeTimes(job.quarantine_reason ?? (error?.detail || error?.reason) ?? job.pause_reason ?? "");
+  return [
+    healthBadge(job),
+    job.state === "paused" && job.health === "failing" && badge("paused"),
+    failures > 1 && element("span", { class: "soft" }, `${count(failures, "failure")} in a row`),
+    cause && element("a", { class: "cause", href: jobUrl(job.job_id), title: cause, "data-key": `cause ${job.job_id}` }, cause),
+  ];
 }

@@ -4,6 +4,9 @@ import { syncClock } from "./clock.js";
 import { promptForToken, authorization, token } from "./token.js";
 import { withPrefix } from "./urls.js";
 
+/** The largest `limit` of a list. */
+export const LIST_LIMIT_MAX = 500;
+
 export class Problem extends Error {
   /** `errors` is a list of {path, message}. `outcome` is "indefinite" if a failed write may have been applied. */
   constructor({ status = 0, detail, type = "", errors = [], outcome = null }) {

@@ -1,71 +1,144 @@
-// The Jobs page: a searchable list with each job's next run and recent outcomes.
+// The Jobs page: a filtered list with each job's health, next run and recent outcomes, and bulk actions.
 
-import { element } from "../lib/dom.js";
-import { read } from "../lib/api.js";
-import { everySecond, coalesce } from "../lib/clock.js";
-import { JobRows } from "../jobs/job_rows.js";
-import { liveRuns } from "../lib/live.js";
+import { element, keepFocus } from "../lib/dom.js";
+import { LIST_LIMIT_MAX, read, readLocal } from "../lib/api.js";
+import { everySecond } from "../lib/clock.js";
+import { refreshCountdowns } from "../lib/format.js";
+import { may } from "../lib/identity.js";
 import { filterBar } from "../components/filters.js";
-import { empty, failed, loading, staleNotice } from "../components/view.js";
-import { count, refreshCountdowns } from "../lib/format.js";
+import { asOf, empty, failed, loading, staleNotice } from "../components/view.js";
+import { JobRows } from "../jobs/job_rows.js";
+import { Selection } from "../jobs/selection.js";
 
 const PAGE = 50;
+const REQUESTS_PER_PAGE_MAX = 10; // The API returns a short page when it has scanned many jobs without enough matches.
+const POLL_MS = 3000; // Poll, because health and pauses have no events, and a large cluster has too many run events.
+const POLL_COST_FACTOR = 20; // A list that is slow to load is refreshed less often.
+const POLL_MAX_MS = 60000;
+
+const choice = (name, label, options) => ({ name, label, type: "select", options: Object.entries(options) });
 const FILTERS = [
   { name: "q", label: "Search jobs", type: "search", placeholder: "Search by name   /" },
-  { name: "health", label: "Health", type: "select", options: [["", "Any health"], ["failing", "Failing"], ["late", "Late"]] },
-  { name: "state", label: "State", type: "select", options: [["", "Any state"], ["active", "Active"], ["paused", "Paused"]] },
+  choice("health", "Health", {
+    "": "Any health",
+    failing: "Failing",
+    late: "Late",
+    paused: "Paused",
+    quarantined: "Quarantined",
+    new: "No result yet",
+    healthy: "Healthy",
+  }),
   { name: "team", label: "Team" },
-  { name: "label", label: "Labels", multiple: true },
+  { name: "label", label: "Labels", placeholder: "Labels: env=prod", multiple: true },
+  choice("sort", "Sort by", { "": "Oldest first", name: "By name", "-name": "By name, Z to A", next_run_at: "By next run" }),
 ];
-const NEW_JOBS_MS = 3000;
+/** Shown only if the URL has it, because the health filter covers it. */
+const STATE = choice("state", "State", { "": "Any state", active: "Active", paused: "Paused", quarantined: "Quarantined" });
 
 export function showJobs(page) {
   page.title("Jobs");
-  const rows = new JobRows(page.signal);
-  const controls = filterBar(page, FILTERS, () => load());
-  const list = element("div", { class: "place" });
-  const total = element("p", { class: "soft", role: "status" });
-  const more = element("button", { type: "button", hidden: true }, "Show more jobs");
-  let cursor = null;
-  let latestRequest = 0;
+  const filters = filterBar(page, page.query.has("state") ? [...FILTERS, STATE] : FILTERS, restart);
+  const selection = new Selection({ filters, changed: () => load(), signal: page.signal });
+  const rows = new JobRows({ filters, selection, signal: page.signal });
+  const list = element("div", { class: "place" }, loading("jobs"));
+  const notice = element("div", { hidden: true });
+  const updated = element("span");
+  const clear = element("button", { type: "button", class: "quiet", hidden: true, on: { click: filters.clear } }, "Clear filters");
+  const more = element("button", { type: "button", hidden: true, on: { click: showMore } });
+  let result = noJobs();
+  let pages = 1;
+  let loader = new AbortController();
+  let refreshAt = Infinity;
 
-  const filters = controls.values;
-  const filtered = () => Boolean(filters().q || filters().state);
-
-  async function load({ append = false } = {}) {
-    const requestId = ++latestRequest;
-    if (!rows.size) list.replaceChildren(loading("jobs"));
-    try {
-      const query = { ...filters(), limit: PAGE, cursor: append ? cursor : null };
-      const { body, staleSeconds } = await read("/v1/jobs", { query, signal: page.signal });
-      if (requestId !== latestRequest || page.signal.aborted) return;
-      rows.show(body.items, { append });
-      cursor = body.next_cursor;
-      list.replaceChildren(...[staleNotice(staleSeconds), rows.size ? rows.root : cursor === null ? emptyList(filtered()) : empty("No matches yet. Show more jobs to continue the search.")].filter(Boolean));
-      more.hidden = cursor === null;
-      total.textContent = `${count(rows.size, "job")}${cursor === null ? "" : ", and more"}`;
-    } catch (problem) {
-      if (requestId === latestRequest && !page.signal.aborted) failed(list, problem, () => load());
-    }
+  function restart() {
+    pages = 1;
+    selection.reset(); // Never act on jobs that the user no longer sees.
+    more.hidden = true;
+    list.ariaBusy = "true";
+    load();
   }
 
-  more.addEventListener("click", () => load({ append: true }));
+  function showMore() {
+    pages += 1;
+    load({ from: result });
+  }
 
-  page.show(
-    element("div", { class: "head" }, page.heading, element("a", { class: "button primary", href: "/ui/new" }, "New job")),
-    controls.root,
-    total,
-    list,
-    more,
-  );
-  const newJobs = coalesce(() => cursor === null && !filtered() && load(), NEW_JOBS_MS, page.signal);
-  liveRuns({ signal: page.signal, onRun: (run) => rows.runChanged(run.job_id) || newJobs(), onGap: () => load() });
-  everySecond(() => refreshCountdowns(list), page.signal);
+  /** Load the list again, or continue the result `from`. */
+  async function load({ from = noJobs() } = {}) {
+    loader.abort();
+    loader = new AbortController();
+    const [signal, startedAt] = [AbortSignal.any([page.signal, loader.signal]), performance.now()];
+    refreshAt = Infinity;
+    clear.hidden = Object.keys(filters.values()).every((name) => name === "sort");
+    try {
+      result = await readJobs(filters.values(), pages, from, signal);
+      draw();
+    } catch (problem) {
+      if (signal.aborted) return;
+      if (list.ariaBusy) list.replaceChildren(); // The rows belong to the previous filter.
+      failed(list, problem, () => load());
+      list.ariaBusy = null;
+      if (problem.status >= 400 && problem.status < 500 && problem.status !== 429) return;
+    }
+    refreshAt = performance.now() + Math.min(POLL_MS + (performance.now() - startedAt) * POLL_COST_FACTOR, POLL_MAX_MS);
+  }
+
+  function draw() {
+    const [jobs, hasMore] = [[...result.jobs.values()], result.cursor !== null];
+    selection.show(jobs, hasMore);
+    keepFocus(list, () => rows.show(jobs));
+    const content = jobs.length ? [selection.root, rows.root] : [emptyList(hasMore, !clear.hidden)];
+    const isShown = list.firstChild === content[0] || (!jobs.length && list.textContent === content[0].textContent);
+    if (!isShown) list.replaceChildren(...content);
+    list.ariaBusy = null;
+    notice.replaceChildren(staleNotice(result.staleSeconds) ?? "");
+    notice.hidden = result.staleSeconds === 0;
+    more.hidden = !hasMore;
+    more.textContent = jobs.length < pages * PAGE ? "Continue the search" : "Show more jobs";
+    updated.replaceChildren(asOf());
+  }
+
+  const create = may("editor") && element("a", { class: "button primary", href: "/ui/new" }, "New job");
+  filters.root.append(clear);
+  filters.root.addEventListener("focusin", () => suggest(filters, page.signal), { once: true });
+  page.show(element("div", { class: "head" }, page.heading, updated, create), filters.root, notice, list, more);
+  everySecond(() => {
+    refreshCountdowns(list);
+    if (performance.now() >= refreshAt && !document.querySelector("dialog[open]")) load();
+  }, page.signal);
   load();
 }
 
-function emptyList(filtered) {
-  if (filtered) return empty("No matching jobs.", element("a", { href: "/ui/jobs" }, "Show all jobs"));
+function noJobs() {
+  return { jobs: new Map(), cursor: undefined, requests: 0, staleSeconds: 0 };
+}
+
+/** Continue the result `from` until it fills `pages` pages, the list ends, or the allowed requests are used up. */
+async function readJobs(query, pages, from, signal) {
+  let { cursor, requests, staleSeconds } = from;
+  const jobs = new Map(from.jobs);
+  while (cursor !== null && jobs.size < pages * PAGE && requests < pages * REQUESTS_PER_PAGE_MAX) {
+    const limit = Math.min(pages * PAGE - jobs.size, LIST_LIMIT_MAX);
+    const response = await read("/v1/jobs", { query: { ...query, limit, cursor }, signal });
+    for (const job of response.body.items) jobs.set(job.job_id, job);
+    [cursor, staleSeconds, requests] = [response.body.next_cursor, response.staleSeconds, requests + 1];
+  }
+  signal.throwIfAborted();
+  return { jobs, cursor, requests, staleSeconds };
+}
+
+/** Offer the cluster's teams and labels as completions. The fields also work without them. */
+async function suggest(filters, signal) {
+  const items = (path, query) => readLocal(path, { query, signal }).then(({ body }) => body.items, () => []);
+  const [teams, labels] = await Promise.all([items("/v1/teams", { limit: LIST_LIMIT_MAX }), items("/v1/labels", {})]);
+  filters.suggest("team", teams.map(({ team }) => team));
+  filters.suggest("label", labels.flatMap(({ name, values }) => values.map((value) => `${name}=${value}`)));
+}
+
+function emptyList(hasMore, isFiltered) {
+  if (hasMore) return empty("No matches so far.", "Not all jobs have been searched. Continue the search, or add a team or label filter.");
+  if (isFiltered) return empty("No matching jobs.", element("a", { href: "/ui/jobs" }, "Show all jobs"));
+  if (!may("editor")) return empty("There are no jobs yet.");
   return empty(
     "There are no jobs yet.",
     element("a", { href: "/ui/new", class: "button primary" }, "Create a job"),
