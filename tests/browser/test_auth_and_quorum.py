@@ -54,7 +54,7 @@ def test_token_is_requested_once_and_stored_until_sign_out(dashboard: Screen) ->
         dashboard.see("is invalid", "dialog")
         dashboard.driver.switch_to.active_element.send_keys(token, Keys.ENTER)
         dashboard.see("guarded", "tbody")
-        dashboard.see("Live", "#live")
+        dashboard.see("viewer", "header .who")
         dashboard.open("/ui/dead")
         dashboard.see("No dead runs.")
         dashboard.press("Jobs", "nav")
@@ -64,6 +64,7 @@ def test_token_is_requested_once_and_stored_until_sign_out(dashboard: Screen) ->
         dashboard.see("operator", "dialog [role=alert]")
         dashboard.press("Go back", "dialog")
         assert token not in dashboard.driver.page_source
+        dashboard.click("#menu summary")
         dashboard.press("Sign out")
         dashboard.see("Authentication required", "dialog")
         dashboard.press("Cancel", "dialog")

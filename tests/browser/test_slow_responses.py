@@ -54,7 +54,7 @@ def test_change_before_the_event_stream_starts_is_shown(driver: Chrome) -> None:
 def test_cancelled_token_prompt_is_not_repeated_for_an_earlier_request(driver: Chrome) -> None:
     with delaying(driver, "/v1/jobs", requires_tokens=True) as (server, release):
         screen = Screen(driver, server.address)
-        driver.get(f"{server.address}/ui")
+        driver.get(f"{server.address}/ui/jobs")
         screen.press("Cancel", "dialog")
         screen.until("the prompt is closed", "return !document.querySelector('dialog')")
         release.set()

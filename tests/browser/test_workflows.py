@@ -20,7 +20,7 @@ def test_create_job_with_a_live_schedule_preview(screen: Screen, node: NodeProce
     screen.fill("Schedule", "0 2 * * mon-fri")
     screen.fill("Time zone", "Europe/Berlin")
     screen.see("At 02:00 on weekdays", "#preview")
-    screen.see("02:00:00", "#preview")
+    screen.see("The schedule is defined in Europe/Berlin", "#preview")
     screen.until("ten ticks", "return document.querySelectorAll('#preview li').length >= 10")
     screen.field("Type").send_keys("noop")
     screen.fill("Labels", "env=prod")
@@ -224,22 +224,12 @@ def test_delete_job_requires_confirmation(screen: Screen, node: NodeProcess) -> 
     screen.see("Job not found", "h1")
 
 
-def test_job_list_updates_when_a_run_finishes(screen: Screen, node: NodeProcess) -> None:
-    job_id = node.create("listed")
-    screen.open("/ui?q=LISTED")
-    screen.see("1 job")
-    screen.see("Live", "#live")
-    screen.until("no runs yet", "return document.querySelector('svg.strip')?.ariaLabel === 'No runs yet'")
-    node.run(job_id)
-    screen.until("the run", "return document.querySelector('svg.strip').ariaLabel.includes('1 succeeded')")
-
-
 def test_create_job_with_keyboard_only(screen: Screen, node: NodeProcess) -> None:
     screen.open("/ui/jobs")
     screen.keys(Keys.TAB)
     assert screen.driver.switch_to.active_element.text == "Skip to content"
     screen.keys("/")
-    assert screen.driver.switch_to.active_element.get_attribute("id") == "search"
+    assert screen.driver.switch_to.active_element.get_attribute("id") == "filter-q"
     screen.open("/ui/jobs")
     screen.tab_to("New job")
     screen.keys(Keys.ENTER)

@@ -15,7 +15,8 @@ export function updateHeader(pageName) {
   menu.open = false;
   for (const link of document.querySelectorAll(".bar [data-page]")) link.ariaCurrent = link.dataset.page === pageName ? "page" : null;
   const zone = displayZone();
-  zoneButton.replaceChildren(element("span", { class: "sr-only" }, "Time zone: "), zone);
+  zoneButton.replaceChildren(element("span", {}, "Times in "), zone);
+  zoneButton.ariaLabel = `Times in ${zone}`;
   zoneButton.title = `All times are in ${zone} (UTC${offsetText(now())}). Click to change.`;
   const user = identity();
   signOutButton.hidden = token() === null;

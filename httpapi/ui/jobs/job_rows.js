@@ -52,7 +52,8 @@ export class JobRows {
   }
 
   #create(job) {
-    const node = row(COLUMNS, [[], [], [], [], element("span", { class: "strip-place" }, strip([]))], { "data-job": job.job_id });
+    const recent = element("span", { class: "strip-place" }, !lastRunOf(job) && strip([]));
+    const node = row(COLUMNS, [[], [], [], [], recent], { "data-job": job.job_id });
     this.observer.observe(node);
     return { node, stripOf: undefined };
   }

@@ -29,7 +29,7 @@ export class Selection {
     this.isEnabled = buttons.length > 0;
     this.all = element("input", { type: "checkbox", "aria-label": "Select all listed jobs", on: { change: toggleAll } });
     this.summary = element("span", { role: "status" });
-    this.everything = button("Select all matching jobs", "link", () => {
+    this.everything = button("Select all that match", "link", () => {
       this.#select(this.#jobs, true);
       buttons[0].focus();
     });
