@@ -27,8 +27,8 @@ def expect_list(screen: Screen, query: str, *names: str) -> None:
     screen.until(f"{query!r} lists {names}", script, query, ",".join(names))
 
 
-def names_in_state(site: Guarded, state: str) -> set[str]:
-    return {job.spec.name for job in site.backend.jobs() if job.state == state}
+def job_names(site: Guarded, *, paused: bool) -> set[str]:
+    return {job.spec.name for job in site.backend.jobs() if (job.paused_ms is not None) == paused}
 
 
 def test_filters_are_kept_in_the_url_and_the_history(site: Guarded) -> None:
@@ -54,10 +54,10 @@ def test_filters_are_kept_in_the_url_and_the_history(site: Guarded) -> None:
 def test_rows_show_health_and_the_last_error_and_refresh(site: Guarded) -> None:
     screen, backend = site.screen, site.backend
     broken = backend.create_job(name="broken", max_retries=0)
-    backend.finish(backend.fire(broken), outcome="failed", exit_code=7)
+    backend.exhaust(backend.fire(broken))
     fresh = backend.create_job(name="fresh")
     screen.open("/ui/jobs")
-    screen.see("exit code 7", f"[data-job='{broken}']")
+    screen.see("HTTP 500", f"[data-job='{broken}']")
     screen.see("no result yet", f"[data-job='{fresh}']")
     assert screen.driver.execute_script("return document.querySelector('main .tone-good')") is None  # type: ignore[no-untyped-call]
     backend.finish(backend.fire(fresh))
@@ -94,7 +94,7 @@ def test_bulk_actions_cover_every_match_and_nothing_else(site: Guarded) -> None:
     screen.field("Reason (optional, visible to other users)").send_keys("migration", Keys.ENTER)
     screen.see("53 jobs paused", ".toast")
     screen.see("migration", "tbody")
-    assert names_in_state(site, "paused") == names
+    assert job_names(site, paused=True) == names
 
     for verb, done in (("Resume", "resumed"), ("Run", "triggered"), ("Delete", "deleted")):
         screen.click("tbody input")
@@ -102,8 +102,8 @@ def test_bulk_actions_cover_every_match_and_nothing_else(site: Guarded) -> None:
         screen.press(f"{verb} 1 job", "dialog")
         screen.see(f"1 job {done}", ".toast")
         screen.until("the selection is cleared", "return !document.querySelector('tbody :checked')")
-    assert len(names_in_state(site, "paused")) == 52
-    assert names_in_state(site, "active") == {"bystander"}
+    assert len(job_names(site, paused=True)) == 52
+    assert job_names(site, paused=False) == {"bystander"}
 
 
 HOLD_WRITES = """

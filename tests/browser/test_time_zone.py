@@ -64,7 +64,7 @@ def test_every_page_shows_every_time_in_the_chosen_zone(site: Guarded) -> None:
     job_id = backend.create_job(name="daily", schedule=f"{tick.minute} {tick.hour} * * *", tz=JOB_ZONE.key)
     run_id = backend.exhaust(backend.fire(job_id))
     backend.create_job(name="once", schedule=None, run_at=(tick + timedelta(minutes=30)).astimezone(UTC).isoformat())
-    backend.audit_put_job(job_id)
+    backend.audit_put_job("01ARZ3NDEKTSV4RRFFQ69G5FAV")
     screen.open("/ui/cluster")
     screen.see(f"Times in {BROWSER_ZONE}", "header")
     switch_zone(screen, "Asia/Kathmandu", "Asia/Kat")  # Chromium lists the zone as Asia/Katmandu.
