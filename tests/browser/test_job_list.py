@@ -28,7 +28,7 @@ def expect_list(screen: Screen, query: str, *names: str) -> None:
 
 
 def job_names(site: Guarded, *, paused: bool) -> set[str]:
-    return {job.spec.name for job in site.backend.jobs() if (job.paused_ms is not None) == paused}
+    return {job.name for job in site.backend.jobs() if (job.paused_ms is not None) == paused}
 
 
 def test_filters_are_kept_in_the_url_and_the_history(site: Guarded) -> None:

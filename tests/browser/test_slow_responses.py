@@ -52,9 +52,10 @@ def test_change_before_the_event_stream_starts_is_shown(driver: Chrome) -> None:
 
 
 def test_cancelled_token_prompt_is_not_repeated_for_an_earlier_request(driver: Chrome) -> None:
-    with delaying(driver, "/v1/jobs", requires_tokens=True) as (server, release):
+    job_id = "01ARZ3NDEKTSV4RRFFQ69G5FAV"
+    with delaying(driver, f"/v1/jobs/{job_id}", requires_tokens=True) as (server, release):
         screen = Screen(driver, server.address)
-        driver.get(f"{server.address}/ui/jobs")
+        driver.get(f"{server.address}/ui/jobs/{job_id}")
         screen.press("Cancel", "dialog")
         screen.until("the prompt is closed", "return !document.querySelector('dialog')")
         release.set()
