@@ -54,7 +54,7 @@ def test_filters_are_kept_in_the_url_and_the_history(site: Guarded) -> None:
 def test_rows_show_health_and_the_last_error_and_refresh(site: Guarded) -> None:
     screen, backend = site.screen, site.backend
     broken = backend.create_job(name="broken", max_retries=0)
-    backend.exhaust(backend.fire(broken))
+    backend.finish(backend.fire(broken), outcome="failed", status=500, detail="HTTP 500")
     fresh = backend.create_job(name="fresh")
     screen.open("/ui/jobs")
     screen.see("HTTP 500", f"[data-job='{broken}']")
