@@ -17,7 +17,7 @@ import os
 import random
 import signal
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from importlib.metadata import version
@@ -97,11 +97,12 @@ class InvariantViolated(Exception):
     """An invariant was violated. The node exits so that it can be restarted."""
 
 
-def run_node(settings: ServeSettings) -> int:
+def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = None) -> int:
     """Run a node until SIGTERM or SIGINT. Return 0 after a clean shutdown, or 1 after a failure.
 
     Return EXIT_UNSUPPORTED_VERSION if this release does not support the cluster version.
     Blocks and installs signal handlers. Raises ConfigError for invalid settings.
+    Calls `on_listening` once the API accepts requests.
     """
     settings.validate()
     _log_store(settings)
@@ -114,7 +115,7 @@ def run_node(settings: ServeSettings) -> int:
     gc.set_threshold(*GC_THRESHOLDS)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_serve(settings, keys, tracer, tls))
+            runner.run(_serve(settings, keys, tracer, tls, on_listening))
     except StoppedEarly:
         return 0
     except LogHalted as error:
@@ -132,7 +133,13 @@ def run_node(settings: ServeSettings) -> int:
     return 0
 
 
-async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer | None, tls: NodeTls) -> None:
+async def _serve(
+    settings: ServeSettings,
+    keys: KeyFile,
+    tracer: AttemptTracer | None,
+    tls: NodeTls,
+    on_listening: Callable[[], None] | None,
+) -> None:
     stop_requested = asyncio.Event()
     damage = _damage_handler(settings, stop_requested)
     notifier = Notifier.from_environment(os.environ, pid=os.getpid())
@@ -182,6 +189,8 @@ async def _serve(settings: ServeSettings, keys: KeyFile, tracer: AttemptTracer |
         reloading = asyncio.create_task(tls.watch_files())
         stack.callback(reloading.cancel)
         logger.info("node %s: API listening on %s", settings.node_id, settings.node_config().own_url)
+        if on_listening is not None:
+            on_listening()
         notifying = asyncio.create_task(notifier.run(node.service.cluster.ready))
         stack.callback(notifying.cancel)
         recording = asyncio.create_task(record_alarms(log, reader, settings.data_dir))

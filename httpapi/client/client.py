@@ -274,15 +274,23 @@ class Client:
         response = await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))
         return response.body
 
-    async def follow_log(self, run_id: str, *, attempt: int | None = None) -> AsyncIterator[LogEvent]:
+    async def follow_log(
+        self,
+        run_id: str,
+        *,
+        attempt: int | None = None,
+        from_attempt: int | None = None,
+        resumes_max: int = RESUMES_MAX,
+    ) -> AsyncIterator[LogEvent]:
         """Yield a run's log from the start and then live, until `attempt` (default: the whole run) has finished.
 
         The events are `attempt` (an attempt starts), `log` (a piece of output), `notice` (the log is unavailable) and
-        `end`. A broken connection resumes at the same offset, on the next address if necessary.
+        `end`. A broken connection resumes at the same offset, on the next address if necessary, up to
+        `resumes_max` times in a row. Without `attempt`, the log starts with `from_attempt` (default: the latest).
         """
         path, query = path_of("runs", run_id, "/log"), query_of(attempt=attempt, follow=1)
-        last_id: str | None = None
-        left = RESUMES_MAX
+        last_id = None if from_attempt is None else f"{from_attempt}:0"
+        left = resumes_max
         while True:
             headers = {} if last_id is None else {"Last-Event-ID": last_id}
             try:
@@ -291,7 +299,7 @@ class Client:
                         continue
                     if event.name == "error":
                         raise Refused(event.data)
-                    last_id, left = event.id or last_id, RESUMES_MAX
+                    last_id, left = event.id or last_id, resumes_max
                     yield _log_event(event)
                     if event.name == "end":
                         return

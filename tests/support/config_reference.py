@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from horae.cli.commands.serve import serve
-from horae.cli.support.config_file import TABLES, describe_range, settings_of
+from horae.cli.support.config_file import TABLES, describe_range, range_of, settings_of
 
 HEAD = """# Node configuration
 
@@ -27,8 +27,8 @@ def config_page() -> str:
 
 def _row(option: click.Option) -> str:
     kind = "table" if option.name in TABLES else "true or false" if option.is_flag else option.type.name
-    if isinstance(option.type, click.IntRange | click.FloatRange):
-        kind = describe_range(option.type).partition(" ")[2]
+    if (limits := range_of(option)) is not None:
+        kind = describe_range(limits).partition(" ")[2] + (", or a duration" if kind == "duration" else "")
     cells = (
         f"`{option.name}` ({kind})",
         f"`{option.opts[0]}`",

@@ -10,7 +10,7 @@ import click
 
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import parse_tags
+from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, output_option, sanitize, show, wants_table
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 
@@ -38,14 +38,7 @@ COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
 @click.option("--team", help="Team for jobs that do not specify one. Also limits --prune to this team.")
 @click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
 @click.option("--prune", is_flag=True, help="Delete jobs that match --team and --label but are not in the manifests.")
-@click.option(
-    "-l",
-    "--label",
-    "labels",
-    multiple=True,
-    metavar="NAME=VALUE",
-    help="Limit --prune to jobs with this label. Can be repeated.",
-)
+@selector_option
 @click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation.")
 @server_option
 @output_option
@@ -57,7 +50,7 @@ def apply(
     team: str | None,
     dry_run: bool,
     prune: bool,
-    labels: tuple[str, ...],
+    selector: tuple[str, ...],
     yes: bool,
 ) -> None:
     """Create or update jobs from YAML or JSON manifests.
@@ -70,11 +63,10 @@ def apply(
     Examples:
       horae job apply -f jobs.yaml --diff
       horae job apply -f jobs/ --team billing --prune
-      horae job show nightly-report -o yaml | horae job apply -f -
+      horae job export --team billing | horae --context staging job apply -f -
     """
     from horae.cli.support.manifests import read_manifests
 
-    selector = parse_tags("--label", labels)
     _check_options(prune, selector, team, yes=yes or dry_run, files=files)
     documents, read_errors = read_manifests(files, is_recursive=recursive)
     if not documents and not read_errors:
@@ -100,9 +92,7 @@ def apply(
         raise SystemExit(CommandFailed.exit_code)
 
 
-def _check_options(
-    prune: bool, labels: Mapping[str, str], team: str | None, *, yes: bool, files: Sequence[str]
-) -> None:
+def _check_options(prune: bool, labels: Sequence[str], team: str | None, *, yes: bool, files: Sequence[str]) -> None:
     if not prune:
         if labels:
             raise click.UsageError("--label requires --prune.")
@@ -147,7 +137,7 @@ def _prune(
     read_errors: Sequence[str],
     *,
     team: str | None,
-    labels: Mapping[str, str],
+    labels: Sequence[str],
     is_dry_run: bool,
     is_confirmed: bool,
 ) -> bool:

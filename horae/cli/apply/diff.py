@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from horae.cli.support.output import CELL_LENGTH_MAX, sanitize
+from horae.cli.support.times import with_durations
 from httpapi.wire.decode import build
 from httpapi.wire.render import job_definition
 from node.cron.schedule import ScheduleSpec
@@ -66,10 +67,15 @@ class DesiredJob:
         return bool(self.masked)
 
     @property
+    def new_secrets(self) -> list[str]:
+        """Return the fields for which the manifest gives a literal signing_secret."""
+        return [part for part in SECRET_FIELDS if has_masked_secret(self.definition[part]) and part not in self.masked]
+
+    @property
     def has_secret(self) -> bool:
         """Return True if the job has a signing secret or Apprise URL. They are masked, so a diff can miss a change."""
         has_url = any("://" in destination for destination in (self.definition["notify"] or {}).get("to", ()))
-        return has_url or any(_is_masked(self.definition.get(part)) for part in SECRET_FIELDS)
+        return has_url or any(has_masked_secret(self.definition.get(part)) for part in SECRET_FIELDS)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -99,14 +105,14 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
     if "apiVersion" in body:
         message = "this is a Kubernetes manifest; use `horae k8s import` to convert CronJobs"
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
-    request = {name: value for name, value in body.items() if name not in SERVER_FIELDS}
+    request = with_durations({name: value for name, value in body.items() if name not in SERVER_FIELDS})
     state, reason = request.pop("state", None), request.pop("pause_reason", None)
     if state == "quarantined":
         # Only the cluster sets this state. An exported job that was also paused must not be recreated active.
         state = "paused" if body.get("paused_at") else None
     if team is not None:
         request.setdefault("team", team)
-    masked = [part for part in SECRET_FIELDS if _is_masked(request.get(part))]
+    masked = [part for part in SECRET_FIELDS if has_masked_secret(request.get(part))]
     unmasked = request | {part: _without_secret(request[part]) for part in masked}
     errors = _state_errors(state, reason)
     try:
@@ -128,7 +134,8 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
     )
 
 
-def _is_masked(part: Any) -> bool:
+def has_masked_secret(part: Any) -> bool:
+    """Return True if the signing secret of a target or of notification settings is the placeholder."""
     return isinstance(part, dict) and part.get("signing_secret") == SECRET_MASK
 
 
@@ -171,11 +178,11 @@ def _differences(path: str, old: Any, new: Any) -> Iterator[Change]:
             yield from _differences(below, old.get(name, MISSING), new.get(name, MISSING))
     elif old is MISSING and isinstance(new, dict) and new:
         yield from _differences(path, {}, new)
-    elif not _same(old, new):
+    elif not is_same(old, new):
         yield Change(path=path, old=old, new=new)
 
 
-def _same(old: Any, new: Any) -> bool:
+def is_same(old: Any, new: Any) -> bool:
     """Compare as JSON: 1 differs from true, and key order is ignored."""
     if old is MISSING or new is MISSING:
         return old is new
@@ -188,9 +195,9 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
     for name, value in new.items():
         before = old.get(name, MISSING)
         if isinstance(before, dict) and isinstance(value, dict):
-            if not _same(before, value):
+            if not is_same(before, value):
                 patch[name] = merge_patch(before, value)
-        elif not _same(before, value):
+        elif not is_same(before, value):
             patch[name] = value
     return patch
 
@@ -199,6 +206,10 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
     patch = merge_patch(old, desired.definition)
+    if desired.definition["target"]["type"] != current["target"]["type"]:
+        patch["target"] = desired.definition["target"]  # The server keeps no field of the old type.
+    for part in desired.new_secrets:
+        patch[part] = patch.get(part, {}) | {"signing_secret": desired.request[part]["signing_secret"]}
     if to := (desired.request.get("notify") or {}).get("to"):
         patch["notify"] = patch.get("notify", {}) | {"to": to}  # The definition has only their masks.
     if "args" in patch and _has_null(desired.definition["args"]):

@@ -129,23 +129,24 @@ class Applier:
     async def _update(
         self, document: Document, desired: DesiredJob, current: Mapping[str, Any], changes: Sequence[Change]
     ) -> ApplyResult:
-        job_id, after = current["job_id"], dict(current)
-        changes_state = any(change.path == "state" for change in changes)
-        if changes_state and desired.state == "paused":
-            after = await self.client.pause_job(job_id, reason=desired.pause_reason, version=after["version"])
-        if desired.has_secret or any(change.path != "state" for change in changes):
-            after = await self._replace(job_id, desired, current, after["version"])
-        if changes_state and desired.state == "active":
-            after = await self.client.resume_job(job_id, version=after["version"])
+        after = await update_job(self.client, desired, current)
         result: Result = "unchanged" if after["version"] == current["version"] else "updated"
         return _applied(document, desired, result, after, changes)
 
-    async def _replace(
-        self, job_id: str, desired: DesiredJob, current: Mapping[str, Any], version: int
-    ) -> dict[str, Any]:
-        if desired.keeps_secret:
-            return await self.client.patch_job(job_id, build_patch(desired, current), version=version)
-        return await self.client.update_job(job_id, _without_key(desired.request), version=version)
+
+async def update_job(client: Client, desired: DesiredJob, current: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Change the job `current` to `desired` and return it. Raises Invalid, or Refused (412 if the job has changed)."""
+    job_id, after = current["job_id"], current
+    paths = {change.path for change in diff_job(desired, current)}
+    if "state" in paths and desired.state == "paused":
+        after = await client.pause_job(job_id, reason=desired.pause_reason, version=after["version"])
+    if desired.keeps_secret:
+        after = await client.patch_job(job_id, build_patch(desired, current), version=after["version"])
+    elif desired.has_secret or paths - {"state"}:
+        after = await client.update_job(job_id, _without_key(desired.request), version=after["version"])
+    if "state" in paths and desired.state == "active":
+        after = await client.resume_job(job_id, version=after["version"])
+    return after
 
 
 async def create_job(client: Client, desired: DesiredJob) -> Mapping[str, Any]:
@@ -171,15 +172,11 @@ def _check_source(desired: DesiredJob, current: Mapping[str, Any] | None) -> Non
 
 
 async def jobs_to_prune(
-    client: Client, documents: Sequence[Document], *, team: str | None, own_team: str | None, labels: Mapping[str, str]
+    client: Client, documents: Sequence[Document], *, team: str | None, own_team: str | None, labels: Sequence[str]
 ) -> list[Mapping[str, Any]]:
     """Return the jobs of `team` (None for all teams) that have all `labels` and appear in no document."""
     kept = {job_key(document.body, own_team) for document in documents}
-    return [
-        job
-        async for job in client.all_jobs(team=team)
-        if labels.items() <= job["labels"].items() and (job["team"], job["name"]) not in kept
-    ]
+    return [job async for job in client.all_jobs(team=team, label=labels) if (job["team"], job["name"]) not in kept]
 
 
 async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[ApplyResult]:

@@ -8,7 +8,7 @@ import click
 
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import parse_duration_s
+from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.support.output import Json, output_option, plural, show
 
 if TYPE_CHECKING:
@@ -23,8 +23,7 @@ POLL_S = 0.25
 @click.option(
     "--deadline",
     "deadline_s",
-    metavar="DURATION",
-    callback=parse_duration_s,
+    type=POSITIVE_DURATION,
     help="Stop the remaining attempts after this time, such as 90s or 1h, and redeliver them. [default: never]",
 )
 @click.option("--undo", is_flag=True, help="Stop draining the node.")

@@ -10,6 +10,7 @@ import click
 
 from horae.cli.commands.context import NAME
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
+from horae.cli.support.options import Duration
 
 NODE_METAVAR = "NODE=HOST[:HTTP_PORT[:RAFT_PORT]]"
 
@@ -22,7 +23,11 @@ directory_option = click.option(
     help="Directory with the cluster's CA, secret and node directories.",
 )
 days_option = click.option(
-    "--days", type=click.IntRange(1, 3650), default=365, show_default=True, help="Lifetime of node certificates."
+    "--days",
+    type=Duration(click.IntRange(1, 3650), unit="d"),
+    default=365,
+    show_default=True,
+    help="Lifetime of node certificates, in days.",
 )
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import NumberRange, setting
+from horae.cli.support.options import DURATION, setting
 from horae.cli.support.output import Json, output_option, sanitize, show, table
 
 
@@ -63,7 +63,7 @@ def status(server: str, output: str | None) -> None:
 @click.option(
     "--timeout",
     "timeout_s",
-    type=NumberRange(0),
+    type=DURATION,
     default=600,
     show_default=True,
     metavar="SECONDS",

@@ -9,6 +9,7 @@ import click
 
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.connection import server_option
+from horae.cli.support.options import TIME
 from horae.cli.support.output import Json, output_option, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -23,8 +24,10 @@ from horae.cli.support.watch import show_or_watch, watch_option
 )
 @click.option("--verb", help="Filter by operation, such as delete_job.")
 @click.option("--about", metavar="ID|NAME", help="Filter by the ID or name of the changed resource.")
-@click.option("--from", "since", metavar="TIME", help="Show entries at or after this time (RFC 3339 with offset).")
-@click.option("--to", "until", metavar="TIME", help="Show entries before this time.")
+@click.option(
+    "--since", "--from", "since", type=TIME, help="Show entries at or after this time, such as 1h (ago) or 07:00."
+)
+@click.option("--until", "--to", "until", type=TIME, help="Show entries before this time.")
 @page_options()
 @watch_option
 @server_option
@@ -38,7 +41,7 @@ def audit(
 
     \b
     Examples:
-      horae audit
+      horae audit --since 1h
       horae audit --team billing --verb delete_job --from 2026-11-30T00:00:00Z
       horae audit --watch
     """

@@ -10,7 +10,7 @@ from horae.cli.support.api import CommandFailed, call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
-from horae.cli.support.options import team_option
+from horae.cli.support.options import TIME, team_option
 from horae.cli.support.output import Json, cell, output_option, show, table
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.progress import progress
@@ -24,8 +24,17 @@ WAIT_EVERY_S = 1.0
 
 @click.command("backfill")
 @click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
-@click.option("--from", "from_", required=True, help="Start of the range (RFC 3339, inclusive).")
-@click.option("--to", required=True, help="End of the range (RFC 3339, exclusive). Must not be in the future.")
+@click.option(
+    "--from", "--since", "from_", type=TIME, required=True, help="Start of the range (inclusive), such as 2d (ago)."
+)
+@click.option(
+    "--to",
+    "--until",
+    "to",
+    type=TIME,
+    required=True,
+    help="End of the range (exclusive), such as now. Must not be in the future.",
+)
 @click.option(
     "--dry-run", is_flag=True, help="Show how many ticks would run, and the first and last one, without running them."
 )

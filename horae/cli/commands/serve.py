@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +10,7 @@ import click
 
 from horae.cli.support.config_file import config_options, print_settings
 from horae.cli.support.execution_options import FILE, execution_options
-from horae.cli.support.options import NumberRange, grpc_option, setting, smtp_option
+from horae.cli.support.options import Duration, NumberRange, grpc_option, setting, smtp_option
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,
@@ -158,19 +159,19 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 )
 @setting(
     "--keep-days",
-    type=NumberRange(0, 3650),
+    type=Duration(NumberRange(0, 3650), unit="d"),
     default=RUNS_KEEP_DAYS_DEFAULT,
     help="Days to keep run history unless the job or team overrides it. Use the same value on every node.",
 )
 @setting(
     "--archive-after-s",
-    type=click.IntRange(ARCHIVE_AFTER_MS // 1000, 3650 * 86_400),
+    type=Duration(click.IntRange(ARCHIVE_AFTER_MS // 1000, 3650 * 86_400)),
     default=ARCHIVE_AFTER_S_DEFAULT,
     help="Seconds for which a finished run stays in the database before it may move to the history archive.",
 )
 @setting(
     "--archive-wait-s",
-    type=click.IntRange(1, 366 * 86_400),
+    type=Duration(click.IntRange(1, 366 * 86_400)),
     default=ARCHIVE_WAIT_S_DEFAULT,
     help="Further seconds after which runs are archived even if there are too few for a file of normal size.",
 )
@@ -212,7 +213,7 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 @setting("--backup-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --backup-store.")
 @setting(
     "--backup-interval-s",
-    type=click.IntRange(1, 366 * 86_400),
+    type=Duration(click.IntRange(1, 366 * 86_400)),
     default=BACKUP_INTERVAL_S_DEFAULT,
     help="Seconds between scheduled backups.",
 )
@@ -260,12 +261,12 @@ def _check(options: dict[str, Any]) -> None:
         raise click.UsageError(str(error)) from None
 
 
-def run(options: dict[str, Any]) -> None:
+def run(options: dict[str, Any], on_listening: Callable[[], None] | None = None) -> None:
     """Run the node until it stops, then exit. Invalid settings are usage errors (exit code 2)."""
     from horae.server.serve import run_node
 
     try:
-        code = run_node(ServeSettings(**options))
+        code = run_node(ServeSettings(**options), on_listening)
     except ConfigError as error:
         raise click.UsageError(str(error)) from None
     raise SystemExit(code)

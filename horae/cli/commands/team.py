@@ -10,7 +10,7 @@ from horae.cli.support.api import call
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
-from horae.cli.support.options import Number
+from horae.cli.support.options import Duration
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
@@ -34,12 +34,12 @@ class Limit(click.ParamType[int | None]):
 
 
 class Days(click.ParamType[float | None]):
-    """A number of days, or 'none'."""
+    """A number of days or a duration, or 'none'."""
 
     name = "DAYS|none"
 
     def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> float | None:
-        return None if value is None or value == "none" else Number().convert(value, parameter, context)
+        return None if value is None or value == "none" else Duration(unit="d").convert(value, parameter, context)
 
 
 class JsonObject(click.ParamType[Any]):

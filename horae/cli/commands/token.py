@@ -9,10 +9,13 @@ import click
 
 from horae.cli.support.api import call
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import parse_tags, setting
+from horae.cli.support.options import Duration, parse_tags, setting
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from node.base.clock import SystemClock, rfc3339
 from statemachine.model.records import ROLES
+
+LIFETIME_S_MAX = 100 * 365 * 86_400
 
 
 @click.group()
@@ -44,9 +47,12 @@ def token() -> None:
     help="Restrict a worker token to jobs that have this tag in run_on. Can be repeated.",
 )
 @click.option("--expires-at", metavar="TIME", help="Token expiry time (RFC 3339). [default: never]")
+@click.option(
+    "--expires-in", type=Duration(click.IntRange(1, LIFETIME_S_MAX)), help="Lifetime of the token, such as 12h or 90d."
+)
 @server_option
 @output_option
-def create(server: str, output: str | None, name: str, **request: Any) -> None:
+def create(server: str, output: str | None, name: str, expires_in: int | None, **request: Any) -> None:
     """Create a token and print it.
 
     The token is shown only once and cannot be retrieved later.
@@ -54,9 +60,13 @@ def create(server: str, output: str | None, name: str, **request: Any) -> None:
     \b
     Examples:
       horae token create billing-ci --role editor --team billing
-      horae token create visitor --role viewer --expires-at 2030-01-31T09:00:00Z
+      horae token create visitor --role viewer --expires-in 30d
       horae token create gpu-pool --role worker --tag pool=gpu
     """
+    if expires_in is not None:
+        if request["expires_at"] is not None:
+            raise click.UsageError("--expires-at and --expires-in cannot be used together.")
+        request["expires_at"] = rfc3339(SystemClock().wall_ms() + expires_in * 1000)
     created = call(server, lambda client: client.create_token(name, **request))
     show(created, output, lambda item: fields(list(item.items())))
 
@@ -109,7 +119,6 @@ def bootstrap(cluster_secret_file: Path) -> None:
       HORAE_TOKEN=$(horae token bootstrap --cluster-secret-file secret) horae token create root --role admin
     """
     from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
-    from node.base.clock import SystemClock
     from node.base.keyring import KeyringError, read_keyring
 
     try:

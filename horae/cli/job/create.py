@@ -17,11 +17,17 @@ if TYPE_CHECKING:
 
 
 @click.command(cls=JobCommand)
+@click.option(
+    "-f", "--file", type=click.File("rb"), help="Read the job from a JSON file, or from standard input with -."
+)
 @key_option
 @server_option
 @output_option
 def create(server: str, output: str | None, idempotency_key: str | None, **options: Any) -> None:
     """Create a job from options or from a JSON file.
+
+    Select the target with --url, --image, --command, --namespace, --grpc or --noop. A DURATION is a number with units,
+    such as 90s, 5m, 1h30m or 2d. A plain number means seconds, or days for --keep-days.
 
     \b
     Examples:
@@ -31,7 +37,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
       horae job create --name once --run-at 2030-01-01T09:00:00 --tz Asia/Tokyo --url https://a.example
       horae job create --name export --schedule @daily --tz UTC --image registry.example/export:4 \\
           --command 'export --full' --env REGION=eu --memory-mb 512 --cpu 0.5
-      horae job create --name sync --schedule '@every 5m' --command 'rsync -a /srv/in /srv/out'
+      horae job create --name sync --schedule '@every 5m' --timeout 4m --command 'rsync -a /srv/in /srv/out'
       horae job create -f job.json
     """
     body = build_request(options)

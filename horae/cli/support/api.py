@@ -19,6 +19,7 @@ T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
+SIMILAR_CANDIDATES_MAX, SIMILAR_NAMES_MAX = 200, 3
 RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
 LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
@@ -63,11 +64,13 @@ def call(server: str, work: Callable[[Client], Awaitable[T]], *, token: str | No
         message = f"{sanitize(str(error))}\nRun `horae doctor` to find the cause."
         raise ClusterUnavailable(_with_outcome(message, error)) from None
     except Refused as error:
-        message = _format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)
+        message = format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)
         raise CommandFailed(_with_outcome(message, error)) from None
     except ClientError as error:
         hint = CA_HINT if isinstance(error, Unreachable) and error.certificate_rejected else _connection_hint()
-        raise ClusterUnavailable(_with_outcome(f"Cannot reach the cluster ({error}).\n{hint}", error)) from None
+        raise ClusterUnavailable(
+            _with_outcome(f"Cannot reach the cluster ({sanitize(str(error))}).\n{hint}", error)
+        ) from None
 
 
 def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
@@ -98,7 +101,8 @@ def _connection_hint() -> str:
     return f"Check the addresses from {choice.origin}, or start a local node with `horae dev`."
 
 
-def _format_rejection(rejection: Refused) -> str:
+def format_rejection(rejection: Refused) -> str:
+    """Return an error response as text, with a line for each invalid field."""
     lines = [sanitize(str(rejection))]
     for field in rejection.errors:
         message = sanitize(str(field.get("message")))
@@ -134,4 +138,19 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
         teams = ", ".join(sorted(sanitize(job["team"]) for job in found))
         raise CommandFailed(f"Several teams have a job named {sanitize(text)} ({teams}). Select one with --team.")
     where = "" if team is None else f" in team {sanitize(team)}"
-    raise CommandFailed(f"Job {sanitize(text)} not found{where}.")
+    similar = await _similar_names(client, text, team)
+    hint = f" Did you mean {' or '.join(map(sanitize, similar))}?" if similar else ""
+    raise CommandFailed(f"Job {sanitize(text)} not found{where}.{hint}")
+
+
+async def _similar_names(client: Client, text: str, team: str | None) -> list[str]:
+    """Return the job names that are closest to `text`. One typo leaves its start or its end intact."""
+    from difflib import get_close_matches
+
+    half = len(text) // 2
+    names: set[str] = set()
+    for search in ({"q": text}, {"prefix": text[: max(half - 1, 1)]}, {"q": text[half + 1 :] or text}):
+        page = await client.jobs(team=team, limit=SIMILAR_CANDIDATES_MAX, cursor=None, **search)
+        names |= {job["name"] for job in page["items"]}
+    containing = sorted((name for name in names if text.lower() in name.lower()), key=lambda name: (len(name), name))
+    return list(dict.fromkeys([*get_close_matches(text, names, cutoff=0.75), *containing]))[:SIMILAR_NAMES_MAX]

@@ -12,7 +12,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.options import Command, setting
+from horae.cli.support.options import Command, Duration, setting
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
 TABLES = {"peers": 'such as n1 = "10.0.0.1:7101"', "tags": 'such as zone = "eu"'}
@@ -103,7 +103,12 @@ def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
         if not isinstance(value, bool):
             raise click.UsageError(f"{where} must be true or false")
         return value
-    if isinstance(limits := option.type, click.IntRange | click.FloatRange):
+    if isinstance(option.type, Duration) and isinstance(value, str):
+        try:
+            return option.type.convert(value, None, None)
+        except click.BadParameter as error:
+            raise click.UsageError(f"{where} must be a valid duration: {error.message}") from None
+    if (limits := range_of(option)) is not None:
         # click would truncate a fraction, and overflow on inf or a huge integer.
         kinds = (int,) if isinstance(limits, click.IntRange) else (int, float)
         assert limits.min is not None and limits.max is not None, "every numeric setting has both limits"
@@ -112,6 +117,12 @@ def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
     elif not isinstance(value, str):
         raise click.UsageError(f"{where} must be a string")
     return value
+
+
+def range_of(option: click.Option) -> click.IntRange | click.FloatRange | None:
+    """Return the limits of a numeric setting or a duration."""
+    limits = option.type.bounds if isinstance(option.type, Duration) else option.type
+    return limits if isinstance(limits, click.IntRange | click.FloatRange) else None
 
 
 def describe_range(limits: click.IntRange | click.FloatRange) -> str:

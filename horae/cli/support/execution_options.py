@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from horae.cli.support.options import Command, NumberRange, setting, tag_option, target_options
+from horae.cli.support.options import Command, Duration, NumberRange, setting, tag_option, target_options
 from horae.server.execution import CONTAINER_SLOTS_DEFAULT, LOG_FORMATS, LOG_LEVELS
 from node.base.config import (
     AHEAD_DEFAULT,
@@ -89,7 +89,7 @@ _OPTIONS = (
     ),
     setting(
         "--shutdown-timeout",
-        type=NumberRange(0, SHUTDOWN_TIMEOUT_S_MAX),
+        type=Duration(NumberRange(0, SHUTDOWN_TIMEOUT_S_MAX)),
         default=SHUTDOWN_TIMEOUT_S_DEFAULT,
         help="Seconds that HTTP calls in progress get to finish at shutdown. The rest are redelivered.",
     ),

@@ -1,4 +1,4 @@
-"""The flags of `horae job create`, derived from the job spec, and the request body that they produce.
+"""The flags of `horae job create` and `update`, derived from the job spec, and the request body that they produce.
 
 The spec is imported on first use, so that `horae job --help` loads nothing but click.
 """
@@ -12,7 +12,8 @@ from typing import Any, NamedTuple, TextIO, get_args
 
 import click
 
-from horae.cli.support.options import Number, parse_tags
+from horae.cli.support.options import Duration, Number, parse_tags
+from horae.cli.support.times import unit_of, with_durations
 
 Json = dict[str, Any]
 
@@ -39,6 +40,33 @@ _PARSERS: dict[str, Callable[[str, Any], Any]] = {
     "target.method": lambda flag, text: text.upper(),
 }
 """Custom flag parsers by job field. An unlisted field is parsed according to its JSON type."""
+_SECTIONS = {
+    "Schedule": (
+        "schedule",
+        "run_at",
+        "tz",
+        "starts_at",
+        "ends_at",
+        "jitter",
+        "dst_",
+        "exclude_",
+        "misfire_",
+        "max_runs",
+    ),
+    "Timeouts and retries": (
+        "timeout",
+        "run_timeout",
+        "kill_",
+        "lease",
+        "delivery",
+        "max_retries",
+        "backoff_",
+        "pause_",
+    ),
+    "Concurrency and placement": ("priority", "overlap_", "max_concurrent", "start_deadline", "run_on", "all_nodes"),
+    "Retention": ("after_completion", "keep_"),
+}
+"""Sections of the help, and the starts of the field names in each. Other fields are listed under "Job"."""
 
 
 class Flag(NamedTuple):
@@ -67,7 +95,11 @@ class Flag(NamedTuple):
             return "words" if self.path.startswith("target.") and self.path != "target.mounts" else "array"
         return str(types.pop()) if len(types) == 1 else "string"
 
-    def help(self) -> str:
+    @property
+    def keys(self) -> list[str]:
+        return self.path.split(".")
+
+    def help(self, *, is_update: bool) -> str:
         parts = [self.schema["description"].replace("`", "")]
         if self.kind == "boolean" and self.schema.get("default"):
             return f"Do not {parts[0][0].lower()}{parts[0][1:]}"
@@ -80,15 +112,20 @@ class Flag(NamedTuple):
             parts.append("Given as JSON.")
         if self.kind in ("secret", "document"):
             parts.append("Read from this file, or from standard input with -.")
-        if default := self.schema.get("default"):
+        if not is_update and (default := self.schema.get("default")):
             shown = ", ".join(default) if self.kind == "array" else f"{default:g}" if self.kind == "number" else default
             parts.append(f"[default: {shown}]")
         return " ".join(parts)
 
-    def option(self, help_text: str) -> click.Option:
+    def option(self, help_text: str, *, is_update: bool) -> click.Option:
         kind = self.kind
         if kind == "boolean":
-            return click.Option([self.name], is_flag=True, help=help_text)
+            opposite = self.name.replace("--no-", "--") if self.schema.get("default") else f"--no-{self.name[2:]}"
+            names = f"{self.name}/{opposite}" if is_update and "default" in self.schema else self.name
+            return click.Option([names], is_flag=True, default=None, help=help_text)
+        if unit := unit_of(self.path):
+            duration = Duration(click.INT if kind == "integer" else None, unit=unit)
+            return click.Option([self.name], type=duration, help=help_text)
         pair = "'NAME: VALUE'" if self.path == "target.headers" else "NAME=VALUE"
         return click.Option(
             [self.name],
@@ -104,7 +141,7 @@ class Flag(NamedTuple):
             return _PARSERS[self.path](self.name, value)
         match self.kind:
             case "boolean":
-                return not self.schema.get("default")
+                return value != bool(self.schema.get("default"))
             case "secret":
                 return _read_secret(self.name, value)
             case "json":
@@ -125,6 +162,11 @@ class Flags(NamedTuple):
     job: list[Flag]
     notify: list[Flag]
     targets: dict[str, list[Flag]]
+
+    def of(self, target_type: str) -> list[Flag]:
+        """Return the flag of each field of a job with this target type."""
+        target = [flag for flag in self.targets.get(target_type, ()) if flag.path != target_type]
+        return [*self.job, *target, *self.notify]
 
 
 @cache
@@ -168,13 +210,29 @@ def _is_structured(schema: Json) -> bool:
 class JobCommand(click.Command):
     """A click command that accepts a flag for every job field, in addition to its declared options."""
 
-    _has_job_flags = False
+    is_update = False
+    _sections: dict[str, list[click.Option]] | None = None
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        if not self._has_job_flags:
-            self._has_job_flags = True
-            self.params[:0] = _options()
+        if self._sections is None:
+            self._sections = _sections(is_update=self.is_update)
+            self.params += [option for options in self._sections.values() for option in options]
         return super().get_params(ctx)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        params = self.get_params(ctx)
+        assert self._sections is not None
+        generated = {option for options in self._sections.values() for option in options}
+        sections = {"Options": [param for param in params if param not in generated], **self._sections}
+        for title, options in sections.items():
+            with formatter.section(title):
+                formatter.write_dl([record for option in options if (record := option.get_help_record(ctx))])
+
+
+class JobUpdateCommand(JobCommand):
+    """A JobCommand whose flags have no defaults, and can switch a boolean field both on and off."""
+
+    is_update = True
 
 
 class TargetTypeChoice(click.Choice[str]):
@@ -188,38 +246,49 @@ class TargetTypeChoice(click.Choice[str]):
         return tuple(job_flags().targets)
 
 
-def _options() -> list[click.Option]:
+def _sections(*, is_update: bool) -> dict[str, list[click.Option]]:
+    """Return the options for the job's fields, by the title of their section in the help."""
     flags = job_flags()
-    file_help = "Read the job from a JSON file, or from standard input with -."
-    options = [click.Option(["-f", "--file"], type=click.File("rb"), help=file_help)]
-    options += [flag.option(flag.help()) for flag in flags.job]
+    sections: dict[str, list[click.Option]] = {title: [] for title in ("Job", *_SECTIONS)}
+
+    def add(title: str, flag: Flag, help_text: str | None = None) -> None:
+        option = flag.option(help_text or flag.help(is_update=is_update), is_update=is_update)
+        sections.setdefault(title, []).append(option)
+
+    for flag in flags.job:
+        if not (is_update and flag.path == "team"):  # A job cannot change its team.
+            add(next((title for title, starts in _SECTIONS.items() if flag.path.startswith(starts)), "Job"), flag)
     # Target types may share a flag, with the same or different help.
-    shared: dict[str, tuple[Flag, dict[str, list[str]]]] = {}
-    for own in flags.targets.values():
+    shared: dict[str, dict[str, Flag]] = {}
+    for kind, own in flags.targets.items():
         for flag in own:
-            selectors = shared.setdefault(flag.name, (flag, {}))[1].setdefault(flag.help(), [])
-            selectors += [] if flag is own[0] else [own[0].name]
-    for flag, helps in shared.values():
-        texts = [f"With {' or '.join(names)}: {text}" if names else text for text, names in helps.items()]
-        options.append(flag.option(" ".join(sorted(texts, key=lambda text: text.startswith("With")))))
-    return options + [flag.option(flag.help()) for flag in flags.notify]
+            shared.setdefault(flag.name, {})[kind] = flag
+    for by_kind in shared.values():
+        helps = {kind: flag.help(is_update=is_update) for kind, flag in by_kind.items()}
+        text = " ".join(f"For {kind} targets: {text}" for kind, text in helps.items())
+        title = f"Target: {' and '.join(by_kind)}"
+        add(title, next(iter(by_kind.values())), text if len(set(helps.values())) > 1 else None)
+    for flag in flags.notify:
+        add("Notifications", flag)
+    return sections
+
+
+def given_flags(options: Json) -> Json:
+    """Return the values of the flags that were given, by flag name."""
+    return {"--" + name.replace("_", "-"): value for name, value in options.items() if value not in (None, ())}
 
 
 def build_request(options: dict[str, Any]) -> Json:
     """Return the body for POST /v1/jobs. Raises UsageError for misused flags; the server validates the values."""
-    file = options.pop("file")
-    given = {
-        "--" + name.replace("_", "-"): value
-        for name, value in options.items()
-        if value is not None and value is not False and value != ()
-    }
+    file = options.pop("file", None)
+    given = given_flags(options)
     if file is not None:
         if given:
             raise click.UsageError(f"-f reads the whole job from a file; remove {', '.join(given)}.")
         body = parse_json("-f", file.read())
         if not isinstance(body, dict):
             raise click.UsageError("-f: expected a JSON object with the fields of a job.")
-        return body
+        return with_durations(body)
     if "--name" not in given:
         raise click.UsageError("Specify the job's name with --name, or the whole job with -f.")
     if ("--schedule" in given) == ("--run-at" in given):
@@ -238,7 +307,7 @@ def _values(flags: Iterable[Flag], given: Json) -> Json:
     values: Json = {}
     for flag in flags:
         if flag.name in given:
-            *parents, name = flag.path.split(".")
+            *parents, name = flag.keys
             place = values
             for parent in parents[1:]:
                 place = place.setdefault(parent, {})
@@ -247,10 +316,18 @@ def _values(flags: Iterable[Flag], given: Json) -> Json:
 
 
 def _target(targets: dict[str, list[Flag]], given: Json) -> Json:
-    names = {kind: [flag.name for flag in flags] for kind, flags in targets.items()}
+    kind = target_type(given)
+    return {"type": kind, **_values((flag for flag in targets[kind] if flag.path != kind), given)}
+
+
+def target_type(given: Json, current: str | None = None) -> str:
+    """Return the target type that the flags select, or else `current`. Raises UsageError."""
+    names = {kind: [flag.name for flag in flags] for kind, flags in job_flags().targets.items()}
     selected = [kind for kind in names if names[kind][0] in given]
-    # --command selects a command target only without --image, for which it is an ordinary flag.
+    # --command selects a command target unless the target is a container, for which it is an ordinary flag.
     selected = [kind for kind in selected if not any(names[kind][0] in names[other][1:] for other in selected)]
+    if current is not None and all(names[kind][0] in names[current] for kind in selected):
+        selected = [current]
     if len(selected) != 1:
         selectors = ", ".join(own[0] if own[0] == f"--{kind}" else f"{own[0]} ({kind})" for kind, own in names.items())
         raise click.UsageError(f"Select the target type with exactly one of {selectors}.")
@@ -260,7 +337,7 @@ def _target(targets: dict[str, list[Flag]], given: Json) -> Json:
         if owners and kind not in owners:
             selectors = " or ".join(f"{other} targets ({names[other][0]})" for other in owners)
             raise click.UsageError(f"{name} applies only to {selectors}, not to {kind} targets.")
-    return {"type": kind, **_values((flag for flag in targets[kind] if flag.path != kind), given)}
+    return kind
 
 
 def _read_secret(flag: str, file: TextIO) -> str:

@@ -13,7 +13,6 @@ import click
 from horae.cli.support.times import parse_duration, parse_time
 
 Command = TypeVar("Command", bound=Callable[..., Any])
-UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 class Number(click.types.FloatParamType):
@@ -30,16 +29,16 @@ class NumberRange(click.FloatRange, Number):
     """A finite float in a range."""
 
 
-class Duration(click.ParamType):
+class Duration(click.ParamType[float]):
     """A duration such as 90s, 5m or 1h30m, converted to `unit`. A plain number is already in that unit.
 
-    `bounds` is a click number type that checks the converted value, such as click.IntRange(1).
+    `bounds` is a click number type that checks the result, such as click.IntRange(1). The default minimum is 0.
     """
 
     name = "duration"
 
-    def __init__(self, bounds: click.ParamType | None = None, *, unit: str = "s") -> None:
-        self.bounds = bounds or NumberRange(0)
+    def __init__(self, bounds: click.ParamType[Any] | None = None, *, unit: str = "s") -> None:
+        self.bounds = bounds
         self.unit = unit
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
@@ -47,13 +46,16 @@ class Duration(click.ParamType):
             number = parse_duration(str(value), self.unit)
         except ValueError:
             self.fail(f"{value!r} is not a duration such as 90s, 5m, 1h30m or 2d.", param, ctx)
+        if self.bounds is None:
+            NumberRange(0).convert(number, param, ctx)
+            return number
         if isinstance(self.bounds, click.types.IntParamType) and not isinstance(number, int):
             self.fail(f"{value!r} is not a multiple of 1{self.unit}.", param, ctx)
-        self.bounds.convert(number, param, ctx)
-        return number
+        converted: float = self.bounds.convert(number, param, ctx)
+        return converted
 
 
-class Time(click.ParamType):
+class Time(click.ParamType[str]):
     """A point in time (see `parse_time`), converted to RFC 3339 with an offset."""
 
     name = "time"
@@ -67,6 +69,7 @@ class Time(click.ParamType):
 
 
 DURATION = Duration()
+POSITIVE_DURATION = Duration(NumberRange(0, min_open=True))
 TIME = Time()
 
 
@@ -75,16 +78,6 @@ def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Co
     name = names[0] if names else flag.removeprefix("--").replace("-", "_")
     attributes.setdefault("show_default", bool(attributes.get("default")))
     return click.option(flag, *names, envvar=f"HORAE_{name.upper()}", show_envvar=True, **attributes)
-
-
-def parse_duration_s(context: click.Context, parameter: click.Parameter, text: str | None) -> float | None:
-    """Convert an option such as 90s, 10m or 2h to seconds."""
-    if text is None:
-        return None
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)([smh])", text)
-    if found is None or float(found[1]) <= 0:
-        raise click.BadParameter(f"{text!r}: expected a positive number with a unit, such as 90s or 10m")
-    return float(found[1]) * UNITS_S[found[2]]
 
 
 def parse_tags(option: str, texts: Iterable[str]) -> dict[str, str]:

@@ -6,6 +6,7 @@ import math
 import re
 from datetime import UTC, datetime, time, timedelta
 from fractions import Fraction
+from typing import Any
 
 from node.base.clock import SystemClock
 
@@ -30,6 +31,24 @@ def parse_duration(text: str, unit: str = "s") -> int | float:
 
 def _has_units(text: str) -> bool:
     return bool(text) and not _TERM.sub("", text)
+
+
+def unit_of(field: str) -> str | None:
+    """Return the unit of a job field that holds a duration, or None for any other field."""
+    return "s" if field.endswith("_s") else "d" if field.endswith("_days") else None
+
+
+def with_durations(job: dict[str, Any]) -> dict[str, Any]:
+    """Return a job definition in which durations such as `timeout_s: 5m` are replaced by numbers."""
+
+    def convert(part: dict[str, Any]) -> dict[str, Any]:
+        return part | {
+            name: parse_duration(value, unit)
+            for name, value in part.items()
+            if (unit := unit_of(name)) and isinstance(value, str) and _has_units(value)
+        }
+
+    return convert(job) | {name: convert(job[name]) for name in ("target", "notify") if isinstance(job.get(name), dict)}
 
 
 def parse_time(text: str) -> str:

@@ -14,7 +14,7 @@ from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Finding
 from chaos.fuzz.runner import run_scenario, search, shrink_scenario
 from chaos.fuzz.scenario import parse_scenario
-from horae.cli.support.options import parse_duration_s
+from horae.cli.support.options import POSITIVE_DURATION
 from node.base.clock import SystemClock
 
 PROGRESS_EVERY = 200
@@ -22,7 +22,7 @@ FINDINGS_SHOWN = 5
 
 
 @click.command()
-@click.option("--duration", default="1m", show_default=True, callback=parse_duration_s, help="Stop after this time.")
+@click.option("--duration", default="1m", show_default=True, type=POSITIVE_DURATION, help="Stop after this time.")
 @click.option("--seed", type=click.IntRange(0), help="Random seed of the first scenario. [default: random]")
 @click.option("--seeds", type=click.IntRange(1), help="Stop after this many scenarios, each with a different seed.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")

@@ -18,7 +18,7 @@ from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
 from chaos.live.plan import KINDS, WITHOUT_NAMESPACES, WORKER_KINDS
 from chaos.live.run import WORKERS, LivePlan, LiveRun, LiveVerdict
-from horae.cli.support.options import parse_duration_s
+from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.tools.chaos_report import PAGE, write_page
 from node.base.clock import SystemClock
 
@@ -49,7 +49,7 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     "--duration",
     default="10m",
     show_default=True,
-    callback=parse_duration_s,
+    type=POSITIVE_DURATION,
     help="Duration of fault injection, excluding recovery and checks.",
 )
 @click.option("--nemesis", callback=_nemeses, help="Comma-separated fault types to inject. [default: all]")

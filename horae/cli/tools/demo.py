@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from horae.cli.support.options import NumberRange
+from horae.cli.support.options import DURATION
 
 
 @click.command()
-@click.option("--duration", type=NumberRange(min=0), help="Stop after this many seconds. [default: run until Ctrl-C]")
+@click.option("--duration", type=DURATION, help="Stop after this time. [default: run until Ctrl-C]")
 @click.option("--plain", is_flag=True, help="Print lines instead of a live view. Implied if output is not a terminal.")
 def demo(duration: float | None, plain: bool) -> None:
     """Run a local three-node cluster with sample jobs.

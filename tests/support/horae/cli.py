@@ -44,8 +44,10 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[ServeSettings]:
     """Replace the node with a stub that validates and records its settings, then exits with 7."""
     settings_seen: list[ServeSettings] = []
 
-    def run_node(settings: ServeSettings) -> int:
+    def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None) -> int:
         settings.validate()
+        if on_listening is not None:
+            on_listening()
         settings_seen.append(settings)
         return 7
 

@@ -232,3 +232,8 @@ def test_dev_passes_target_options_to_the_node(served: list[ServeSettings], tmp_
 def test_dev_accepts_tags_and_a_grpc_address(served: list[ServeSettings], tmp_path: Path) -> None:
     horae("dev", "--data-dir", str(tmp_path), "--tag", "role=web", "--grpc-listen", "127.0.0.1:9101")
     assert (served[0].tags, served[0].grpc_listen) == ({"role": "web"}, "127.0.0.1:9101")
+
+
+def test_dev_prints_no_banner_before_a_configuration_error(tmp_path: Path) -> None:
+    result = horae("dev", "--data-dir", str(tmp_path), "--http", "nowhere")
+    assert (result.exit_code, result.stdout) == (2, "")

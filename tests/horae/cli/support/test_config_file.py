@@ -157,7 +157,7 @@ def test_invalid_config_file_is_a_usage_error(
 
 
 @pytest.mark.parametrize(
-    "name", [option.name for option in settings_of(serve) if re.search("integer|float", option.type.name)]
+    "name", [option.name for option in settings_of(serve) if re.search("integer|float|duration", option.type.name)]
 )
 def test_every_numeric_setting_is_bounded(file: Path, name: str) -> None:
     for value in ("inf", "nan", "-1", "1000000000", "9" * 400, "0x" + "f" * 5000):
