@@ -8,10 +8,14 @@ from horae.cli.apply.command import apply
 from horae.cli.commands.backfill import backfill_job
 from horae.cli.commands.batch import batch
 from horae.cli.job.create import create
+from horae.cli.job.edit import edit
 from horae.cli.job.explain import explain
+from horae.cli.job.export import export
 from horae.cli.job.listing import list_jobs, show_job
+from horae.cli.job.logs import logs
 from horae.cli.job.state import delete, pause, release, resume
 from horae.cli.job.trigger import run_job
+from horae.cli.job.update import update
 
 
 @click.group(
@@ -22,12 +26,16 @@ from horae.cli.job.trigger import run_job
         create,
         delete,
         explain,
+        edit,
+        export,
         list_jobs,
+        logs,
         pause,
         release,
         resume,
         run_job,
         show_job,
+        update,
     ]
 )
 def job() -> None:

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from horae.cli.job.bulk import BulkOperation, warn_not_effective
 from horae.cli.job.options import key_option, version_option
+from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
@@ -16,34 +18,39 @@ from horae.cli.support.output import Json, cell, output_option, show
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
+_dry_run_option = click.option("--dry-run", is_flag=True, help="List the jobs that would change without changing them.")
+
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
-@click.option("--reason", help="Reason for pausing the job.")
+@selection_options()
+@click.option("--reason", help="Reason for pausing the jobs.")
+@_dry_run_option
 @version_option
 @key_option
-@team_option
 @server_option
 @output_option
-def pause(server: str, output: str | None, team: str | None, job: str, **options: Any) -> None:
-    """Pause a job.
+def pause(server: str, output: str | None, selection: Selection, dry_run: bool, **options: Any) -> None:
+    """Pause jobs.
 
-    Runs that have not started will not start, and no ticks run until `horae job resume`.
+    Runs that have not started will not start, and no ticks run until `horae job resume`. If one of several jobs fails,
+    the others are still paused and the command exits with 1.
 
     \b
-    Example:
+    Examples:
       horae job pause nightly-report --reason 'database migration'
+      horae job pause -l db=orders,env=prod --dry-run
+      horae job pause --all --team billing
     """
-
-    async def work(client: Client) -> Json:
-        found = await find_job(client, job, team)
-        return await client.pause_job(found["job_id"], **options)
-
-    _show_change(call(server, work), output, "paused")
+    operation = BulkOperation(
+        result="paused",
+        change=lambda client, job: client.pause_job(job["job_id"], **options),
+        is_needed=lambda job: job["paused_at"] is None,
+    )
+    _change_state(server, output, selection, operation, options, is_dry_run=dry_run)
 
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@selection_options()
 @click.option(
     "--from",
     "from_",
@@ -53,25 +60,26 @@ def pause(server: str, output: str | None, team: str | None, job: str, **options
     help="Time from which to resume. 'now' skips the ticks missed while paused; 'paused_at' applies the job's "
     "misfire policy to them.",
 )
+@_dry_run_option
 @version_option
 @key_option
-@team_option
 @server_option
 @output_option
-def resume(server: str, output: str | None, team: str | None, job: str, **options: Any) -> None:
-    """Resume a paused job.
+def resume(server: str, output: str | None, selection: Selection, dry_run: bool, **options: Any) -> None:
+    """Resume paused jobs.
 
     \b
     Examples:
       horae job resume nightly-report
       horae job resume nightly-report --from paused_at
+      horae job resume -l db=orders,env=prod
     """
-
-    async def work(client: Client) -> Json:
-        found = await find_job(client, job, team)
-        return await client.resume_job(found["job_id"], **options)
-
-    _show_change(call(server, work), output, "resumed")
+    operation = BulkOperation(
+        result="resumed",
+        change=lambda client, job: client.resume_job(job["job_id"], **options),
+        is_needed=lambda job: job["paused_at"] is not None,
+    )
+    _change_state(server, output, selection, operation, options, is_dry_run=dry_run)
 
 
 @click.command()
@@ -100,33 +108,69 @@ def release(server: str, output: str | None, team: str | None, job: str) -> None
 
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@selection_options()
+@_dry_run_option
+@click.option("-y", "--yes", is_flag=True, help="Delete several jobs without asking for confirmation.")
 @version_option
-@team_option
 @server_option
-def delete(server: str, team: str | None, job: str, version: int | None) -> None:
-    """Delete a job. Its run history is kept.
+@output_option
+def delete(
+    server: str, output: str | None, selection: Selection, dry_run: bool, yes: bool, version: int | None
+) -> None:
+    """Delete jobs. Their run history is kept.
+
+    Unless exactly one job is named, the command asks for confirmation, and does not delete a job that changes after it
+    was listed.
 
     \b
-    Example:
+    Examples:
       horae job delete nightly-report
+      horae job delete -l env=staging --team billing --yes
     """
+    if _is_bulk(selection, {"version": version}, is_dry_run=dry_run):
+        BulkOperation(
+            result="deleted",
+            change=lambda client, job: client.delete_job(job["job_id"], version=job["version"]),
+            question=None if yes else "Delete",
+        ).run(server, selection, output, is_dry_run=dry_run)
+        return
 
     async def work(client: Client) -> tuple[Json, Json]:
-        found = await find_job(client, job, team)
+        [found] = await selection.jobs(client)
         return found, await client.delete_job(found["job_id"], version=version)
 
     found, deleted = call(server, work)
+    if output in ("json", "yaml"):
+        show(deleted, output, str)
     click.echo(f"deleted {cell(found['name'])} ({found['job_id']})", err=True)
-    _warn_if_not_effective(deleted)
+    if not deleted["effective"]:
+        warn_not_effective()
 
 
-def _show_change(changed: Json, output: str | None, verb: str) -> None:
-    show(changed, output, lambda job: f"{verb} {cell(job['name'])}, next run {job['next_run_at'] or 'never'}")
-    _warn_if_not_effective(changed)
+def _is_bulk(selection: Selection, options: Json, *, is_dry_run: bool) -> bool:
+    """Return False for a change to one named job. Raises UsageError for options that apply only to such a change."""
+    if len(selection.names) == 1:
+        return is_dry_run
+    for name in ("version", "idempotency_key"):
+        if options.get(name) is not None:
+            raise click.UsageError(f"--{name.replace('_', '-')} requires exactly one job name.")
+    return True
 
 
-def _warn_if_not_effective(changed: Json) -> None:
-    """Warn if a node has not confirmed the change. It can still start its claimed runs until its session expires."""
+def _change_state(
+    server: str, output: str | None, selection: Selection, operation: BulkOperation, options: Json, *, is_dry_run: bool
+) -> None:
+    if _is_bulk(selection, options, is_dry_run=is_dry_run):
+        operation.run(server, selection, output, is_dry_run=is_dry_run)
+        return
+
+    async def work(client: Client) -> Json:
+        [found] = await selection.jobs(client)
+        return await operation.change(client, found)
+
+    changed = call(server, work)
+    show(
+        changed, output, lambda job: f"{operation.result} {cell(job['name'])}, next run {job['next_run_at'] or 'never'}"
+    )
     if not changed["effective"]:
-        click.echo("not effective yet: an unresponsive node may still start a run in the next few seconds", err=True)
+        warn_not_effective()

@@ -7,15 +7,21 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.job.options import key_option
+from horae.cli.run.show import format_state
 from horae.cli.support.api import call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
-from horae.cli.support.options import team_option
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.options import POSITIVE_DURATION, team_option
+from horae.cli.support.output import Json, output_option, sanitize, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
+
+EXIT_CODES = {"succeeded": 0, "dead": 4, "cancelled": 5, "skipped": 6}
+"""Exit codes of --wait by the run's final state. 1 to 3 keep the meanings that they have for every command."""
+EXIT_WAIT_TIMEOUT = 7
+EXIT_INTERRUPTED = 130
 
 
 @click.command("run")
@@ -23,6 +29,10 @@ if TYPE_CHECKING:
 @click.option("--args", help="JSON value that overrides the job's args for this run.")
 @click.option(
     "--overlap-policy", help="Handling of this run if an earlier run is unfinished. [default: the job's overlap policy]"
+)
+@click.option("-w", "--wait", is_flag=True, help="Stream the log until the run finishes, and exit with its result.")
+@click.option(
+    "--wait-timeout", type=POSITIVE_DURATION, help="Stop waiting after this time. The run continues. Implies --wait."
 )
 @key_option
 @team_option
@@ -35,12 +45,28 @@ def run_job(
     job: str,
     args: str | None,
     overlap_policy: str | None,
+    wait: bool,
+    wait_timeout: float | None,
     idempotency_key: str | None,
 ) -> None:
     """Run a job now, in addition to its schedule.
 
+    With --wait, the log of every attempt goes to stdout and progress to stderr. With -o json or -o yaml, the finished
+    run goes to stdout and the log to stderr. Ctrl-C stops waiting but does not cancel the run.
+
+    \b
+    Exit codes with --wait:
+      0    the run succeeded
+      1-3  as for every command; the run's result is unknown
+      4    the run is dead (it failed and has no retries left)
+      5    the run was cancelled
+      6    the run was skipped
+      7    --wait-timeout expired
+      130  interrupted
+
     \b
     Examples:
+      horae job run nightly-report --wait
       horae job run nightly-report --args '{"kind": "full"}'
       horae job run nightly-report --overlap-policy allow
     """
@@ -48,8 +74,45 @@ def run_job(
     if overlap_policy is not None:
         replacement["overlap_policy"] = overlap_policy
 
-    async def work(client: Client) -> Json:
+    async def work(client: Client) -> tuple[Json, Json]:
         found = await find_job(client, job, team)
-        return await client.run_job(found["job_id"], idempotency_key=idempotency_key, **replacement)
+        return found, await client.run_job(found["job_id"], idempotency_key=idempotency_key, **replacement)
 
-    show(call(server, work), output, lambda run: f"run {run['run_id']} is {run['state']}")
+    found, run = call(server, work)
+    if not wait and wait_timeout is None:
+        show(run, output, format_state)
+        return
+    is_structured = output in ("json", "yaml")
+    run = _wait(server, run, wait_timeout, all_nodes=found.get("all_nodes", False), log_to_stderr=is_structured)
+    if is_structured:
+        show(run, output, str)
+    raise SystemExit(EXIT_CODES[run["state"]])
+
+
+def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> Json:
+    """Return the finished run. If the wait ends before the run does, say how to follow it, and exit."""
+    import asyncio
+
+    from horae.cli.job.wait import describe_attempt, wait_for_run
+
+    async def work(client: Client) -> Json:
+        async with asyncio.timeout(timeout_s):
+            return await wait_for_run(client, run, **options)
+
+    run_id = run["run_id"]
+    continues = f"The run continues.\n  Follow it: horae run logs -f {run_id}\n  Cancel it: horae run cancel {run_id}"
+    click.echo(f"--- run {run_id}", err=True)
+    try:
+        finished = call(server, work)
+    except KeyboardInterrupt:
+        click.echo(f"\nStopped waiting. {continues}", err=True)
+        raise SystemExit(EXIT_INTERRUPTED) from None
+    except TimeoutError:
+        click.echo(f"Stopped waiting after {timeout_s:g} s. {continues}", err=True)
+        raise SystemExit(EXIT_WAIT_TIMEOUT) from None
+    except click.ClickException as error:
+        error.message += f"\nThe run was not cancelled. For its result, use `horae run show {run_id}`."
+        raise
+    causes = () if finished["state"] == "succeeded" else (finished["reason"], describe_attempt(finished))
+    click.echo(sanitize("; ".join([f"--- {finished['state']}", *filter(None, causes)])), err=True)
+    return finished

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import click
@@ -10,18 +12,33 @@ from horae.cli.run.show import fetch_node_runs
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
+from horae.cli.support.options import Command
 from horae.cli.support.output import Json, cell
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client, LogEvent
+    from httpapi.client.client import Client
+
+_CUT_MARKER = re.compile(rb"\n\[horae: \d+ bytes were omitted\]\n")
+"""The text that replaces the middle of a long stored log. A followed log does not contain it."""
+
+
+def log_options(command: Command) -> Command:
+    """Add --attempt, --follow and --tail."""
+    options = (
+        click.option("--attempt", type=click.IntRange(1), help="Attempt number. [default: the latest attempt]"),
+        click.option("-f", "--follow", is_flag=True, help="Stream output, across retries, until the run finishes."),
+        click.option("--tail", type=click.IntRange(0), metavar="N", help="Start with the last N lines of the log."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
 
 
 @click.command()
 @click.argument("run_id", shell_complete=complete_runs)
-@click.option("--attempt", type=click.IntRange(1), help="Attempt number. [default: the latest attempt]")
-@click.option("-f", "--follow", is_flag=True, help="Stream output, across retries, until the run finishes.")
+@log_options
 @server_option
-def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
+def logs(server: str, run_id: str, attempt: int | None, follow: bool, tail: int | None) -> None:
     """Print the output of a run.
 
     With --follow, the command waits for the run to start and reports new attempts and the final state on stderr.
@@ -33,46 +50,97 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
       horae run logs 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --attempt 1
       horae run logs -f 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
     """
+    call(server, lambda client: LogPrinter(client, attempt=attempt, follow=follow, tail=tail).print_run(run_id))
 
-    async def print_log(client: Client, run_id: str) -> None:
-        if not follow:
-            click.echo(await client.run_log(run_id, attempt=attempt), nl=False)
-            return
-        async for event in client.follow_log(run_id, attempt=attempt):
-            _print_event(event)
-            if event.name == "end" and (attempts := event.data.get("incomplete_attempts")):
-                raise CommandFailed(f"The log is incomplete: output of attempt {cell(attempts)} is not available.")
 
-    async def work(client: Client) -> None:
+@dataclass
+class LogPrinter:
+    """A printer of run logs. Output goes to stdout and events to stderr."""
+
+    client: Client
+    attempt: int | None = None
+    follow: bool = False
+    tail: int | None = None
+    only_failed_nodes: bool = False
+    to_stderr: bool = False
+    shows_end: bool = True
+    from_attempt: int | None = None
+    resumes_max: int | None = None
+    events: int = 0
+    """Number of events received so far."""
+
+    async def print_run(self, run_id: str) -> None:
+        """Print a run's log, or that of each of its node runs. Raises CommandFailed if output is missing."""
         from httpapi.client.client import NoQuorum, Refused
 
         try:
-            node_runs = await fetch_node_runs(client, run_id)
+            node_runs = await fetch_node_runs(self.client, run_id)
         except (Refused, NoQuorum):  # A log can be read without a quorum, and from a node of an older release.
             node_runs = []
         if not node_runs:
-            await print_log(client, run_id)
+            await self._print_log(run_id)
         missing = []
         for item in node_runs:
-            click.echo(f"==> {item['node']} <==")
+            if self.only_failed_nodes and item["state"] not in ("dead", "retrying"):
+                continue
+            click.echo(f"==> {cell(item['node'])} <==", err=self.to_stderr)
             try:
-                if follow or item["attempts"] or item["started_at"]:
-                    await print_log(client, item["run_id"])
+                if self.follow or item["attempts"] or item["started_at"]:
+                    await self._print_log(item["run_id"])
             except (Refused, CommandFailed):
-                missing.append(item["node"])
+                missing.append(cell(item["node"]))
         if missing:
             raise CommandFailed(f"The log of {', '.join(missing)} is not available.")
 
-    call(server, work)
+    async def _print_log(self, run_id: str) -> None:
+        if self.follow:
+            await self._follow(run_id)
+            return
+        log = await self.client.run_log(run_id, attempt=self.attempt)
+        click.echo(log[self._tail_start(log) :], nl=False, err=self.to_stderr)
 
+    def _tail_start(self, log: bytes) -> int:
+        """Return the offset of the first line to print."""
+        if self.tail is None:
+            return 0
+        if self.tail == 0:
+            return len(log)
+        lines = log.removesuffix(b"\n").rsplit(b"\n", min(self.tail, len(log)))
+        return len(lines[0]) + 1 if len(lines) > self.tail else 0
 
-def _print_event(event: LogEvent) -> None:
-    if event.piece is not None:
-        if event.cut_bytes:
-            click.echo(f"[{event.cut_bytes} bytes truncated]", err=True)
-        click.echo(event.piece.data, nl=False)
-        return
-    click.echo(_format_event(event.name, event.data), err=True)
+    async def _bytes_before_tail(self, run_id: str) -> int:
+        """Return how many bytes of the attempt's output the stream must skip to start with the last lines."""
+        from httpapi.client.client import Refused
+
+        try:
+            log = b"" if self.tail is None else await self.client.run_log(run_id, attempt=self.attempt)
+        except Refused:  # The run has not started. The stream reports any other cause.
+            return 0
+        return len(_CUT_MARKER.sub(b"", log[: self._tail_start(log)], count=1))
+
+    async def _follow(self, run_id: str) -> None:
+        from httpapi.client.client import RESUMES_MAX
+
+        skip, attempts = await self._bytes_before_tail(run_id), set()
+        async for event in self.client.follow_log(
+            run_id, attempt=self.attempt, from_attempt=self.from_attempt, resumes_max=self.resumes_max or RESUMES_MAX
+        ):
+            self.events += 1
+            if event.piece is not None:
+                if event.cut_bytes and not skip:
+                    click.echo(f"[{event.cut_bytes} bytes truncated]", err=True)
+                click.echo(event.piece.data[skip:], nl=False, err=self.to_stderr)
+                skip = max(skip - len(event.piece.data), 0)
+                continue
+            if event.name == "attempt":
+                if event.data.get("attempt") in attempts:  # The stream has reconnected.
+                    continue
+                skip = 0 if attempts else skip
+                attempts.add(event.data.get("attempt"))
+            if event.name != "end" or self.shows_end:
+                click.echo(_format_event(event.name, event.data), err=True)
+            if event.name == "end" and (incomplete := event.data.get("incomplete_attempts")):
+                raise CommandFailed(f"The log is incomplete: output of attempt {cell(incomplete)} is not available.")
 
 
 def _format_event(name: str, data: Json) -> str:
@@ -82,4 +150,4 @@ def _format_event(name: str, data: Json) -> str:
     if name == "end":
         reason = data.get("reason")
         return f"--- {cell(data.get('state'))}" + ("" if reason is None else f": {cell(reason)}")
-    return f"--- {cell(data.get('detail'))}"
+    return f"--- {cell(data.get('detail'), truncate=False)}"

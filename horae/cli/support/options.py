@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
+from horae.cli.support.completers import complete_teams
 from horae.cli.support.times import parse_duration, parse_time
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -165,7 +166,9 @@ selector_option = click.option(
 )
 """Passes `selector`, a tuple of NAME and NAME=VALUE terms. It is empty only if the option is absent."""
 
-team_option = click.option("--team", help="Team that owns the job, if its name is ambiguous.")
+team_option = click.option(
+    "--team", shell_complete=complete_teams, help="Team that owns the job, if its name is ambiguous."
+)
 
 
 tag_option = setting(

@@ -1,0 +1,141 @@
+"""The loop of `horae job edit`: open the editor, save the job, and reopen the editor after an error or a conflict."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Sequence
+from itertools import dropwhile
+from pathlib import Path
+from typing import Any
+
+import click
+
+from horae.cli.apply.diff import Change, format_diff, is_same
+from horae.cli.apply.execute import TRIES_MAX, errors_of
+from horae.cli.job.change import VERSION_CONFLICT, Outcome, change_job, format_errors
+from horae.cli.job.manifest import manifest_of, merge
+from horae.cli.support.api import TARGET_NOT_GRANTED, CommandFailed, call
+from horae.cli.support.manifests import dump_yaml, read_manifests
+from horae.cli.support.output import Json, sanitize
+from httpapi.client.client import Client, Refused
+from node.interface import Invalid
+
+HEADER = (
+    "Edit the job and save the file. An empty file cancels the edit.",
+    "Omitted fields have their defaults; `horae job create --help` describes all fields.",
+)
+CORRECTABLE_STATUSES = (400, 409, 413, 422)
+"""Statuses of the rejections that another edit may resolve."""
+
+
+class _Reopen(Exception):
+    """The user must edit the file again. `notes` say why. `merged` replaces the file's content after a conflict."""
+
+    def __init__(self, notes: Sequence[str], merged: Json | None = None) -> None:
+        self.notes = notes
+        self.merged = merged
+
+
+class EditSession:
+    """An edit of one job in a temporary file, which only the user can read."""
+
+    def __init__(self, server: str, job: Json) -> None:
+        self._server = server
+        self._job = job
+        """The version of the job that the file is based on."""
+        descriptor, name = tempfile.mkstemp(prefix="horae-edit-", suffix=".yaml")
+        os.close(descriptor)
+        self._path = Path(name)
+
+    def run(self) -> Outcome | None:
+        """Return the outcome, or None if the edit was cancelled. After an error, a changed file is kept."""
+        original = dump_yaml(manifest_of(self._job)).encode()
+        self._write(original, ())
+        try:
+            outcome = self._edit_until_saved()
+        except BaseException:
+            if self._path.exists() and self._body() != original:
+                click.echo(f"Your edit is kept in {self._path}. To retry: horae job apply -f {self._path}", err=True)
+            else:
+                self._path.unlink(missing_ok=True)
+            raise
+        self._path.unlink(missing_ok=True)
+        return outcome
+
+    def _edit_until_saved(self) -> Outcome | None:
+        problem: _Reopen | None = None
+        while True:
+            before = self._body()
+            is_saved = self._open_editor()
+            body = self._body()
+            # Saving an unchanged file confirms a merge, but would only repeat an error.
+            if problem is not None and body == before and not (is_saved and problem.merged is not None):
+                raise CommandFailed("\n".join(["The job was not changed.", *problem.notes]))
+            try:
+                manifest = self._read()
+                if manifest is None or is_same(manifest, manifest_of(self._job)):
+                    return None
+                return self._save(manifest)
+            except _Reopen as reopen:
+                problem = reopen
+                self._write(body if reopen.merged is None else dump_yaml(reopen.merged).encode(), reopen.notes)
+                if syntax_errors := read_manifests([str(self._path)])[1]:  # The notes have moved their line numbers.
+                    self._write(body, _error_notes(syntax_errors))
+
+    def _open_editor(self) -> bool:
+        """Run the editor and return whether it wrote the file."""
+        os.utime(self._path, (0, 0))
+        click.edit(filename=str(self._path))
+        return self._path.exists() and self._path.stat().st_mtime != 0
+
+    def _body(self) -> bytes:
+        """Return the file without the comments at its top."""
+        lines = self._path.read_bytes().splitlines(keepends=True) if self._path.exists() else []
+        return b"".join(dropwhile(lambda line: line.startswith(b"#"), lines))
+
+    def _write(self, body: bytes, notes: Sequence[str]) -> None:
+        lines = [*HEADER, "", *notes, ""] if notes else [*HEADER, ""]
+        self._path.write_bytes("".join(f"# {line}".rstrip() + "\n" for line in lines).encode() + body)
+
+    def _read(self) -> Any:
+        """Return the edited manifest, or None for an empty file. Raises _Reopen."""
+        documents, errors = read_manifests([str(self._path)]) if self._body() else ([], [])
+        if errors or len(documents) > 1:
+            raise _Reopen(_error_notes(errors or ["the file must contain one job"]))
+        return documents[0].body if documents else None
+
+    def _save(self, manifest: Any) -> Outcome:
+        return call(self._server, lambda client: self._merge_and_save(client, manifest))
+
+    async def _merge_and_save(self, client: Client, manifest: Any) -> Outcome:
+        job = self._job
+        for _ in range(TRIES_MAX):
+            conflicts: list[Change] = []
+            merged = merge(manifest_of(self._job), manifest, manifest_of(job), conflicts)
+            if conflicts:
+                self._job = job
+                raise _Reopen(_conflict_notes(conflicts), merged)
+            try:
+                return await change_job(client, job, merged)
+            except Invalid as invalid:
+                raise _Reopen(_error_notes(format_errors(invalid.errors))) from None
+            except Refused as rejection:
+                if rejection.status in CORRECTABLE_STATUSES or rejection.problem.get("type") == TARGET_NOT_GRANTED:
+                    raise _Reopen(_error_notes(format_errors(errors_of(rejection)))) from None
+                if rejection.status != VERSION_CONFLICT:
+                    raise
+            job = await client.job(job["job_id"])
+        raise CommandFailed("The job keeps being modified concurrently.")
+
+
+def _error_notes(errors: Sequence[str]) -> list[str]:
+    return ["The job is invalid:", *(f"  {sanitize(error)}" for error in errors)]
+
+
+def _conflict_notes(conflicts: Sequence[Change]) -> list[str]:
+    return [
+        "While you were editing, someone else changed fields that you also changed:",
+        *map(click.unstyle, format_diff(conflicts)),
+        "The file has your values for them. Saving it overwrites theirs; closing it without saving does not.",
+    ]

@@ -1,0 +1,116 @@
+"""Select jobs by name, by label or all at once, and apply an operation to many of them."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+import click
+
+from horae.cli.support.api import find_job
+from horae.cli.support.completers import complete_jobs, complete_teams
+from horae.cli.support.options import selector_option
+from horae.cli.support.output import Json
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client
+
+T = TypeVar("T")
+
+CONCURRENT_REQUESTS = 32
+"""Enough concurrent requests to share Raft commits without overloading a node."""
+TOO_MANY_REQUESTS = 429
+RATE_LIMIT_WAIT_S = 1.0
+RATE_LIMIT_TRIES_MAX = 30
+
+
+class Selection(NamedTuple):
+    """The jobs in `names` or, if there are none, all jobs of `team` that match `selector`."""
+
+    names: tuple[str, ...]
+    selector: tuple[str, ...]
+    team: str | None
+
+    async def matching(self, client: Client) -> list[Json]:
+        """Return the jobs that match the team and the selector, ordered by team and name."""
+        jobs = [job async for job in client.all_jobs(team=self.team, label=self.selector)]
+        return sorted(jobs, key=lambda job: (job["team"], job["name"]))
+
+    async def jobs(self, client: Client) -> list[Json]:
+        """Return the selected jobs, each once. Raises CommandFailed for an unknown name."""
+        if not self.names:
+            return await self.matching(client)
+        found: dict[str, Json] = {}
+
+        async def find(name: str) -> None:
+            found[name] = await within_rate_limit(lambda: find_job(client, name, self.team))
+
+        await for_each(self.names, find)
+        return list({found[name]["job_id"]: found[name] for name in self.names}.values())
+
+
+def selection_options(*, team_selects_all: bool = False) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Add job names, --selector, --all and --team to a command, which receives them as `selection`.
+
+    Unless `team_selects_all` is set, --team alone is an error, so that an empty shell variable in place of a job name
+    cannot select a whole team.
+    """
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        @click.argument("names", metavar="[NAME|ID]...", nargs=-1, shell_complete=complete_jobs)
+        @selector_option
+        @click.option("--all", "every", is_flag=True, help="Select all jobs, or all jobs of --team.")
+        @click.option("--team", shell_complete=complete_teams, help="Select only jobs of this team.")
+        @functools.wraps(command)
+        def with_selection(
+            names: tuple[str, ...], selector: tuple[str, ...], every: bool, team: str | None, **options: Any
+        ) -> None:
+            if "" in (*names, team):
+                raise click.UsageError("A job name or --team is empty.")
+            ways = sum(map(bool, (names, selector, every)))
+            if ways > 1 or not (ways or (team and team_selects_all)):
+                whole_team = f" To select the whole team, use --all --team {team}." if team and not ways else ""
+                raise click.UsageError(f"Specify exactly one of: job names, -l SELECTOR, --all.{whole_team}")
+            command(selection=Selection(tuple(dict.fromkeys(names)), selector, team), **options)
+
+        return with_selection
+
+    return decorate
+
+
+async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
+    """Run `work` for the items concurrently. After an error, let the started ones finish and raise it."""
+    import asyncio
+
+    remaining = iter(items)
+    errors: list[Exception] = []
+
+    async def worker() -> None:
+        for item in remaining:
+            if errors:
+                return
+            try:
+                await work(item)
+            except Exception as error:
+                errors.append(error)
+
+    await asyncio.gather(*(worker() for _ in range(CONCURRENT_REQUESTS)))
+    if errors:
+        raise errors[0]
+
+
+async def within_rate_limit(request: Callable[[], Awaitable[T]]) -> T:
+    """Send a request, and repeat it while the node's rate limit rejects it."""
+    import asyncio
+
+    from httpapi.client.client import Refused
+
+    for _ in range(RATE_LIMIT_TRIES_MAX - 1):
+        try:
+            return await request()
+        except Refused as rejection:
+            if rejection.status != TOO_MANY_REQUESTS:
+                raise
+        await asyncio.sleep(RATE_LIMIT_WAIT_S)
+    return await request()

@@ -1,0 +1,164 @@
+"""The `horae job update` command."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from difflib import get_close_matches
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from horae.cli.job.options import version_option
+from horae.cli.support.api import CommandFailed, call, find_job
+from horae.cli.support.completers import complete_jobs
+from horae.cli.support.connection import server_option
+from horae.cli.support.job_options import JobUpdateCommand, given_flags, job_flags, target_type
+from horae.cli.support.options import team_option
+from horae.cli.support.output import Json, output_option
+
+if TYPE_CHECKING:
+    from horae.cli.job.change import Outcome
+    from httpapi.client.client import Client
+
+_EXCLUSIVE = {"schedule": "run_at", "run_at": "schedule"}
+
+
+@click.command(cls=JobUpdateCommand)
+@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@click.option(
+    "--unset",
+    multiple=True,
+    metavar="FIELD[.KEY]",
+    shell_complete=lambda context, parameter, prefix: _complete_fields(prefix),
+    help="Reset a field to its default, or remove one entry of a map. Name it by its flag or by its path in a "
+    "manifest, such as timeout, label.env, header.X-Env, env.DEBUG, notify or target.tls. Can be repeated.",
+)
+@click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
+@version_option
+@team_option
+@server_option
+@output_option
+def update(
+    server: str,
+    output: str | None,
+    job: str,
+    team: str | None,
+    unset: tuple[str, ...],
+    dry_run: bool,
+    version: int | None,
+    **options: Any,
+) -> None:
+    """Change the given fields of a job and keep all others.
+
+    Flags for maps (--label, --header, --env, --run-on) add or replace single entries. Flags for lists (--schedule,
+    --notify-to, --mount) replace the whole list. A flag that selects another target type replaces the whole target.
+    A DURATION is a number with units, such as 90s, 5m or 2d.
+
+    \b
+    Examples:
+      horae job update nightly-report --timeout 10m --max-retries 5
+      horae job update nightly-report --schedule '0 3 * * *' --dry-run
+      horae job update nightly-report --header 'X-Env: prod' --unset label.legacy
+      horae job update export --image registry.example/export:5
+    """
+    from horae.cli.apply.execute import TRIES_MAX
+    from horae.cli.job.change import VERSION_CONFLICT, change_job, format_errors, show_outcome
+    from httpapi.client.client import Refused
+    from node.interface import Invalid
+
+    given = given_flags(options)
+    if not given and not unset:
+        raise click.UsageError("Specify a field to change, such as --timeout 5m, or use `horae job edit`.")
+    if {"--schedule", "--run-at"} <= given.keys():
+        raise click.UsageError("Specify either --schedule or --run-at.")
+    values: dict[str, Any] = {}
+
+    async def work(client: Client) -> Outcome:
+        current = await find_job(client, job, team)
+        for _ in range(TRIES_MAX):
+            if version not in (None, current["version"]):
+                raise CommandFailed(f"The job has version {current['version']}, not {version}.")
+            try:
+                return await change_job(client, current, _updated(current, given, unset, values), is_dry_run=dry_run)
+            except Invalid as invalid:
+                raise CommandFailed("\n  ".join(["The job is invalid.", *format_errors(invalid.errors)])) from None
+            except Refused as rejection:
+                if rejection.status != VERSION_CONFLICT:
+                    raise
+            current = await client.job(current["job_id"])
+        raise CommandFailed("The job keeps being modified concurrently. Try again.")
+
+    show_outcome(call(server, work), output)
+
+
+def _updated(job: Json, given: dict[str, Any], unset: Sequence[str], values: dict[str, Any]) -> dict[str, Any]:
+    """Return the job's definition with the flags applied. Raises UsageError.
+
+    `values` caches the parsed flags by path, because a file or standard input can be read only once.
+    """
+    from horae.cli.job.manifest import definition_of
+
+    definition = definition_of(job)
+    kind = target_type(given, job["target"]["type"])
+    if kind != job["target"]["type"]:
+        definition["target"] = {"type": kind}
+    for text in unset:
+        *parents, name = _field_keys(text, kind)
+        place = definition
+        for parent in parents:
+            place = place.get(parent) or {}
+        _remove(place, name, ignore_case=parents == ["target", "headers"])
+    for flag in job_flags().of(kind):
+        if flag.name not in given:
+            continue
+        if flag.path not in values:
+            values[flag.path] = flag.parse(given[flag.name])
+        *parents, name = flag.keys
+        place, value = definition, values[flag.path]
+        for parent in parents:
+            place[parent] = place.get(parent) or {}
+            place = place[parent]
+        if flag.kind == "object":
+            entries = place.get(name, {})
+            for key in value if flag.path == "target.headers" else ():
+                _remove(entries, key, ignore_case=True)
+            value = entries | value
+        place[name] = value
+        if flag.path in _EXCLUSIVE:
+            definition.pop(_EXCLUSIVE[flag.path], None)
+    return definition
+
+
+def _remove(entries: dict[str, Any], name: str, *, ignore_case: bool) -> None:
+    for key in [key for key in entries if key == name or (ignore_case and key.lower() == name.lower())]:
+        del entries[key]
+
+
+def _fields(kind: str) -> dict[str, list[str]]:
+    """Return the keys of every field that can be unset, by its path and by its flag name."""
+    fields = {}
+    for flag in job_flags().of(kind):
+        fields[flag.name.removeprefix("--").removeprefix("no-")] = flag.keys
+        for depth in range(1, len(flag.keys) + 1):
+            path = ".".join(flag.keys[:depth])
+            fields[path] = fields[path.removeprefix("target.")] = flag.keys[:depth]
+    return {name: keys for name, keys in fields.items() if name not in ("name", "team", "target")}
+
+
+def _field_keys(text: str, kind: str) -> list[str]:
+    """Resolve a value of --unset. The key of a map entry may contain dots. Raises UsageError."""
+    fields = _fields(kind)
+    if text in fields:
+        return fields[text]
+    maps = [flag.keys for flag in job_flags().of(kind) if flag.kind == "object"]
+    for name, keys in fields.items():
+        if keys in maps and text.startswith(f"{name}."):
+            return [*keys, text.removeprefix(f"{name}.")]
+    near = get_close_matches(text, fields, n=1)
+    hint = f" Did you mean {near[0]}?" if near else ""
+    raise click.UsageError(f"--unset {text!r}: a job with a target of type {kind} has no such optional field.{hint}")
+
+
+def _complete_fields(prefix: str) -> list[str]:
+    names = {flag.name[2:].removeprefix("no-") for kind in job_flags().targets for flag in job_flags().of(kind)}
+    return sorted(name for name in names - {"name", "team"} if name.startswith(prefix))

@@ -1,0 +1,100 @@
+"""Wait for a run and stream its log, for `horae job run --wait`."""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from horae.cli.run.logs import LogPrinter
+from horae.cli.support.api import CommandFailed
+from horae.cli.support.output import Json, sanitize
+from httpapi.client.client import RESUME_AFTER_S, Client, ClientError, NoQuorum, Unreachable
+from node.interface import FINAL_STATES
+
+POLL_S = 1.0
+OUTAGE_S_MAX = 120.0
+"""Time for which the cluster may be unavailable before the wait ends with an error."""
+LOG_DRAIN_S = 30.0
+"""Time for which the log of a finished run may deliver nothing before the wait ends without the rest of it."""
+
+
+async def wait_for_run(client: Client, run: Json, *, all_nodes: bool, log_to_stderr: bool) -> Json:
+    """Print the run's log from its first attempt, and return the finished run.
+
+    The result comes from the run, never from the log, which a node failure can make unavailable.
+    """
+    while all_nodes and not run.get("nodes", {}).get("total") and run["state"] not in FINAL_STATES:
+        run = await _next_state(client, run)
+    if run["state"] == "skipped":
+        return run
+    printer = LogPrinter(
+        client,
+        follow=True,
+        from_attempt=1,
+        resumes_max=round(OUTAGE_S_MAX / RESUME_AFTER_S),
+        to_stderr=log_to_stderr,
+        shows_end=all_nodes,
+    )
+    log = asyncio.create_task(_print_log(printer, run["run_id"]))
+    try:
+        while run["state"] not in FINAL_STATES:
+            run = await _next_state(client, run, log)
+        seen = None
+        while not log.done() and seen != printer.events:
+            seen = printer.events
+            await asyncio.wait([log], timeout=LOG_DRAIN_S)
+        if log.done():
+            log.result()
+        else:
+            click.echo("--- The rest of the log is not available.", err=True)
+    finally:
+        log.cancel()
+    return run
+
+
+async def _print_log(printer: LogPrinter, run_id: str) -> None:
+    try:
+        await printer.print_run(run_id)
+    except (ClientError, CommandFailed) as error:
+        click.echo(f"--- {sanitize(str(error))}", err=True)
+
+
+async def _next_state(client: Client, run: Json, log: asyncio.Task[None] | None = None) -> Json:
+    """Return the run after POLL_S, or as soon as its log ends. Report why it waits. Outlast a short outage."""
+    if log is None or log.done():
+        await asyncio.sleep(POLL_S)
+    else:
+        await asyncio.wait([log], timeout=POLL_S)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + OUTAGE_S_MAX
+    while True:
+        try:
+            latest = await client.run(run["run_id"])
+            break
+        except (NoQuorum, Unreachable):
+            if loop.time() > deadline:
+                raise
+            await asyncio.sleep(POLL_S)
+    if (reason := _waiting_reason(latest)) not in (None, _waiting_reason(run)):
+        click.echo(f"--- {reason}", err=True)
+    return latest
+
+
+def _waiting_reason(run: Json) -> str | None:
+    if run["state"] == "retrying":
+        return f"{describe_attempt(run)}; next attempt at {run.get('retry_at')}"
+    if run["state"] == "queued" and run["reason"]:
+        return sanitize(run["reason"])
+    return None
+
+
+def describe_attempt(run: Json) -> str:
+    """Describe the run's last finished attempt, or return an empty string."""
+    if not run["attempts"]:
+        return ""
+    last = run["attempts"][-1]
+    detail = last.get("detail") or (None if last["status"] is None else f"status {last['status']}")
+    return sanitize(
+        f"attempt {last['attempt']} {last['outcome'].replace('_', ' ')}" + (f": {detail}" if detail else "")
+    )
