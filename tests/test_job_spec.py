@@ -8,10 +8,13 @@ import subprocess
 from collections.abc import Iterator
 from typing import Any, get_args, get_type_hints
 
+import click
 import msgspec
 import pytest
 
 from executor.registry import REGISTRY
+from horae.cli.job.create import create
+from horae.cli.job.update import update
 from horae.cli.support.job_options import job_flags
 from httpapi.openapi.document import described_routes, document
 from httpapi.wire import render
@@ -99,6 +102,9 @@ def test_every_field_has_its_own_flag() -> None:
         assert [flag.path for flag in flags.targets[tag] if flag.path != tag] == paths
         names = [flag.name for flag in (*flags.job, *flags.notify, *flags.targets[tag])]
         assert len(set(names)) == len(names)
+        for command in (create, update):
+            options = [name for option in command.get_params(click.Context(command)) for name in option.opts]
+            assert {options.count(name) for name in names} == {1}
 
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")

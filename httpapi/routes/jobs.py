@@ -103,7 +103,8 @@ HEALTH = parameters.choices("health", "Filter by health. Repeat the parameter or
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
 SOURCE = parameters.text(
     "source",
-    "Filter by the `source.name` of imported jobs. A value that ends with `/` selects the sources in that folder.",
+    "Filter by the `source.name` of imported jobs. A value that ends with `/` selects the sources in that folder. "
+    "The cluster or host alone, such as `prod` for `kubernetes:prod:default`, also matches.",
     SOURCE_LENGTH_MAX,
 )
 SORT = parameters.choice(

@@ -45,7 +45,12 @@ class JobFilter:
     """Any of these. It depends on more than the job, so `fits` does not check it."""
     target: TargetType | None = None
     source: str | None = None
-    """Name of an import's source, or of its folder with a final slash."""
+    """Name of an import's source, of its folder with a final slash, or of its cluster or host (the second part)."""
+
+    @property
+    def indexed_source(self) -> str | None:
+        """`source` if it is a full name. Only that of an unnamed Dkron cluster has no colon."""
+        return self.source if self.source is not None and (":" in self.source or self.source == "dkron") else None
 
     def fits(self, job: Job) -> bool:
         """Return whether the job matches."""
@@ -57,7 +62,10 @@ class JobFilter:
             and all(name in job.labels and value in (None, job.labels[name]) for name, value in self.labels)
             and self.state in (None, job_state(job))
             and self.target in (None, job.target_type)
-            and (self.source is None or (job.source is not None and self.source in job.source.filters()))
+            and (
+                self.source is None
+                or (job.source is not None and self.source in {*job.source.filters(), *job.source.name.split(":")[1:2]})
+            )
         )
 
 

@@ -25,7 +25,7 @@ from horae.cli.support.watch import show_or_watch, watch_option
 @click.option("-l", "--label", metavar="NAME[=VALUE]", help="Filter by label.")
 @click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Filter by state.")
 @click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
-@click.option("--source", help="Show the jobs imported from this full source name, such as kubernetes:prod:default.")
+@click.option("--source", help="Show the jobs imported from this source, such as prod or kubernetes:prod:default.")
 @click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
 @page_options()
 @watch_option

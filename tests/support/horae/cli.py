@@ -39,6 +39,11 @@ def create(horae: Horae, *more: str) -> dict[str, Any]:
     return json.loads(horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop", *more).stdout)
 
 
+def shown_job(horae: Horae, name: str) -> dict[str, Any]:
+    """Return a job as `horae job show` prints it."""
+    return json.loads(horae("job", "show", name).stdout)
+
+
 @pytest.fixture
 def served(monkeypatch: pytest.MonkeyPatch) -> list[ServeSettings]:
     """Replace the node with a stub that validates and records its settings, then exits with 7."""

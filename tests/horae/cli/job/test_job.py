@@ -186,3 +186,25 @@ def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Ser
         server.backend.fire(job_id)
     assert json.loads(horae("job", "show", job_id).stdout)["state"] == "quarantined"
     assert horae("job", "release", "beat").stderr == ""
+
+
+def test_mistyped_name_suggests_close_ones(horae: Horae) -> None:
+    create(horae, "--name", "nightly-report")
+    for text in ("nightly-reprot", "mightly-report", "nightl-yreport", "report"):
+        assert "Did you mean nightly-report?" in horae("job", "show", text, exit_code=1).stderr
+    assert "Did you mean" not in horae("job", "show", "backup", exit_code=1).stderr
+
+
+def test_source_filter_accepts_the_name_given_to_the_import(horae: Horae) -> None:
+    sources = {
+        "a": "kubernetes:prod:default",
+        "b": "crontab:prod:/etc/crontab",
+        "c": "kubernetes:test:prod",
+        "d": "dkron",
+    }
+    for name, source in sources.items():
+        body = {"name": name, "schedule": "@every 5s", "target": {"type": "noop"}}
+        horae("job", "apply", "-f", "-", input=json.dumps(body | {"source": {"name": source, "keys": [name]}}))
+    assert sorted(names(horae, "--source", "prod")) == ["a", "b"]
+    for name, source in sources.items():
+        assert names(horae, "--source", source) == [name]

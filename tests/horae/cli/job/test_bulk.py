@@ -1,0 +1,89 @@
+"""Tests for pausing, resuming and deleting several jobs."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from typing import Any
+
+import pytest
+
+from httpapi.client.client import Client, NoQuorum, Refused
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
+
+
+@pytest.fixture
+def jobs(horae: Horae) -> None:
+    create(horae, "--name", "a", "--label", "env=prod", "--label", "db=orders")
+    create(horae, "--name", "b", "--label", "env=prod", "--team", "red")
+    create(horae, "--name", "c", "--label", "env=test")
+
+
+def paused(server: Server) -> str:
+    return "".join(sorted(job.name for job in server.backend.jobs() if job.paused_ms is not None))
+
+
+def results(result: Any) -> dict[str, str]:
+    return {item["name"]: item["result"] for item in json.loads(result.stdout)["items"]}
+
+
+def test_selection(horae: Horae, server: Server, jobs: None) -> None:
+    for flags, names in [
+        ("-l env=prod", "ab"),
+        ("-l env==prod,db", "a"),
+        ("-l env -l db=orders", "a"),
+        ("-l env=prod --team red", "b"),
+        ("--all --team default", "ac"),
+        ("c b c", "bc"),
+    ]:
+        assert "".join(sorted(results(horae("job", "pause", *flags.split(), "--dry-run")))) == names
+        assert paused(server) == ""
+        horae("job", "pause", *flags.split())
+        assert paused(server) == names
+        resumed = results(horae("job", "resume", "--all"))
+        assert resumed == {name: "resumed" if name in names else "unchanged" for name in "abc"}
+
+
+def test_unclear_selection_changes_nothing(horae: Horae, server: Server, jobs: None) -> None:
+    selectors = ["''", "' '", "env=prod,", "env!=prod", "'!env'", "'env in (prod,test)'", "'n>1'", "=prod"]
+    others = ["", "''", "--team red", "--all --team ''", "a -l env", "--all -l env", "a b --version 1"]
+    for flags in [*(f"-l {selector}" for selector in selectors), *others]:
+        horae("job", "delete", "--yes", *shlex.split(flags), exit_code=2)
+    assert "No jobs match" in horae("job", "delete", "--yes", "-l", "env=", exit_code=1).stderr
+    assert len(server.backend.jobs()) == 3
+
+
+def test_delete_needs_confirmation(horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "--yes" in horae("job", "delete", "-l", "env=prod", input="y\n", exit_code=2).stderr
+    monkeypatch.setattr("horae.cli.job.bulk.is_interactive", lambda: True)
+    assert "red/b\nDelete 2 jobs?" in horae("job", "delete", "-l", "env=prod", input="\n", exit_code=1).stderr
+    horae("job", "delete", "a", "--dry-run")
+    assert len(server.backend.jobs()) == 3
+    monkeypatch.setattr("click.confirm", lambda *_, **__: horae("job", "update", "b", "--label", "env=keep"))
+    assert results(horae("job", "delete", "-l", "env=prod", exit_code=1)) == {"a": "deleted", "b": "failed"}
+    horae("job", "delete", "b", "c", "--yes")
+    assert server.backend.jobs() == []
+
+
+def test_unknown_name_does_not_stop_the_others(horae: Horae, server: Server, jobs: None) -> None:
+    result = horae("job", "pause", "a", "x\x1b[2J", "b", "-o", "table", exit_code=1, color=True)
+    assert result.stdout == "paused default/a\npaused red/b\n2 paused, 1 failed\n"
+    assert "not found" in result.stderr and "\x1b[2J" not in result.stderr
+
+
+def test_rate_limit_is_waited_out_and_an_outage_is_reported(
+    horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    errors: list[Exception] = [NoQuorum({"status": 503}), Refused({"status": 429})]
+    pause_job = Client.pause_job
+
+    async def unreliable(client: Client, job_id: str, **options: Any) -> Any:
+        if errors:
+            raise errors.pop()
+        return await pause_job(client, job_id, **options)
+
+    monkeypatch.setattr(Client, "pause_job", unreliable)
+    monkeypatch.setattr("horae.cli.job.selection.RATE_LIMIT_WAIT_S", 0)
+    summary = json.loads(horae("job", "pause", "-l", "env=prod", exit_code=3).stdout)["summary"]
+    assert (summary["paused"], summary["not_confirmed"], paused(server)) == (1, 1, "a")
