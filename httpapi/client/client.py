@@ -120,15 +120,17 @@ class Client:
         """Return what is wrong with a job now, or what happened to its tick at an RFC 3339 time, or to a run."""
         return await self._json("GET", f"{path_of('jobs', job_id)}/explain", query=query_of(at=at, run_id=run_id))
 
-    async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
+    async def jobs(
+        self, *, limit: int | None = None, cursor: str | None = None, **filters: Sequence[str] | None
+    ) -> Json:
         """Return a page of jobs.
 
         Filters: team, name, prefix, q, label, state, health, target, source, sort and consistency. `health` takes
-        several values, as in "failing,late".
+        several values, as in "failing,late". `label` may be a list of labels, all of which must match.
         """
         return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
 
-    def all_jobs(self, **filters: str | None) -> AsyncIterator[Json]:
+    def all_jobs(self, **filters: Sequence[str] | None) -> AsyncIterator[Json]:
         """Iterate over all jobs that match the filters of `jobs`."""
         return items_of(lambda cursor: self.jobs(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
 
@@ -638,9 +640,17 @@ def path_of(kind: str, name: str, rest: str = "") -> str:
     return f"/v1/{kind}/{quote(name, safe='')}{rest}"
 
 
-def query_of(**parameters: str | int | None) -> list[tuple[str, str]]:
-    """Return the query parameters that are not None. A trailing underscore is dropped, so `from_` becomes `from`."""
-    return [(name.removesuffix("_"), str(value)) for name, value in parameters.items() if value is not None]
+def query_of(**parameters: Sequence[str] | int | None) -> list[tuple[str, str]]:
+    """Return the query parameters that are not None. A trailing underscore is dropped, so `from_` becomes `from`.
+
+    A list or tuple repeats its parameter.
+    """
+    return [
+        (name.removesuffix("_"), str(item))
+        for name, value in parameters.items()
+        for item in (value if isinstance(value, list | tuple) else [value])
+        if item is not None
+    ]
 
 
 def if_match(version: int | None) -> dict[str, str]:

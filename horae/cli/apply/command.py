@@ -63,7 +63,7 @@ def apply(
     Examples:
       horae job apply -f jobs.yaml --diff
       horae job apply -f jobs/ --team billing --prune
-      horae job export --team billing | horae --context staging job apply -f -
+      horae job export --team billing | horae job apply -f - --server https://staging.example:8101
     """
     from horae.cli.support.manifests import read_manifests
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.run.logs import LogPrinter, log_options
+from horae.cli.run.logs import LogPrinter, has_failed, last_failure, log_options
 from horae.cli.support.api import CommandFailed, call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
@@ -51,8 +51,10 @@ def logs(
             name = sanitize(found["name"])
             problem = "has no failed run" if failed else "has no run that started"
             raise CommandFailed(f"Job {name} {problem}. To see its runs, use `horae run list {name}`.")
+        if "parent_run_id" in run:
+            run = await client.run(run["parent_run_id"])
         click.echo(f"--- run {run['run_id']}, due {run['due_at']}, {run['state']}", err=True)
-        number = attempt or (_last_failure(run) if failed and not follow else None)
+        number = attempt or (last_failure(run) if failed and not follow else None)
         printer = LogPrinter(client, attempt=number, follow=follow, tail=tail, only_failed_nodes=failed)
         await printer.print_run(run["run_id"])
 
@@ -69,7 +71,7 @@ async def _latest_run(client: Client, job_id: str, *, is_failed: bool, may_wait:
         page = await client.runs(job_id, states=states, limit=RUNS_PER_PAGE, cursor=cursor)
         for run in page["items"]:
             is_active = run["state"] in ACTIVE_STATES
-            if _has_failed(run) if is_failed else _has_started(run):
+            if has_failed(run) if is_failed else _has_started(run):
                 return run if is_active or waiting is None else waiting
             # A node claims a run before it is due.
             if may_wait and is_active and (run["kind"] == "manual" or run["release_at"] <= now):
@@ -80,13 +82,4 @@ async def _latest_run(client: Client, job_id: str, *, is_failed: bool, may_wait:
 
 
 def _has_started(run: Json) -> bool:
-    return bool(run["started_at"] or run["attempts"] or run.get("nodes", {}).get("total"))
-
-
-def _has_failed(run: Json) -> bool:
-    return run["state"] == "dead" or _last_failure(run) is not None or bool(run.get("nodes", {}).get("dead"))
-
-
-def _last_failure(run: Json) -> int | None:
-    failures = (item["attempt"] for item in run["attempts"] if item["outcome"] in ("failed", "timed_out", "lost"))
-    return max(failures, default=None)
+    return bool(run["started_at"] or run["attempts"])

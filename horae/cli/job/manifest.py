@@ -28,7 +28,8 @@ def manifest_of(job: Json) -> dict[str, Any]:
         for parent in parents:
             place = place.get(parent) or {}
         value = place.get(name, MISSING)
-        if flag.path != "team" and value == own_defaults.get(flag.path, flag.schema.get("default", MISSING)):
+        default = own_defaults.get(flag.path, flag.schema.get("default", MISSING))
+        if flag.path != "team" and value == (list(default) if isinstance(default, tuple) else default):
             place.pop(name, None)
         elif flag.kind == "number" and isinstance(value, float) and value.is_integer():
             place[name] = int(value)

@@ -81,7 +81,7 @@ class LogPrinter:
             await self._print_log(run_id)
         missing = []
         for item in node_runs:
-            if self.only_failed_nodes and item["state"] not in ("dead", "retrying"):
+            if self.only_failed_nodes and not has_failed(item):
                 continue
             click.echo(f"==> {cell(item['node'])} <==", err=self.to_stderr)
             try:
@@ -141,6 +141,17 @@ class LogPrinter:
                 click.echo(_format_event(event.name, event.data), err=True)
             if event.name == "end" and (incomplete := event.data.get("incomplete_attempts")):
                 raise CommandFailed(f"The log is incomplete: output of attempt {cell(incomplete)} is not available.")
+
+
+def has_failed(run: Json) -> bool:
+    """Return True if the run is dead, or has a failed attempt and has not succeeded since."""
+    return run["state"] == "dead" or (run["state"] != "succeeded" and last_failure(run) is not None)
+
+
+def last_failure(run: Json) -> int | None:
+    """Return the number of the run's last attempt that failed, timed out or was lost."""
+    failures = (item["attempt"] for item in run["attempts"] if item["outcome"] in ("failed", "timed_out", "lost"))
+    return max(failures, default=None)
 
 
 def _format_event(name: str, data: Json) -> str:

@@ -177,7 +177,7 @@ def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) 
         (("--prune",), "--team"),
         (("--label", "a=b"), "--prune"),
         (("--prune", "--team", "billing"), "--yes"),
-        (("--prune", "--team", "billing", "--label", "a"), "NAME=VALUE"),
+        (("--prune", "--team", "billing", "--label", "a!=b"), "NAME=VALUE"),
     ],
 )
 def test_unsafe_prune_options_are_usage_errors(

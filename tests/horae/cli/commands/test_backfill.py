@@ -56,4 +56,4 @@ def test_backfill_is_planned_started_listed_and_cancelled(horae: Horae) -> None:
     assert row.split()[:2] == [created["backfill_id"], "running"]
     response = horae("backfill", "cancel", created["backfill_id"], "--reason", "enough", "-o", "table").stdout
     assert response == f"backfill {created['backfill_id']} is cancelled\n"
-    horae("job", "backfill", "beat", "--from", "then", "--to", "now", exit_code=1)
+    horae("job", "backfill", "beat", "--from", "then", "--to", "now", exit_code=2)

@@ -19,7 +19,7 @@ from statemachine.model.targets import TARGET_TYPES
 from tests.support.horae.cli import Horae, create, shown_job
 
 WORDS = st.sampled_from(["on", "no", "null", "~", "1e3", "089", "12:30", "*", "<<", "a: b", "#", "é"])
-TEXT = WORDS | st.text(st.characters(codec="utf-8", exclude_characters="\0$"), max_size=6)
+TEXT = WORDS | st.text("a1 \t\n\r\x1b\x85\u2028\ufeff😀'\"\\-:", max_size=6)
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**63), 2**63) | st.floats(allow_nan=False, allow_infinity=False) | TEXT,
     lambda inner: st.lists(inner, max_size=2) | st.dictionaries(TEXT, inner, max_size=2),
