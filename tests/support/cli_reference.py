@@ -23,7 +23,8 @@ This page is generated from the commands by `make docs`. `horae COMMAND --help` 
 - **Output.** Select a format with `-o table|json|yaml`. The default is a table on a terminal and JSON in a pipe.
   `NO_COLOR` turns colours off. Errors and status messages go to standard error.
 - **Exit codes.** 0: success. 1: the request was rejected. 2: incorrect usage. 3: no node is reachable or has a quorum.
-  If a failed write may have been applied, the error says so.
+  If a failed write may have been applied, the error says so. `horae job run --wait` adds codes 4 to 7.
+- **Durations and times.** See [the accepted formats](managing-jobs.md#durations-and-times).
 - **Shell completion.** `eval "$(horae completion bash)"` completes commands, job names and run IDs.
 
 """

@@ -22,7 +22,7 @@ from horae.cli.support.output import Json, sanitize, show
 def export(server: str, output: str, selection: Selection) -> None:
     """Print jobs as manifests for `horae job apply`.
 
-    Defaults, status and the import source are omitted. A paused job has `state: paused`. Literal signing secrets and
+    Defaults and status are omitted. A paused job has `state: paused`. Literal signing secrets and
     notification URLs cannot be read back, so they appear as placeholders. Applying a placeholder keeps the job's stored
     value, but cannot create a job. References such as ${secret:NAME} are exported as they are.
 
@@ -38,7 +38,7 @@ def export(server: str, output: str, selection: Selection) -> None:
     jobs = call(server, selection.jobs)
     if not jobs:
         raise CommandFailed("No jobs match the selection.")
-    manifests = [manifest_of(job) | _pause(job) for job in jobs]
+    manifests = [manifest_of(job) | _pause(job) | _source(job) for job in jobs]
     if output == "json":
         show({"items": manifests}, "json", str)
     else:
@@ -59,6 +59,11 @@ def _pause(job: Json) -> dict[str, Any]:
     if job["paused_at"] is None:
         return {}
     return {"state": "paused"} | ({"pause_reason": job["pause_reason"]} if job["pause_reason"] else {})
+
+
+def _source(job: Json) -> dict[str, Any]:
+    """Return the field by which a later import recognises a job that the manifest creates."""
+    return {"source": job["source"]} if job.get("source") else {}
 
 
 def _documents(manifests: Sequence[Json]) -> str:

@@ -74,6 +74,7 @@ def script_of(page: str, folder: Path) -> str:
         ("curl -s", "curl --fail-with-body -sS"),
         ("curl -X", "curl --fail-with-body -sS -X"),
         ("RUN_ID", "$run_id"),
+        ("job logs JOB", "job logs talks"),
         ("BACKFILL_ID", "$(horae backfill list report -o yaml | awk '$2 == \"backfill_id:\" {print $3}')"),
         ("nightly-report … ", "nightly-report --schedule @daily --tz UTC --noop "),
         ("--team billing --prune", "--team billing --prune --yes"),  # Skip the confirmation prompt.

@@ -133,10 +133,13 @@ def test_secrets_are_masked_and_kept(horae: Horae, output: str) -> None:
     assert "placeholder" in horae("job", "apply", "-f", "-", input=exported.stdout, exit_code=1).stderr
 
 
-def test_paused_job_is_recreated_paused(horae: Horae) -> None:
-    create(horae)
+def test_paused_job_is_recreated_paused_and_with_its_source(horae: Horae) -> None:
+    source = {"name": "dkron:prod", "keys": ["beat"], "digests": {}}
+    body = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}, "source": source}
+    horae("job", "apply", "-f", "-", input=json.dumps(body))
     horae("job", "pause", "beat", "--reason", "broken")
     exported = horae("job", "export", "beat").stdout
     horae("job", "delete", "beat")
     horae("job", "apply", "-f", "-", input=exported)
-    assert shown_job(horae, "beat")["pause_reason"] == "broken"
+    job = shown_job(horae, "beat")
+    assert (job["pause_reason"], job["source"]) == ("broken", source)
