@@ -36,6 +36,7 @@ from node.service.explanations import Explanations
 from node.service.jobs import Jobs
 from node.service.logs import Logs
 from node.service.notifications import Notifications
+from node.service.overview import Overview
 from node.service.pause import Pause
 from node.service.runs import Runs
 from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
@@ -176,6 +177,7 @@ def _services(
         jobs=Jobs(deps, history=history),
         runs=Runs(deps, history=history, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),
         explanations=Explanations(deps, history=history),
+        overview=Overview(deps),
         logs=Logs(deps, history=history, logs=logs),
         events=RunEvents(deps.log),
         backfills=Backfills(deps),

@@ -538,6 +538,18 @@ class Client:
 
     # Cluster
 
+    async def overview(
+        self, *, team: str | None = None, period: str | None = None, consistency: str | None = None
+    ) -> Json:
+        """Return unhealthy jobs, running runs, cluster status and the time series of a `period` of `1h` or `24h`."""
+        return await self._json(
+            "GET", "/v1/overview", query=query_of(team=team, period=period, consistency=consistency)
+        )
+
+    async def forecast(self, *, team: str | None = None, consistency: str | None = None) -> Json:
+        """Return the runs per minute and the load peaks of the next 24 hours."""
+        return await self._json("GET", "/v1/forecast", query=query_of(team=team, consistency=consistency))
+
     async def cluster(self, *, consistency: str | None = None) -> Json:
         """Return the cluster's leader, term and nodes."""
         return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))

@@ -10,7 +10,7 @@ import msgspec
 
 from httpapi.grpc.schema import PACKAGE, Field, Message, comment, message_of, message_text, with_nested
 from httpapi.openapi.document import PATH_DESCRIPTIONS
-from httpapi.routes import jobs, logs, runs
+from httpapi.routes import jobs, logs, overview, runs
 from httpapi.web import parameters
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import Operation, Parameter, operation_of
@@ -150,6 +150,8 @@ METHODS = (
         response=RunLogEvent,
         summary="Stream a run's log until the run, or the given attempt, finishes",
     ),
+    Method("GetOverview", overview.route, overview.overview),
+    Method("GetForecast", overview.route, overview.forecast),
 )
 MESSAGES = with_nested(message for method in METHODS for message in (method.request, method.response))
 

@@ -64,6 +64,7 @@ ZONE = replace(
     parameters.text("tz", "IANA time zone of `schedule`. Defaults to UTC.", ZONE_LENGTH_MAX), read=_read_zone
 )
 FROM = parameters.instant("from", "Show ticks after this time. Defaults to now.")
+UPCOMING_FROM = parameters.instant("from", "Start of the range that `within` gives the length of. Defaults to now.")
 COUNT = parameters.integer("n", "Number of ticks to show.", 1, PREVIEW_TICKS_MAX, default=10)
 JOB_ID = parameters.text(
     "job_id", "Apply this job's `H` values, jitter and calendars. Without `schedule`, preview the job's own schedule."
@@ -112,7 +113,13 @@ async def preview(
     responses={200: Response("A page of upcoming runs.", UpcomingPageResponse, headers=READ_HEADERS)},
     errors=(422,),
 )
-async def upcoming(api: Scheduler, within_s: Annotated[int, WITHIN], team: TeamFilter, page: Paging) -> web.Response:
+async def upcoming(
+    api: Scheduler,
+    within_s: Annotated[int, WITHIN],
+    from_ms: Annotated[int | None, UPCOMING_FROM],
+    team: TeamFilter,
+    page: Paging,
+) -> web.Response:
     """List upcoming runs by start time.
 
     Includes runs that exist but have not started, retries, and later ticks computed from the current job definitions
@@ -120,5 +127,6 @@ async def upcoming(api: Scheduler, within_s: Annotated[int, WITHIN], team: TeamF
     are not applied until a run is due.
     """
     return page_response(
-        await api.jobs.upcoming(within_s=within_s, team=scopes.team_filter(team), **page), render.upcoming
+        await api.jobs.upcoming(within_s=within_s, from_ms=from_ms, team=scopes.team_filter(team), **page),
+        render.upcoming,
     )

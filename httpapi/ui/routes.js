@@ -5,12 +5,13 @@ import { showCreate, showEdit } from "./pages/edit.js";
 import { showDead } from "./pages/dead.js";
 import { showJob } from "./pages/job.js";
 import { showJobs } from "./pages/jobs.js";
+import { showOverview } from "./pages/overview.js";
 import { showRun } from "./pages/run.js";
 import { showRuns } from "./pages/runs.js";
 import { showUpcoming } from "./pages/upcoming.js";
 
 const ROUTES = [
-  [/^\/ui\/?$/, "overview", showJobs],
+  [/^\/ui\/?$/, "overview", showOverview],
   [/^\/ui\/jobs$/, "jobs", showJobs],
   [/^\/ui\/new$/, "jobs", showCreate],
   [/^\/ui\/jobs\/([^/]+)\/edit$/, "jobs", showEdit],

@@ -74,6 +74,16 @@ class Schedule:
         self._after_ms = None if spec.starts_at_ms is None else spec.starts_at_ms - 1
         self._ends_ms = spec.ends_at_ms
 
+    def __eq__(self, other: object) -> bool:
+        """Schedules are equal if they share their ticks and bounds, as jobs whose `H` has the same value do."""
+        return isinstance(other, Schedule) and self._identity() == other._identity()
+
+    def __hash__(self) -> int:
+        return hash(self._identity())
+
+    def _identity(self) -> tuple[Ticks, int | None, int | None]:
+        return self._ticks, self._after_ms, self._ends_ms
+
     def next(self, after_ms: int) -> int | None:
         """Return the first tick strictly after `after_ms`, or None if there is none."""
         if self._after_ms is not None and after_ms < self._after_ms:

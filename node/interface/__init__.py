@@ -71,6 +71,7 @@ from node.interface.jobs import (
     Upcoming,
     job_state,
 )
+from node.interface.overview import FORECAST_STEP_MS, Forecast, IntervalView, OverviewView, Period
 from node.interface.paging import (
     CURSOR_LENGTH_MAX,
     LIST_LIMIT_DEFAULT,

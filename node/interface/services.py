@@ -33,6 +33,7 @@ from node.interface.jobs import (
     ResumeFrom,
     Upcoming,
 )
+from node.interface.overview import Forecast, OverviewView, Period
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.runs import (
     Completion,
@@ -122,9 +123,9 @@ class JobService(Protocol):
         """Return label names and values of the live jobs of a team, or of all. The result is bounded."""
 
     async def upcoming(
-        self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]
+        self, *, within_s: float, from_ms: int | None = None, team: str | None = None, **page: Unpack[PageOptions]
     ) -> Page[Upcoming]:
-        """List upcoming starts within `within_s`, in order. Raise Invalid if too many jobs are due in that period."""
+        """List the starts within `within_s` of `from_ms` or now, in order. Raise Invalid if too many jobs are due."""
 
     async def preview(
         self,
@@ -197,6 +198,20 @@ class ExplanationService(Protocol):
         consistency: Consistency = "linearizable",
     ) -> tuple[Explanation, Read]:
         """Explain one of a job's runs, its last tick up to a time, or else its present state. Raise NotFound."""
+
+
+class OverviewService(Protocol):
+    """Summaries of one team or, for a `team` of None, of the whole cluster."""
+
+    async def get(
+        self, *, team: str | None = None, period: Period = "1h", consistency: Consistency = "linearizable"
+    ) -> OverviewView:
+        """Return the current counts, and the time series of the last `period`."""
+
+    async def forecast(
+        self, *, team: str | None = None, consistency: Consistency = "linearizable"
+    ) -> tuple[Forecast, Read]:
+        """Return the scheduled starts of the next 24 hours. One that was expensive is reused for some minutes."""
 
 
 class LogService(Protocol):
@@ -452,6 +467,7 @@ class Scheduler:
     jobs: JobService
     runs: RunService
     explanations: ExplanationService
+    overview: OverviewService
     logs: LogService
     events: EventService
     backfills: BackfillService

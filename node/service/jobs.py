@@ -134,11 +134,12 @@ class Jobs(BaseService):
             return await labels_in_use(view, team), read
 
     async def upcoming(
-        self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]
+        self, *, within_s: float, from_ms: int | None = None, team: str | None = None, **page: Unpack[PageOptions]
     ) -> Page[Upcoming]:
         index, place, limit = await self._reads.start_page(UPCOMING, page)
         after, now_ms = key_of(place), self._clock.wall_ms()
-        until_ms = now_ms + round(within_s * 1000)
+        start_ms = now_ms if from_ms is None else from_ms - 1
+        now_ms, until_ms = max(now_ms, start_ms), start_ms + round(within_s * 1000)
         async with self._reads.scan_at(index) as (view, read):
             found = await upcoming(view, now_ms=now_ms, until_ms=until_ms, team=team, after=after, limit=limit + 1)
         cursor = encode_cursor(UPCOMING, place_of(found[limit - 1])) if len(found) > limit else None

@@ -47,7 +47,7 @@ def test_token_is_requested_once_and_stored_until_sign_out(dashboard: Screen) ->
     with serve_in_thread(requiring_tokens) as server:
         dashboard.url, token = server.address, server.backend.create_token("viewer")
         server.backend.create_job(name="guarded", schedule="@every 3600s")
-        dashboard.driver.get(dashboard.url + "/ui")
+        dashboard.driver.get(dashboard.url + "/ui/jobs")
         dashboard.see("Authentication required", "dialog")
         assert dashboard.check("accessibility") + dashboard.check("contrast") == []
         dashboard.driver.switch_to.active_element.send_keys("wrong", Keys.ENTER)

@@ -38,6 +38,8 @@ def sample(node: NodeProcess) -> Sample:
 
 
 PAGES = {
+    "overview": "/ui",
+    "overview-empty": "/ui?team=nobody",
     "jobs": "/ui/jobs",
     "none": "/ui?q=there+is+no+such+job",
     "job": "/ui/jobs/{job}",

@@ -2,11 +2,10 @@
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobPath, read } from "../lib/api.js";
-import { barPlot } from "../components/plots.js";
 import { runRow, runTable } from "../components/run_table.js";
 import { RUN_STATES } from "../components/states.js";
 import { empty, failed, loading } from "../components/view.js";
-import { durationOf, startDelayOf } from "../lib/format.js";
+import { runCharts } from "./run_charts.js";
 
 const PAGE = 60;
 
@@ -22,14 +21,14 @@ export class History {
     this.state = element("select", { id: "history-state" }, element("option", { value: "" }, "Any state"), RUN_STATES.map((state) => element("option", { value: state }, state)));
     this.state.addEventListener("change", () => this.reload());
     this.more = element("button", { type: "button", hidden: true, on: { click: () => this.#load({ cursor: this.cursor }) } }, "Show older runs");
-    this.plots = element("div", { class: "cards" });
+    this.charts = runCharts(signal);
     this.list = element("div", { class: "place" });
     this.table = runTable("Runs, newest first");
     this.root = element(
       "section",
       { "aria-label": "History" },
       element("div", { class: "head" }, element("h2", {}, "History"), element("div", { class: "filter" }, element("label", { for: "history-state", class: "sr-only" }, "Run state"), this.state)),
-      this.plots,
+      this.charts.root,
       this.list,
       this.more,
     );
@@ -70,17 +69,12 @@ export class History {
     const runs = [...this.runs.values()].filter((run) => !this.state.value || run.state === this.state.value);
     runs.sort((a, b) => (a.due_at < b.due_at ? 1 : a.due_at > b.due_at ? -1 : a.run_id < b.run_id ? 1 : -1));
     this.more.hidden = this.cursor === null;
+    this.charts.update(runs);
     if (runs.length === 0) {
-      this.plots.replaceChildren();
       if (this.cursor !== null) this.list.replaceChildren(empty("No runs found so far.", "Older runs have not been searched yet."));
       else this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start. Click “Run now” to start one."));
       return;
     }
-    const ended = runs.filter((run) => run.state !== "skipped");
-    this.plots.replaceChildren(
-      element("div", { class: "card" }, barPlot({ title: "Start delay", runs: ended, valueOf: startDelayOf })),
-      element("div", { class: "card" }, barPlot({ title: "Duration", runs: ended, valueOf: durationOf })),
-    );
     keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map((run) => runRow(run, this.explain))));
     if (this.list.childElementCount !== 1 || !this.table.root.isConnected) this.list.replaceChildren(this.table.root);
   }

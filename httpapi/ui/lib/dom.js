@@ -36,6 +36,13 @@ export function keepFocus(container, draw) {
   replacement?.focus({ preventScroll: true });
 }
 
+/** Replace the children of `container`, unless they look the same, so that a refresh keeps the focus and the text selection. */
+export function redraw(container, children) {
+  const nodes = children.filter(Boolean);
+  const isSame = nodes.length === container.children.length && nodes.every((node, index) => node.isEqualNode(container.children[index]));
+  if (!isSame) keepFocus(container, () => container.replaceChildren(...nodes));
+}
+
 let counter = 0;
 
 /** Return a unique element ID. */

@@ -5,10 +5,11 @@ import { sleep } from "./clock.js";
 import { asOf, failed, loading } from "../components/view.js";
 
 /** Poll `fetchData(signal)` every `intervalMs` and show `draw(result)`, with the update time and a Refresh button.
- * `subject` names the data in the loading message. Returns the content element. */
-export function showPolled(page, { subject, intervalMs, fetchData, draw, intro = null }) {
+ * `subject` names the data in the loading message. `controls` go next to the heading. Returns the content element, with a
+ * `reload()` method. */
+export function showPolled(page, { subject, intervalMs, fetchData, draw, intro = null, controls = null }) {
   const content = element("div", { class: "place" }, loading(subject));
-  const when = element("span", { role: "status" });
+  const when = element("span");
   let latest = 0;
 
   async function load() {
@@ -16,7 +17,10 @@ export function showPolled(page, { subject, intervalMs, fetchData, draw, intro =
     try {
       const result = await fetchData(page.signal);
       if (requestId !== latest || page.signal.aborted) return;
-      content.replaceChildren(...draw(result));
+      const nodes = draw(result);
+      // A page that returns the same elements has updated them in place.
+      const isSame = nodes.length === content.children.length && nodes.every((node, index) => node === content.children[index]);
+      if (!isSame) content.replaceChildren(...nodes);
       when.replaceChildren(asOf());
     } catch (problem) {
       if (requestId === latest && !page.signal.aborted) failed(content, problem, load);
@@ -31,7 +35,8 @@ export function showPolled(page, { subject, intervalMs, fetchData, draw, intro =
   }
 
   const refresh = element("button", { type: "button", on: { click: load } }, "Refresh");
-  page.show(element("div", { class: "head" }, page.heading, when, refresh), intro, content);
+  page.show(element("div", { class: "head" }, page.heading, controls, when, refresh), intro, content);
+  content.reload = load;
   poll();
   return content;
 }

@@ -11,6 +11,12 @@ export function withoutPrefix(path) {
   return path.startsWith(`${PREFIX}/`) ? path.slice(PREFIX.length) : path;
 }
 
+/** Return a page's URL with the values of `query` that are set. */
+export function pageUrl(path, query) {
+  const parameters = new URLSearchParams(Object.entries(query).filter(([, value]) => value));
+  return parameters.size ? `${path}?${parameters}` : path;
+}
+
 export function jobUrl(id, rest = "") {
   return `/ui/jobs/${encodeURIComponent(id)}${rest}`;
 }

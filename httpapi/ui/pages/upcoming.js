@@ -1,99 +1,109 @@
-// The Upcoming page: the next hour's runs, as a timeline with one lane per job and as a list.
+// The Upcoming page: a chart of the starts per minute, and the jobs that start in a range of time.
 
-import { element, svg } from "../lib/dom.js";
+import { element, redraw } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { read } from "../lib/api.js";
+import { read, readLocal } from "../lib/api.js";
 import { everySecond, now } from "../lib/clock.js";
+import { count, countdown, formatTime, refreshCountdowns, timeElement } from "../lib/format.js";
 import { showPolled } from "../lib/polling.js";
+import { MINUTE_MS, forecastChart } from "../components/forecast.js";
 import { badge } from "../components/states.js";
 import { row, table } from "../components/table.js";
-import { empty, staleNotice } from "../components/view.js";
-import { count, countdown, formatTime, refreshCountdowns, timeElement } from "../lib/format.js";
+import { teamFilterBar } from "../components/team_filter.js";
+import { empty, failure, staleNotice } from "../components/view.js";
 
-const WITHIN_MS = 3600000;
-const POLL_MS = 60000;
+const POLL_MS = 30000;
 const PAGE = 500;
-const STARTS_MAX = 2000;
-const LANES_MAX = 40;
-const LIST_MAX = 20;
-const TICKS_APART_MAX = 120; // More ticks than this are drawn as one band.
+const STARTS_MAX = 3000;
+const JOBS_PER_PAGE = 50;
+const RANGES = [["", "1 hour", 60], ["1m", "1 minute", 1], ["15m", "15 minutes", 15], ["6h", "6 hours", 360], ["24h", "24 hours", 1440]];
+const FILTERS = [
+  { name: "within", label: "Range", type: "select", options: RANGES },
+  { name: "from", label: "From", type: "time" },
+];
 const COLUMNS = [
-  { title: "Starts", class: "column-next" },
-  { title: "Due", class: "column-time column-plain" },
   { title: "Job", class: "column-name column-plain column-wide" },
+  { title: "Team" },
+  { title: "Starts", class: "column-number" },
+  { title: "First start", class: "column-time column-plain" },
+  { title: "Countdown", class: "column-next column-plain", hidden: true },
 ];
 
 export function showUpcoming(page) {
   page.title("Upcoming");
-  const intro = element("p", { class: "soft" }, "Runs that start in the next hour, by job.");
-  const content = showPolled(page, { subject: "upcoming runs", intervalMs: POLL_MS, fetchData: upcoming, draw: render, intro });
+  const filters = teamFilterBar(page, FILTERS, () => content.reload());
+  const onPick = (at) => filters.set({ from: new Date(at).toISOString(), within: "1m" });
+  const load = forecastChart({ title: "Starts per minute", signal: page.signal, height: 160, onPick });
+  const list = element("section", { "aria-label": "Jobs" });
+  let shownMax = JOBS_PER_PAGE;
+
+  async function fetchData(signal) {
+    const query = filters.values();
+    const from = Date.parse(query.from) || now();
+    const to = from + RANGES.find(([value]) => value === (query.within ?? ""))[2] * MINUTE_MS;
+    const forecast = readLocal("/v1/forecast", { query: { team: query.team }, signal });
+    const [{ body }, found] = await Promise.all([forecast, readStarts(query, signal)]);
+    return { forecast: body, from, to, isMarked: Boolean(query.from || query.within === "1m" || query.within === "15m"), ...found };
+  }
+
+  function draw(result) {
+    const { forecast, from, to, isMarked } = result;
+    const [first, last] = [from, to].map((time) => Math.floor((time - Date.parse(forecast.start_at)) / MINUTE_MS));
+    const minutes = Math.max(last - first, 60);
+    const start = Math.min(Math.max(first - Math.floor((minutes - (last - first)) / 2), 0), forecast.runs.length - minutes);
+    load.update(forecast, { first: start, minutes, marked: isMarked ? [from, to] : null });
+    load.root.hidden = first >= forecast.runs.length;
+    const showMore = () => {
+      shownMax += JOBS_PER_PAGE;
+      redraw(list, listOf(result, shownMax, showMore));
+    };
+    list.replaceChildren(...listOf(result, shownMax, showMore).filter(Boolean));
+    return [staleNotice(result.staleSeconds), load.root, list].filter(Boolean);
+  }
+
+  const content = showPolled(page, { subject: "upcoming runs", intervalMs: POLL_MS, fetchData, draw, intro: filters.root });
   everySecond(() => refreshCountdowns(content), page.signal);
 }
 
-/** Load the starts of the next hour, both in time order and grouped by job. */
-async function upcoming(signal) {
-  const from = now();
-  const until = from + WITHIN_MS;
-  const starts = [];
-  let cursor = null;
-  let stale = 0;
-  do {
-    const { body, staleSeconds } = await read("/v1/upcoming", { query: { within: "1h", limit: PAGE, cursor }, signal });
-    starts.push(...body.items);
-    cursor = body.next_cursor;
-    stale = staleSeconds;
-  } while (cursor !== null && starts.length < STARTS_MAX);
-  const lanes = new Map();
-  for (const start of starts) {
-    if (!lanes.has(start.job_id)) lanes.set(start.job_id, { job: start, ticks: [] });
-    lanes.get(start.job_id).ticks.push(start.at);
+/** Load the starts in time order. If too many jobs are due to list them, return the `problem`, so that the chart still shows. */
+async function readStarts(query, signal) {
+  const found = { starts: [], staleSeconds: 0, cursor: null, problem: null };
+  try {
+    do {
+      const pageQuery = { ...query, limit: PAGE, cursor: found.cursor };
+      const { body, staleSeconds } = await (found.staleSeconds === 0 ? read : readLocal)("/v1/upcoming", { query: pageQuery, signal });
+      found.starts.push(...body.items);
+      Object.assign(found, { cursor: body.next_cursor, staleSeconds });
+    } while (found.cursor !== null && found.starts.length < STARTS_MAX);
+  } catch (problem) {
+    if (problem.status !== 422) throw problem;
+    if (found.starts.length === 0) found.problem = problem;
   }
-  return { starts, lanes: [...lanes.values()], from, until, isTruncated: cursor !== null, staleSeconds: stale };
+  return found;
 }
 
-function render({ starts, lanes, from, until, isTruncated, staleSeconds }) {
-  const stale = staleNotice(staleSeconds);
-  if (lanes.length === 0) return [stale, empty("No runs start in the next hour.", element("a", { href: "/ui/new" }, "Create a job"), " or see ", element("a", { href: "/ui/jobs?sort=next_run_at" }, "later runs"), ".")].filter(Boolean);
-  const hours = [0, 15, 30, 45, 60].map((minutes) => element("span", {}, minutes === 0 ? "now" : `${minutes} min`));
-  const figure = element(
-    "div",
-    { class: "lanes" },
-    element("div", { class: "lane", "aria-hidden": "true" }, element("span", { class: "lane-head" }), element("div", { class: "lane-axis" }, hours)),
-    lanes.slice(0, LANES_MAX).map((lane) => laneOf(lane, from, until)),
-  );
+function listOf({ starts, from, to, cursor, problem }, shownMax, showMore) {
+  if (problem) return [failure(problem)];
+  if (starts.length === 0) {
+    const later = element("a", { href: "/ui/jobs?sort=next_run_at" }, "See the jobs by their next run");
+    return [empty(`No runs start from ${formatTime(from)} to ${formatTime(to)}.`, later)];
+  }
+  const jobs = [...Map.groupBy(starts, (start) => start.job_id).values()];
+  const jobsTable = table("Jobs that start in this range", COLUMNS, "dense");
+  jobsTable.body.append(...jobs.slice(0, shownMax).map(jobRow));
+  const until = formatTime(cursor === null ? to : starts.at(-1).at);
   return [
-    stale,
-    element("section", { "aria-label": "Timeline" }, figure),
-    isTruncated ? element("p", { class: "notice" }, `Only the first ${count(starts.length, "start")} are shown, until ${formatTime(starts.at(-1).at)}.`) : null,
-    lanes.length > LANES_MAX ? element("p", { class: "soft" }, `The first ${LANES_MAX} of ${count(lanes.length, "job")} are shown.`) : null,
-    list(starts),
-  ].filter(Boolean);
+    element("h2", {}, `${cursor === null ? "" : "The first "}${count(starts.length, "start")} of ${count(jobs.length, "job")}`),
+    element("p", { class: "soft" }, `From ${formatTime(from)} to ${until}.`, cursor === null ? "" : " For later starts, click a bar."),
+    jobsTable.root,
+    jobs.length > shownMax ? element("button", { type: "button", "data-key": "more", on: { click: showMore } }, "Show more jobs") : null,
+  ];
 }
 
-function laneOf({ job, ticks }, from, until) {
-  const place = (iso) => Math.max(((Date.parse(iso) - from) / (until - from)) * 1000, 2);
-  const figure = svg("svg", { class: "lane-figure", role: "img", viewBox: "0 0 1000 24", preserveAspectRatio: "none", "aria-label": `${count(ticks.length, "start")} of ${job.name}` });
-  for (const quarter of [250, 500, 750]) figure.append(svg("line", { class: "lane-grid", x1: quarter, x2: quarter, y1: 0, y2: 24 }));
-  if (ticks.length > TICKS_APART_MAX) figure.append(svg("rect", { class: "lane-many", x: place(ticks[0]), y: 4, width: place(ticks.at(-1)) - place(ticks[0]), height: 16 }));
-  else for (const tick of ticks) figure.append(svg("line", { class: "lane-tick", x1: place(tick), x2: place(tick), y1: 4, y2: 20 }));
-  return element(
-    "div",
-    { class: "lane" },
-    element("div", { class: "lane-name" }, element("a", { href: jobUrl(job.job_id) }, job.name), " ", element("span", { class: "soft" }, count(ticks.length, "start"))),
-    figure,
-  );
-}
-
-function list(starts) {
-  const shown = starts.slice(0, LIST_MAX);
-  const startsTable = table("Next starts", COLUMNS, "dense");
-  startsTable.body.append(
-    ...shown.map((start) => {
-      const due = start.run_id === null ? timeElement(start.due_at) : element("a", { href: runUrl(start.run_id) }, timeElement(start.due_at));
-      const name = element("a", { href: jobUrl(start.job_id), class: "job-name" }, start.name);
-      const retry = start.state === "retrying" ? badge("retrying", `attempt ${start.attempt}`) : null;
-      return row(COLUMNS, [countdown(start.at), due, [name, retry]]);
-    }),
-  );
-  return element("section", { "aria-label": "Next starts" }, element("h2", {}, `Next ${count(shown.length, "start")}`), startsTable.root);
+function jobRow(starts) {
+  const [first] = starts;
+  const name = element("a", { href: jobUrl(first.job_id), class: "job-name" }, first.name);
+  const retry = first.state === "retrying" ? badge("retrying", `attempt ${first.attempt}`) : null;
+  const time = first.run_id === null ? timeElement(first.at) : element("a", { href: runUrl(first.run_id) }, timeElement(first.at));
+  return row(COLUMNS, [[name, retry], first.team, String(starts.length), time, countdown(first.at)]);
 }

@@ -18,6 +18,7 @@ from httpapi.grpc.server import CALLS_PER_CONNECTION_MAX, serving_grpc
 from httpapi.middleware.authorization import Access
 from httpapi.web.proxy import ReverseProxy
 from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.overview import add_activity
 
 Code = grpc.StatusCode
 BY_NAME = {method.name: method for method in METHODS}
@@ -182,7 +183,7 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
             assert await rpc.start(method.name, b"\xff").code() == Code.UNAUTHENTICATED
             hidden = Code.NOT_FOUND if method.variables else Code.PERMISSION_DENIED
             assert await rpc(method.name, stranger, **fields).code() == hidden, method.name
-            if not method.name.startswith(("Get", "List", "Search", "Follow")):
+            if not method.name.startswith(("Get", "List", "Search", "Follow", "Explain")):
                 assert await rpc(method.name, viewer, **fields).code() == Code.PERMISSION_DENIED, method.name
         assert (await rpc("GetJob", viewer, job_id=job_id)).version == 1
 
@@ -226,3 +227,11 @@ async def test_health_follows_readiness(backend: Backend) -> None:
             backend.intercept("cluster.ready", lambda *_, reason=reason: reason)
             assert (await check(health_pb2.HealthCheckRequest())).status == status
         assert await check(health_pb2.HealthCheckRequest(service="other")).code() == Code.NOT_FOUND
+
+
+async def test_the_overview_tells_a_gap_from_zero(rpc: Api, backend: Backend) -> None:
+    await add_activity(backend)
+    overview = await rpc("GetOverview", team="red")
+    assert [job.definition.name for job in overview.unhealthy_jobs] == ["broken"]
+    assert (overview.intervals[0].HasField("succeeded"), overview.total.HasField("succeeded")) == (False, True)
+    assert (await rpc("GetForecast")).peak_1h.runs == 48

@@ -17,6 +17,8 @@ ROUTE_ROLES = {
     "GET /v1/runs/{run_id}/nodes": "viewer",
     "GET /v1/runs/{run_id}/log": "viewer",
     "GET /v1/labels": "viewer",
+    "GET /v1/overview": "viewer",
+    "GET /v1/forecast": "viewer",
     "GET /v1/upcoming": "viewer",
     "GET /v1/events": "viewer",
     "GET /v1/schedules:preview": "viewer",

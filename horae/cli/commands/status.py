@@ -1,0 +1,154 @@
+"""`horae status`: the dashboard's overview on one terminal screen."""
+
+from __future__ import annotations
+
+import shlex
+import textwrap
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from horae.cli.cluster.pause import describe_pause
+from horae.cli.cluster.status import describe_lost_quorum
+from horae.cli.support.api import ClusterUnavailable
+from horae.cli.support.connection import server_option
+from horae.cli.support.output import Json, cell, fields, fitted_table, output_option, plural, sanitize
+from horae.cli.support.watch import show_or_watch, watch_option
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client
+
+UNHEALTHY = ("failing", "late", "quarantined")
+OUTCOMES = ("succeeded", "dead", "retried", "skipped", "cancelled")
+JOBS_SHOWN_MAX = 6
+CAUSE_LENGTH_MAX = 120
+
+
+@click.command()
+@click.option("--team", help="Only this team's jobs and runs.")
+@click.option(
+    "--period",
+    type=click.Choice(["1h", "24h"]),
+    default="1h",
+    show_default=True,
+    help="How far back to count results and start delays.",
+)
+@watch_option
+@server_option
+@output_option
+def status(server: str, output: str | None, team: str | None, period: str, watch: bool) -> None:
+    """Show what is failing, what is running and the cluster's health.
+
+    Without a quorum, the command shows what the contacted node knows and exits with 3.
+
+    \b
+    Examples:
+      horae status
+      horae status --team billing --period 24h
+      horae status -o json
+    """
+    from httpapi.client.client import NoQuorum
+
+    async def work(client: Client) -> Json:
+        overview = None
+        with suppress(NoQuorum):
+            overview = await client.overview(team=team, period=period)
+        overview = overview or await client.overview(team=team, period=period, consistency="local")
+        return {**overview, "forecast": await client.forecast(team=team, consistency="local")}
+
+    view = show_or_watch(server, work, output, lambda value: _describe(value, period), watch=watch)
+    if view is not None and not view["cluster"]["quorum"]:
+        raise ClusterUnavailable(f"{describe_lost_quorum(view['cluster'])}.\nRun `horae doctor` to find the cause.")
+
+
+def _describe(view: Json, period: str) -> str:
+    counts, total = view["jobs"], view["total"]
+    healths = ", ".join(f"{count:,} {health}" for health, count in counts.items() if count and health != "total")
+    summary = [
+        ("Jobs", f"{counts['total']:,}" + (f" ({healths})" if healths else "")),
+        ("Running", _running(view)),
+        (
+            "Queued",
+            "unknown: the cluster's queue is too long to count by team"
+            if view["queued"] is None
+            else f"{view['queued']:,}",
+        ),
+        (f"Last {period}", _results(view)),
+        ("Start delay", _delays(total)),
+        ("Peak in 1h", _peak(view["forecast"], "peak_1h")),
+        ("Peak in 24h", _peak(view["forecast"], "peak_24h")),
+        *(("" if number else "Cluster", line) for number, line in enumerate(_cluster(view["cluster"]))),
+    ]
+    return f"{_unhealthy(view)}\n\n{fields(summary)}"
+
+
+def _unhealthy(view: Json) -> str:
+    jobs, team = view["unhealthy_jobs"][:JOBS_SHOWN_MAX], view["team"]
+    if not view["jobs"]["total"]:
+        return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
+    if not jobs:
+        return click.style("Nothing is failing or late.", fg="green")
+    rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
+    lines = [fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows)]
+    if (more := sum(view["jobs"][health] for health in UNHEALTHY) - len(jobs)) > 0:
+        lines.append(
+            f"and {more:,} more: horae job list --health {','.join(UNHEALTHY)}" + (f" --team {team}" if team else "")
+        )
+    lines.append(sanitize(f"Details: horae job explain {shlex.quote(jobs[0]['name'])} --team {jobs[0]['team']}"))
+    return "\n".join(lines)
+
+
+def _cause(job: Json) -> str:
+    error = job["last_error"]
+    text = cell(error and (error["detail"] or error["reason"]), truncate=False)
+    return text if len(text) <= CAUSE_LENGTH_MAX else text[: CAUSE_LENGTH_MAX - 1] + "…"
+
+
+def _running(view: Json) -> str:
+    names = list(dict.fromkeys(run["job_name"] or run["job_id"] for run in view["running_runs"]))
+    text = f"{view['running']:,}{'+' * view['has_more_running']}"
+    return f"{text} ({textwrap.shorten(', '.join(names), 56, placeholder=' …')})" if names else text
+
+
+def _results(view: Json) -> str:
+    total = view["total"]
+    if total["succeeded"] is None:
+        return "no data"
+    minutes = sum(interval["succeeded"] is not None for interval in view["intervals"]) * view["step_s"] / 60
+    rate = (total["succeeded"] + total["dead"]) / minutes
+    results = ", ".join(f"{total[outcome]:,} {outcome}" for outcome in OUTCOMES if total[outcome])
+    return f"{results} ({rate:,.1f} runs/min)" if results else "no runs"
+
+
+def _delays(total: Json) -> str | None:
+    if total["start_delay_p50_ms"] is None:
+        return None
+    delays_ms = {name: total[f"start_delay_{name}_ms"] for name in ("p50", "p99")}
+    return ", ".join(f"{name} {ms} ms" if ms < 1000 else f"{name} {ms / 1000:,.1f} s" for name, ms in delays_ms.items())
+
+
+def _peak(forecast: Json, name: str) -> str:
+    if (peak := forecast[name]) is None:
+        return "no runs are scheduled"
+    at = datetime.fromisoformat(peak["at"]).astimezone()
+    return f"{'about ' * forecast['is_estimate']}{plural(peak['runs'], 'run')} in the minute at {at:%H:%M %Z}"
+
+
+def _cluster(cluster: Json) -> Iterator[str]:
+    nodes = cluster["nodes"]
+    live = f"{sum(bool(node['live']) for node in nodes)} of {plural(len(nodes), 'node')} live"
+    yield f"{live}, leader {cluster['leader']}" if cluster["quorum"] else f"NO QUORUM, {live}"
+    if cluster["pause"]:
+        yield describe_pause(cluster["pause"])
+    if cluster["alarms"]:
+        yield f"{plural(len(cluster['alarms']), 'ALARM', 'ALARMS')}: see `horae cluster alarm list`"
+    for node in nodes:
+        problems = {
+            "is down": node["live"] is False,
+            "is low on disk space": node["disk_low"],
+            "is draining": node["draining"],
+        }
+        yield from (f"node {node['node']} {problem}" for problem, applies in problems.items() if applies)

@@ -1,0 +1,182 @@
+// The home page: what is failing, what is running, recent activity, coming load and the cluster's health.
+
+import { element, redraw } from "../lib/dom.js";
+import { read, readLocal } from "../lib/api.js";
+import { now } from "../lib/clock.js";
+import { count, localizeTimes, wholeDuration } from "../lib/format.js";
+import { may } from "../lib/identity.js";
+import { showPolled } from "../lib/polling.js";
+import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
+import { activityCharts } from "../components/activity.js";
+import { clockTime, forecastChart, minuteUrl } from "../components/forecast.js";
+import { showPause } from "../components/pause_banner.js";
+import { badge, healthBadge } from "../components/states.js";
+import { teamFilterBar } from "../components/team_filter.js";
+import { empty, staleNotice } from "../components/view.js";
+
+const POLL_MS = 5000;
+const FORECAST_POLL_MS = 30000;
+const JOBS_SHOWN_MAX = 8;
+const RUNS_SHOWN_MAX = 6;
+const UNHEALTHY = ["failing", "late", "quarantined"];
+const PERIOD = { name: "period", label: "Period", type: "select", options: [["", "Last hour"], ["24h", "Last 24 hours"]] };
+
+export function showOverview(page) {
+  page.title("Overview");
+  const filters = teamFilterBar(page, [PERIOD], () => content.reload());
+  const team = () => filters.values().team;
+  const [notices, tiles, attention] = ["place", "tiles", "card"].map((name) => element("div", { class: name }));
+  const running = element("div", { class: "card" });
+  const charts = activityCharts(page, team);
+  const load = forecastChart({ title: "Next 24 hours", signal: page.signal, onPick: (at) => page.go(minuteUrl(at, team())) });
+  const peaks = element("span", { class: "soft" });
+  load.root.firstChild.firstChild.after(peaks);
+  const lower = element("div", { class: "overview-lower" }, load.root, running);
+  let overview = null;
+  let forecast = null;
+  let forecastRequest = { key: null, at: 0 };
+
+  /** The forecast can take seconds in a large cluster, so the page never waits for it. */
+  async function refreshForecast() {
+    const key = `${overview.team} ${overview.jobs.total} ${Math.floor(now() / 60000)}`;
+    if (key === forecastRequest.key && now() - forecastRequest.at < FORECAST_POLL_MS) return;
+    if (forecast?.team !== overview.team) forecast = null;
+    const request = (forecastRequest = { key, at: now() });
+    const answer = await readLocal("/v1/forecast", { query: { team: team() }, signal: page.signal }).catch(() => null);
+    if (request !== forecastRequest || page.signal.aborted) return;
+    forecast = answer?.body ?? null;
+    if (forecast !== null) load.update(forecast);
+    drawSummary();
+  }
+
+  function drawSummary() {
+    load.root.hidden = forecast === null;
+    redraw(tiles, tilesOf(overview, forecast, team()));
+    const peak = forecast?.peak_24h;
+    const text = peak && `Peak: ${peakSize(forecast, peak)} at ${clockTime(peak.at)}`;
+    redraw(peaks, [peak ? element("a", { href: minuteUrl(peak.at, team()), "data-key": "peak" }, text) : null]);
+  }
+
+  function draw({ body, staleSeconds }) {
+    overview = body;
+    showPause(overview.cluster.pause);
+    redraw(notices, [staleNotice(staleSeconds)]);
+    notices.hidden = staleSeconds === 0;
+    refreshForecast();
+    drawSummary();
+    redraw(attention, overview.jobs.total ? attentionOf(overview, team()) : [firstSteps(overview)]);
+    attention.className = overview.jobs.total ? "card attention" : "";
+    if (!overview.jobs.total) return [notices, tiles, attention];
+    charts.update(overview);
+    redraw(running, runningOf(overview, team()));
+    return [notices, tiles, attention, charts.root, lower];
+  }
+
+  const fetchData = (signal) => read("/v1/overview", { query: filters.values(), signal });
+  const content = showPolled(page, { subject: "the overview", intervalMs: POLL_MS, fetchData, draw, controls: filters.root });
+}
+
+const number = (value) => value.toLocaleString("en-GB");
+const peakSize = (forecast, peak) => `${forecast.is_estimate ? "~" : ""}${count(peak.runs, "run")}`;
+const runningCount = (overview) => `${number(overview.running)}${overview.has_more_running ? "+" : ""}`;
+
+function tile(label, value, note, href, tone = null) {
+  const parts = [element("span", { class: "soft" }, label), element("strong", {}, value), element("span", { class: "soft" }, note)];
+  return element("a", { class: tone ? `tile tile-alert tone-${tone}` : "tile", href, "data-key": label }, parts);
+}
+
+function tilesOf(overview, forecast, team) {
+  const { jobs, queued } = overview;
+  const jobsUrl = (health) => pageUrl("/ui/jobs", { health, team });
+  const runsUrl = (state) => pageUrl("/ui/runs", { state, team });
+  const peak = forecast?.peak_1h;
+  return [
+    tile("Failing", number(jobs.failing), `of ${count(jobs.total, "job")}`, jobsUrl("failing"), jobs.failing ? "bad" : null),
+    tile("Late", number(jobs.late), jobs.late === 1 ? "job" : "jobs", jobsUrl("late"), jobs.late ? "warn" : null),
+    tile("Running", runningCount(overview), "now", runsUrl("running")),
+    tile("Queued", queued === null ? "–" : number(queued), queued === null ? "too many to count" : "for a node", runsUrl("queued")),
+    peak
+      ? tile("Peak in 1 h", peakSize(forecast, peak), `at ${clockTime(peak.at)}`, minuteUrl(peak.at, team))
+      : tile("Peak in 1 h", "–", forecast ? "no starts" : "not known yet", pageUrl("/ui/upcoming", { team })),
+    clusterTile(overview.cluster),
+  ];
+}
+
+function clusterTile({ quorum, pause, alarms, nodes }) {
+  const live = nodes.filter((node) => node.live).length;
+  const [, status, tone] = [
+    [!quorum, "No quorum", "bad"],
+    [pause, "Paused", "bad"],
+    [alarms.length, count(alarms.length, "alarm"), "bad"],
+    [live < nodes.length, "Degraded", "warn"],
+    [nodes.some((node) => node.disk_low), "Disk low", "warn"],
+    [true, "Healthy", null],
+  ].find(([applies]) => applies);
+  return tile("Cluster", status, `${live}/${nodes.length} nodes up`, "/ui/cluster", tone);
+}
+
+function attentionOf({ jobs, unhealthy_jobs: unhealthy }, team) {
+  const link = (health, text) => element("a", { href: pageUrl("/ui/jobs", { health, team }), "data-key": `jobs ${health}` }, text);
+  const others = ["quarantined", "paused", "new", "healthy"].filter((health) => jobs[health]);
+  const counts = element("span", { class: "soft counts" }, others.map((health) => link(health, `${number(jobs[health])} ${health}`)));
+  const total = UNHEALTHY.reduce((sum, health) => sum + jobs[health], 0);
+  if (total === 0) {
+    // After an upgrade, jobs get their health in batches.
+    const unchecked = others.reduce((rest, health) => rest - jobs[health], jobs.total);
+    const status = unchecked > 0 ? badge("queued", `${count(unchecked, "job")} not checked yet`) : badge("succeeded", "OK");
+    return [element("div", { class: "card-head" }, element("h2", {}, "Nothing is failing or late ", status), counts)];
+  }
+  const shown = unhealthy.slice(0, JOBS_SHOWN_MAX);
+  const more = UNHEALTHY.map((health) => [health, jobs[health] - shown.filter((job) => job.health === health).length]);
+  return [
+    element("div", { class: "card-head" }, element("h2", {}, `${count(total, "job needs", "jobs need")} attention`), counts),
+    element("ul", { class: "rows" }, shown.map(unhealthyRow)),
+    total > shown.length
+      ? element("p", { class: "counts" }, more.map(([health, rest]) => rest > 0 && link(health, `${number(rest)} more ${health}`)))
+      : null,
+  ];
+}
+
+function unhealthyRow(job) {
+  const error = job.last_error;
+  const cause = localizeTimes(error?.detail || error?.reason || "");
+  return element(
+    "li",
+    { class: "unhealthy" },
+    element("span", {}, healthBadge(job)),
+    element("a", { href: jobUrl(job.job_id), class: "job-name", "data-key": job.job_id }, job.name),
+    element("span", { class: "soft" }, job.team),
+    element("span", { class: "cause", title: cause }, cause),
+    element("span", { class: "soft" }, error ? ago(error.at) : ""),
+  );
+}
+
+/** Round to minutes, so that a refresh rarely redraws the list while someone selects an error in it. */
+function ago(time) {
+  const minutes = Math.floor((now() - Date.parse(time)) / 60000);
+  return minutes < 1 ? "just now" : `${wholeDuration(minutes * 60000)} ago`;
+}
+
+function runningOf(overview, team) {
+  const all = element("a", { href: pageUrl("/ui/runs", { state: "running", team }), class: "soft" }, `All ${runningCount(overview)}`);
+  const rows = overview.running_runs.slice(0, RUNS_SHOWN_MAX).map((run) => {
+    const name = element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, run.job_name ?? run.job_id);
+    const elapsed = wholeDuration(Math.max(now() - Date.parse(run.started_at ?? run.release_at), 0));
+    return element("li", { class: "running" }, name, element("span", { class: "soft" }, [run.node, elapsed].filter(Boolean).join(" · ")));
+  });
+  return [
+    element("div", { class: "card-head" }, element("h2", {}, "Running now"), rows.length ? all : null),
+    rows.length ? element("ul", { class: "rows" }, rows) : element("p", { class: "soft" }, "No run is in progress."),
+  ];
+}
+
+function firstSteps({ team }) {
+  const title = team ? `Team ${team} has no jobs.` : "There are no jobs yet.";
+  if (!may("editor")) return empty(title, "Jobs appear here once someone creates them.");
+  const commands = ["horae crontab import", "horae k8s import"].map((command) => element("code", {}, command));
+  return empty(
+    title,
+    element("a", { href: "/ui/new", class: "button primary", "data-key": "create" }, "Create a job"),
+    element("p", {}, "To bring existing jobs along, run ", commands[0], " or ", commands[1], "."),
+  );
+}

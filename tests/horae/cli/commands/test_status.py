@@ -1,0 +1,39 @@
+"""Tests for `horae status`."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.horae.cli import Horae
+from tests.support.httpapi.threaded import Server
+
+
+def test_an_empty_cluster_suggests_the_first_step(horae: Horae) -> None:
+    assert "horae job create" in horae("status", "-o", "table").stdout
+
+
+def test_failing_jobs_come_first_and_fit_the_terminal(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    backend = server.backend
+    job_id = backend.create_job(name="broken", team="red", max_retries=0)
+    backend.create_job(name="fine", team="blue")
+    backend.finish(backend.fire(job_id), outcome="failed", detail="HTTP 503 \x1b[2J" + "busy " * 90)
+    backend.set_time(backend.clock.now_ms + 1000)
+    text = horae("status", "-o", "table").stdout
+    assert text.splitlines()[1].split()[:5] == ["failing", "broken", "red", "HTTP", "503"]
+    assert max(map(len, text.splitlines())) <= 80
+    assert "\x1b" not in text
+    assert all(part in text for part in ("horae job explain", "1 dead", "24 runs in the minute", "1 of 1 node live"))
+    assert horae("status", "--team", "blue", "-o", "table").stdout.startswith("Nothing is failing")
+    view = json.loads(horae("status").stdout)
+    assert (view["jobs"]["failing"], view["forecast"]["peak_1h"]["runs"]) == (1, 24)
+
+
+def test_without_a_quorum_local_data_is_shown(horae: Horae, server: Server) -> None:
+    assert "leader n1" in horae("status", "-o", "table").stdout
+    server.backend.lose_quorum()
+    assert "NO QUORUM" in horae("status", "-o", "table", exit_code=3).stdout
