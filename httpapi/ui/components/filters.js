@@ -7,9 +7,10 @@ const DEBOUNCE_MS = 250;
 
 /** Create a filter bar, and call `onChange(values)` after each change. It is not called for the initial values.
  *
- * A field is {name, label, type, options, placeholder, multiple}. `name` is the URL parameter. `type` is "search" (applied
+ * A field is {name, label, type, options, placeholder, multiple, hasCaption}. `name` is the URL parameter. `type` is "search" (applied
  * while typing), "text" (the default; applied on Enter or blur), "select" (`options` is [[value, label]], the first being
  * the default) or "time" (entered in the display zone; the value is RFC 3339). A `multiple` text field has a list of values.
+ * `hasCaption` makes the label visible.
  *
  * Returns {root, values(), set(changes), clear(), suggest(name, values)}. `values()` omits empty fields, so it can be passed
  * to the API as the query. `suggest` offers completions in a text field. */
@@ -58,7 +59,7 @@ export function filterBar(page, fields, onChange = () => {}) {
   };
 }
 
-function controlOf({ name, label, type = "text", options = [], placeholder = label, multiple = false }) {
+function controlOf({ name, label, type = "text", options = [], placeholder = label, multiple = false, hasCaption = type === "time" }) {
   const id = `filter-${name}`;
   const suggestions = type === "text" ? element("datalist", { id: `${id}-values` }) : null;
   const attributes = type === "time" ? { type: "datetime-local" } : { type, placeholder, list: suggestions?.id };
@@ -66,7 +67,7 @@ function controlOf({ name, label, type = "text", options = [], placeholder = lab
     type === "select"
       ? element("select", { id }, options.map(([value, text]) => element("option", { value }, text)))
       : element("input", { id, autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
-  const caption = element("label", { for: id, class: type === "time" ? "soft" : "sr-only" }, label);
+  const caption = element("label", { for: id, class: hasCaption ? "soft" : "sr-only" }, label);
   let written = { text: "", items: [] }; // An item may contain a comma, so text that was not edited is not split again.
   return {
     root: element("div", { class: `filter filter-${type}` }, caption, input, suggestions),

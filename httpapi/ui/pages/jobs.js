@@ -21,6 +21,7 @@ const FILTERS = [
   { name: "q", label: "Search jobs", type: "search", placeholder: "Search by name   /" },
   choice("health", "Health", {
     "": "Any health",
+    "failing,late,quarantined": "Needs attention",
     failing: "Failing",
     late: "Late",
     paused: "Paused",
@@ -32,12 +33,15 @@ const FILTERS = [
   { name: "label", label: "Labels", placeholder: "Labels: env=prod", multiple: true },
   choice("sort", "Sort by", { "": "Oldest first", name: "By name", "-name": "By name, Z to A", next_run_at: "By next run" }),
 ];
-/** Shown only if the URL has it, because the health filter covers it. */
-const STATE = choice("state", "State", { "": "Any state", active: "Active", paused: "Paused", quarantined: "Quarantined" });
+/** The API's other filters. Each is shown only if the URL has it. */
+const RARE_FILTERS = [
+  choice("state", "State", { "": "Any state", active: "Active", paused: "Paused", quarantined: "Quarantined" }),
+  ...["name", "prefix", "target", "source", "calendar"].map((name) => ({ name, label: `${name}:`, placeholder: "", hasCaption: true })),
+];
 
 export function showJobs(page) {
   page.title("Jobs");
-  const filters = filterBar(page, page.query.has("state") ? [...FILTERS, STATE] : FILTERS, restart);
+  const filters = filterBar(page, [...FILTERS, ...RARE_FILTERS.filter(({ name }) => page.query.has(name))], restart);
   const selection = new Selection({ filters, changed: () => load(), signal: page.signal });
   const rows = new JobRows({ filters, selection, signal: page.signal });
   const list = element("div", { class: "place" }, loading("jobs"));
