@@ -11,10 +11,19 @@ from horae.cli.support.api import find_job
 from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import TargetTypeChoice
-from horae.cli.support.options import team_option
-from horae.cli.support.output import Json, fields, output_option, table
+from horae.cli.support.options import selector_option, team_option
+from horae.cli.support.output import Json, cell, fields, fitted_table, output_option
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from horae.cli.support.times import format_duration, format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
+
+HEALTHS = ("failing", "late", "paused", "quarantined", "new", "healthy")
+"""Copy of `node.interface.HEALTHS`, which is too slow to import for --help."""
+
+
+def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:
+    words = (word.strip() for text in texts for word in text.split(","))
+    return tuple(dict.fromkeys(click.Choice(HEALTHS).convert(word, parameter, context) for word in words))
 
 
 @click.command("list")
@@ -22,28 +31,47 @@ from horae.cli.support.watch import show_or_watch, watch_option
 @click.option("--name", help="Filter by name.")
 @click.option("--prefix", help="Show jobs whose name starts with this text.")
 @click.option("-q", "--search", "q", help="Show jobs whose name contains this text.")
-@click.option("-l", "--label", metavar="NAME[=VALUE]", help="Filter by label.")
+@selector_option
+@click.option(
+    "--health",
+    multiple=True,
+    metavar="HEALTH,…",
+    callback=_parse_healths,
+    help=f"Show jobs with any of these: {', '.join(HEALTHS)}. Can be repeated.",
+)
 @click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Filter by state.")
 @click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
 @click.option("--source", help="Show the jobs imported from this source, such as prod or kubernetes:prod:default.")
 @click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
+@click.option("--wide", is_flag=True, help="Also show each job's target and ID.")
 @page_options()
 @watch_option
 @server_option
 @output_option
 def list_jobs(
-    server: str, output: str | None, limit: int, cursor: str | None, every: bool, watch: bool, **filters: str | None
+    server: str,
+    output: str | None,
+    limit: int,
+    cursor: str | None,
+    every: bool,
+    watch: bool,
+    wide: bool,
+    selector: tuple[str, ...],
+    **filters: Any,
 ) -> None:
-    """List jobs.
+    """List jobs with their health and last error.
 
     \b
     Examples:
       horae job list
+      horae job list --health failing,late,quarantined
       horae job list --sort next_run_at --watch
       horae job list --team billing --label tier=gold -o json | jq -r '.items[].name'
     """
-    work = page_fetcher(lambda client, **at: client.jobs(**at, **filters), limit=limit, cursor=cursor, every=every)
-    show_or_watch(server, work, output, _table, watch=watch)
+    work = page_fetcher(
+        lambda client, **at: client.jobs(**at, label=selector, **filters), limit=limit, cursor=cursor, every=every
+    )
+    show_or_watch(server, work, output, lambda page: _table(page, wide=wide), watch=watch)
 
 
 @click.command("show")
@@ -53,7 +81,7 @@ def list_jobs(
 @server_option
 @output_option
 def show_job(server: str, output: str | None, team: str | None, job: str, watch: bool) -> None:
-    """Show a job's definition, next run and run statistics.
+    """Show a job's health, last error, definition and run statistics.
 
     \b
     Examples:
@@ -63,31 +91,66 @@ def show_job(server: str, output: str | None, team: str | None, job: str, watch:
     show_or_watch(server, lambda client: find_job(client, job, team), output, _job_fields, watch=watch)
 
 
-def _table(page: Json) -> str:
-    columns = ("NAME", "TEAM", "SCHEDULE", "TZ", "TARGET", "STATE", "NEXT RUN", "LAST", "JOB ID")
-    return with_page_hint(table(columns, [_row(job) for job in page["items"]]), page)
+def _table(page: Json, *, wide: bool) -> str:
+    columns = ("NAME", "TEAM", "HEALTH", "NEXT RUN", "SCHEDULE", *(("TARGET", "JOB ID") if wide else ()), "LAST ERROR")
+    return with_page_hint(fitted_table(columns, [_row(job, wide=wide) for job in page["items"]]), page)
 
 
-def _row(job: Json) -> Sequence[Any]:
-    schedule = job["schedule"] if job["schedule"] is not None else f"once {job['run_at']}"
-    return (
-        *(job["name"], job["team"], schedule, job["tz"], _target(job["target"])),
-        *(job["state"], job["next_run_at"], job["stats"]["last_outcome"], job["job_id"]),
-    )
+def _row(job: Json, *, wide: bool) -> Sequence[Any]:
+    next_run = job["state"] if job["state"] != "active" else job["next_run_at"] and format_relative(job["next_run_at"])
+    more = (cell(_target(job["target"])), job["job_id"]) if wide else ()
+    return job["name"], job["team"], job["health"], next_run, cell(_schedule(job)), *more, _problem(job)
+
+
+def _schedule(job: Json) -> str:
+    if job["schedule"] is None:
+        return f"once {job['run_at']}"
+    text = job["schedule"] if isinstance(job["schedule"], str) else "; ".join(job["schedule"])
+    return text if job["tz"] == "UTC" else f"{text} {job['tz']}"
+
+
+def _problem(job: Json) -> str | None:
+    """Describe what is wrong with a job now. An error that it has recovered from is left out."""
+    if job["health"] == "quarantined":
+        return str(job["quarantine_reason"])
+    return None if job["last_error"] is None or _has_recovered(job) else _error(job["last_error"])
+
+
+def _has_recovered(job: Json) -> bool:
+    success = job["stats"]["last_success"]
+    return job["health"] not in ("failing", "late") and success is not None and success["at"] >= job["last_error"]["at"]
+
+
+def _error(error: Json) -> str:
+    words = (None if error["reason"] == "failed" and error["detail"] else error["reason"], error["detail"])
+    return f"{': '.join(filter(None, words))} ({format_relative(error['at'])})"
 
 
 def _target(target: Json) -> str:
     return f"{target['method']} {target['url']}" if target["type"] == "http" else str(target["type"])
 
 
-_OWN_ROWS = ("stats", "notification_failures")
+_OWN_ROWS = ("name", "team", "health", "last_error", "stats", "notification_failures")
+_STATUS_ROWS = ("state", "paused_at", "paused_by", "pause_reason", "quarantined_at", "quarantine_reason", "next_run_at")
 
 
 def _job_fields(job: Json) -> str:
     job = {**job, "source": (job.get("source") or {}).get("name")}
-    shown = [(key, job[key]) for key in job if key not in _OWN_ROWS and (job[key] is not None or key == "next_run_at")]
+    keys = [key for key in dict.fromkeys([*_STATUS_ROWS, *job]) if key not in _OWN_ROWS]
+    shown = [(key, _value(key, job[key])) for key in keys if job.get(key) is not None or key == "next_run_at"]
     failures = [("notification_failed", _failure(failure)) for failure in job.get("notification_failures", ())]
-    return fields([*shown, *_history(job["stats"]), *failures])
+    return fields([*_summary(job), *shown, *_history(job["stats"]), *failures])
+
+
+def _summary(job: Json) -> Iterator[tuple[str, Any]]:
+    yield from ((key, job[key]) for key in ("name", "team", "health"))
+    if (error := job["last_error"]) is not None:
+        yield "last_error", _error(error) + (", succeeded since" if _has_recovered(job) else "")
+        yield "last_error_run", error["run_id"]
+
+
+def _value(key: str, value: Any) -> Any:
+    return format_duration(value) if key.endswith("_s") and isinstance(value, int | float) else value
 
 
 def _failure(failure: Json) -> str:

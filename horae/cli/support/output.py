@@ -18,13 +18,17 @@ CELL_LENGTH_MAX = 80
 TEXT_WIDTH_MIN = 40
 """Terminal columns that free text needs to be readable next to other cells."""
 STATE_COLORS = {
-    **dict.fromkeys(("succeeded", "completed", "active", "ok", "yes", "True"), "green"),
-    **dict.fromkeys(("dead", "failed", "timed_out", "lost", "quarantined", "no", "low", "False", "error"), "red"),
-    **dict.fromkeys(("retrying", "skipped", "paused", "cancelled", "unknown", "warning"), "yellow"),
+    **dict.fromkeys(("succeeded", "completed", "healthy", "active", "ok", "yes", "True"), "green"),
+    **dict.fromkeys(
+        ("dead", "failing", "failed", "timed_out", "lost", "quarantined", "no", "low", "False", "error"), "red"
+    ),
+    **dict.fromkeys(("retrying", "late", "skipped", "paused", "cancelled", "unknown", "warning"), "yellow"),
     **dict.fromkeys(("running", "claimed"), "cyan"),
 }
 """Terminal colour of each state. Colours are omitted in pipes and when NO_COLOR is set."""
-STATE_COLUMNS = frozenset({"state", "outcome", "last", "live", "disk", "last_outcome", "quorum", "reachable", "result"})
+STATE_COLUMNS = frozenset(
+    {"state", "health", "outcome", "last", "live", "disk", "last_outcome", "quorum", "reachable", "result"}
+)
 """Columns and fields that hold a state. Only these are coloured, so that a job named "dead" is not shown in red."""
 
 output_option = click.option(

@@ -29,6 +29,23 @@ def parse_duration(text: str, unit: str = "s") -> int | float:
     return int(number) if number.is_integer() and abs(number) < 2**53 else number
 
 
+def format_duration(seconds: float) -> str:
+    """Format seconds, as in 1h30m or 366d. `parse_duration` reads it back."""
+    rest_s, text = Fraction(str(seconds)), ""
+    for name in "dhm":
+        count, rest_s = divmod(rest_s, UNITS_S[name])
+        text += f"{count}{name}" if count else ""
+    return text + f"{float(rest_s):.9f}".rstrip("0").rstrip(".") + "s" if rest_s or not text else text
+
+
+def format_relative(time: str) -> str:
+    """Format an RFC 3339 time by its approximate distance from now, as in "5m ago" or "in 2d"."""
+    ahead_s = datetime.fromisoformat(time).timestamp() - SystemClock().wall_ms() / 1000
+    name = next((name for name in "dhm" if abs(ahead_s) >= 2 * UNITS_S[name]), "s")
+    distance = f"{abs(ahead_s) // UNITS_S[name]:.0f}{name}"
+    return f"in {distance}" if ahead_s > 0 else f"{distance} ago"
+
+
 def _has_units(text: str) -> bool:
     return bool(text) and not _TERM.sub("", text)
 

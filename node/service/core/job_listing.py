@@ -84,7 +84,8 @@ async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place:
     """
     if place is None:
         is_large = _count(view, where.team) > JOBS_SCAN_MAX and where.name is None and where.prefix is None
-        is_large = is_large and not ((where.labels or where.health) and _few(_by_id(view, where, None)) is not None)
+        if is_large and (where.labels or where.health):
+            is_large = await _few(_by_id(view, where, None)) is None
         section, after = STARTS_WITH if is_large else PLAIN, None
     else:
         section, after = place[:1], place[1:]
@@ -130,7 +131,7 @@ def _by_id(view: ReadView, where: JobFilter, after_id: str | None) -> Iterable[s
 async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str | None, *, descending: bool) -> Entries:
     index = view.job_index()
     after = None if place is None else place.encode("latin-1", "replace")
-    few = _few(_by_id(view, where, None)) if _is_narrow(where) else None
+    few = await _few(_by_id(view, where, None)) if _is_narrow(where) else None
     entries: Iterable[NameEntry]
     if few is None and index.is_complete():
         entries = index.by_name(where.team, prefix, after, descending=descending)
@@ -151,9 +152,9 @@ async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str |
 async def _by_tick(view: ReadView, where: JobFilter, after: DuePlace | None) -> Entries:
     few = None
     if where.prefix is not None and view.job_index().is_complete():
-        few = _few(job_id for _, job_id in view.job_index().by_name(where.team, _name_prefix(where)))
+        few = await _few(job_id for _, job_id in view.job_index().by_name(where.team, _name_prefix(where)))
     if few is None and (_is_narrow(where) or _count(view, where.team) <= JOBS_SORTED_MAX):
-        few = _few(_by_id(view, where, None))
+        few = await _few(_by_id(view, where, None))
     if few is None:
         return _scan_ticks(view, where, after)
     places = sorted([_place_of(job_id, view.next_run_ms(job_id)) async for job_id in in_turns(few)])
@@ -177,9 +178,9 @@ def _is_narrow(where: JobFilter) -> bool:
     )
 
 
-def _few(job_ids: Iterable[str]) -> list[str] | None:
+async def _few(job_ids: Iterable[str]) -> list[str] | None:
     """Return the IDs, or None if there are too many to sort."""
-    first = list(islice(job_ids, JOBS_SORTED_MAX + 1))
+    first = [job_id async for job_id in in_turns(islice(job_ids, JOBS_SORTED_MAX + 1))]
     return first if len(first) <= JOBS_SORTED_MAX else None
 
 

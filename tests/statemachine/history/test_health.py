@@ -173,6 +173,22 @@ def test_a_hung_run_makes_its_job_late_and_a_routine_overlap_does_not(line: Time
     assert line.status() == ("healthy", None)
 
 
+def test_the_usual_duration_is_known_after_its_run_is_gone(line: Timeline) -> None:
+    line.create(overlap_policy="skip")
+    usual = line.tick()
+    line.wait(90)
+    line.finish(usual)
+    hung = line.tick()
+    line.wait(120)
+    line.send(c.PruneRuns, items=(c.PruneItem(job_id="A", version=1, run_ids=(usual,)),))
+    assert usual.encode() not in line.driver.table("runs")
+    line.tick()
+    assert line.health() == "healthy"
+    line.wait(62)
+    line.tick()
+    assert line.cause() == ("late", "overlap", hung)
+
+
 def test_a_first_run_that_hangs_makes_its_job_late(line: Timeline) -> None:
     line.create(overlap_policy="skip")
     hung, *_ = (line.tick() for _ in range(3))

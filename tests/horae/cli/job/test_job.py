@@ -8,6 +8,8 @@ from unittest.mock import patch
 
 import pytest
 
+from horae.cli.job import listing
+from node.interface import HEALTHS
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 
@@ -84,16 +86,37 @@ def test_list_prints_json_in_a_pipe_and_a_table_on_request(horae: Horae) -> None
     job_id = create(horae)["job_id"]
     assert [job["job_id"] for job in json.loads(horae("job", "list").stdout)["items"]] == [job_id]
     header, row = horae("job", "list", "-o", "table").stdout.splitlines()
-    assert header.split() == ["NAME", "TEAM", "SCHEDULE", "TZ", "TARGET", "STATE", "NEXT", "RUN", "LAST", "JOB", "ID"]
-    times = ["@every", "5s", "UTC", "noop", "active", "2026-11-30T01:00:05.000Z"]
-    assert row.split() == ["beat", "default", *times, "-", job_id]
+    assert header.split() == ["NAME", "TEAM", "HEALTH", "NEXT", "RUN", "SCHEDULE", "LAST", "ERROR"]
+    assert (row.split()[:3], row.split()[-3:]) == (["beat", "default", "new"], ["@every", "5s", "-"])
+    assert horae("job", "list", "--wide", "-o", "table").stdout.split()[-3:] == ["noop", job_id, "-"]
+
+
+def test_list_and_show_report_health_and_the_last_error(horae: Horae, server: Server) -> None:
+    job_id = create(horae, "--max-retries", "0", "--timeout", "31622400")["job_id"]
+    create(horae, "--team", "other")
+    run_id = server.backend.finish(server.backend.fire(job_id), outcome="failed", detail="HTTP 503 \x1b[2J")
+    assert names(horae, "--health", "late,failing") == ["beat"]
+    assert len(names(horae, "--health", "new", "--health", "failing")) == 2
+    assert "quarantined" in horae("job", "list", "--health", "sick", exit_code=2).stderr
+    listed = horae("job", "list", "--health", "failing", "-o", "table").stdout
+    assert "failing" in listed and "HTTP 503" in listed and "\x1b" not in listed
+    shown = dict(line.split(maxsplit=1) for line in horae("job", "show", job_id, "-o", "table").stdout.splitlines())
+    assert list(shown)[2:4] == ["health", "last_error"]
+    assert (shown["health"], shown["last_error_run"], shown["timeout_s"]) == ("failing", run_id, "366d")
+    server.backend.finish(server.backend.fire(job_id))
+    assert "HTTP 503" not in horae("job", "list", "-o", "table").stdout
+    assert "succeeded since" in horae("job", "show", job_id, "-o", "table").stdout
+
+
+def test_the_health_option_offers_every_health() -> None:
+    assert sorted(listing.HEALTHS) == sorted(HEALTHS)
 
 
 def test_show_includes_run_statistics(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     assert "none yet" in horae("job", "show", job_id, "-o", "table").stdout
     run_id = server.backend.finish(server.backend.fire(job_id))
-    assert horae("job", "list", "-o", "table").stdout.splitlines()[1].split()[-2:] == ["succeeded", job_id]
+    assert horae("job", "list", "-o", "table").stdout.splitlines()[1].split()[2] == "healthy"
     shown = dict(line.split(maxsplit=1) for line in horae("job", "show", job_id, "-o", "table").stdout.splitlines())
     assert shown["runs"] == "1 succeeded"
     assert shown["last_success"] == f"2026-11-30T01:00:06.004Z {run_id}"

@@ -33,8 +33,9 @@ def test_only_state_columns_are_coloured() -> None:
 
 def test_colours_are_omitted_in_pipes_and_with_no_color(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop")
+    horae("job", "pause", "beat")
     colored = horae("job", "list", "-o", "table", color=True).stdout
-    assert "\x1b[32mactive" in colored
+    assert "\x1b[33mpaused" in colored
     assert horae("job", "list", "-o", "table").stdout == click.unstyle(colored)
     monkeypatch.setenv("NO_COLOR", "1")
     assert "\x1b" not in horae("job", "list", "-o", "table", color=True).stdout

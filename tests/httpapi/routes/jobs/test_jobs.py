@@ -272,3 +272,48 @@ async def test_at_most_once_defaults_to_no_retries_and_can_be_patched(api: TestC
     ]:
         body = await (await api.patch(path, json=patch)).json()
         assert (body["delivery"], body["max_retries"]) == expected
+
+
+async def test_jobs_are_listed_by_health_with_their_last_error(backend: Backend, api: TestClient) -> None:
+    failing = await backend.create_job(name="sync", labels={"env": "prod"}, max_retries=1)
+    late = await backend.create_job(name="report", team="data", labels={"env": "test"})
+    new = await backend.create_job(name="cleanup", labels={"env": "prod", "tier": "gold"})
+    run_id = backend.finish(backend.fire(failing), outcome="failed", detail="HTTP 503")
+    backend.misfire(late, 2)
+    backend.set_time(backend.clock.now_ms)
+    expected = {
+        "health=failing,late": [failing, late],
+        "health=failing&health=late&sort=name": [late, failing],
+        "health=failing,late&team=data": [late],
+        "health=failing,late&q=PORT&sort=next_run_at": [late],
+        "health=failing,new&label=env=prod&label=tier": [new],
+        "health=failing&state=paused": [],
+        "health=healthy": [],
+    }
+    for query, job_ids in expected.items():
+        page = await (await api.get(f"/v1/jobs?{query}")).json()
+        assert ([job["job_id"] for job in page["items"]], page["next_cursor"]) == (job_ids, None), query
+    job = await (await api.get(f"/v1/jobs/{failing}")).json()
+    assert job["health"] == "failing"
+    assert job["last_error"] == {
+        "run_id": run_id,
+        "at": job["last_error"]["at"],
+        "reason": "failed",
+        "detail": "HTTP 503",
+    }
+    response = await api.get("/v1/jobs?health=failing,sick")
+    assert (response.status, (await response.json())["errors"][0]["path"]) == (400, "health")
+
+
+async def test_labels_in_use_are_listed(backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    await backend.create_job(name="a", labels={"tier": "gold", "env": "prod"})
+    await backend.create_job(name="b", team="data", labels={"env": "dev"})
+    backend.set_time(backend.clock.now_ms)
+    found = await (await api.get("/v1/labels")).json()
+    assert [(item["name"], item["values"]) for item in found["items"]] == [("env", ["dev", "prod"]), ("tier", ["gold"])]
+    found = await (await api.get("/v1/labels?team=data")).json()
+    assert found == {"items": [{"name": "env", "values": ["dev"], "has_more_values": False}], "has_more": False}
+    monkeypatch.setattr("node.service.core.job_listing.LABEL_NAMES_MAX", 1)
+    monkeypatch.setattr("node.service.core.job_listing.LABEL_VALUES_MAX", 1)
+    found = await (await api.get("/v1/labels")).json()
+    assert found == {"items": [{"name": "env", "values": ["dev"], "has_more_values": True}], "has_more": True}

@@ -10,7 +10,7 @@ from typing import get_args
 
 import pytest
 
-from node.interface import CURSOR_LENGTH_MAX, JobFilter, JobSort, Malformed
+from node.interface import CURSOR_LENGTH_MAX, HEALTHS, JobFilter, JobSort, Malformed
 from node.service.core import job_listing
 from node.service.core.cursors import encode_cursor
 from node.service.core.job_listing import find_jobs, listing_of
@@ -34,7 +34,9 @@ async def all_pages(view: ReadView, where: JobFilter, sort: JobSort | None, limi
 
 
 def expected_ids(view: ReadView, where: JobFilter, sort: JobSort | None) -> list[str]:
-    jobs = [job for job in view.jobs(limit=None) if where.fits(job)]
+    jobs = [
+        job for job in view.jobs(limit=None) if where.fits(job) and view.job_health(job) in (where.health or HEALTHS)
+    ]
     if sort == "next_run_at":
         jobs.sort(key=lambda job: view.next_run_ms(job.job_id) or TIME_MS_MAX)
     elif sort is not None or where.prefix is not None:
@@ -44,13 +46,21 @@ def expected_ids(view: ReadView, where: JobFilter, sort: JobSort | None) -> list
     return [job.job_id for job in jobs]
 
 
-@pytest.fixture(params=[1, 2], ids=["version 1", "indexed"])
+@pytest.fixture(params=[1, 4], ids=["version 1", "indexed"])
 def table(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[ReadView]:
     """A view of two teams with the same names. Every third job is paused."""
     driver = Driver(tmp_path, request.param)
+    driver.open()
+    driver.renew(renewal=1)
     names = ("b", "ab", "a-b", "Ab", "a", "ba", "c", "é" * 200, "cab")
     for number, (name, team) in enumerate(product(names, ("red", "blue"))):
-        driver.put(f"J{number:02}", name=name, team=team, first_due_ms=NOW_MS + 1000 * (number * 7 % 19))
+        driver.put(
+            f"J{number:02}",
+            name=name,
+            team=team,
+            labels={"size": str(len(name))},
+            first_due_ms=NOW_MS + 1000 * (number * 7 % 19),
+        )
         if number % 3 == 0:
             driver.apply(PauseJob(now_ms=NOW_MS, job_id=f"J{number:02}"))
     with driver.read_view() as view:
@@ -65,6 +75,7 @@ async def test_pages_add_up_to_the_filtered_and_sorted_list(
     monkeypatch.setattr(job_listing, "JOBS_SCAN_MAX", bound)
     monkeypatch.setattr(job_listing, "JOBS_SORTED_MAX", bound)
     names = ({}, {"name": "ab"}, {"prefix": "A"}, {"prefix": "é" * 150}, {"prefix": "x"}, {"text": "AB"})
+    names += ({"labels": (("size", "2"),)}, {"health": ("paused", "late"), "text": "A"}, {"health": ("new",)})
     sorts = (None, *get_args(JobSort))
     for team, name, state, sort in product((None, "red"), names, (None, "active", "paused"), sorts):
         where = JobFilter(team=team, state=state, **name)
