@@ -45,6 +45,8 @@ tests:
       - {series: 'horae_raft_leader{job="horae", instance="b"}', values: "0x20"}
       - {series: 'horae_dead_runs_total{job="horae", instance="a", team="billing"}', values: "0x4 3x16"}
       - {series: 'horae_dead_runs_total{job="horae", instance="b", team="billing"}', values: "0x4 3x16"}
+      - {series: 'horae_dead_runs_total{job="horae", instance="a", team="dismissed"}', values: "0x4 3x16"}
+      - {series: 'horae_dead_list_runs{job="horae", instance="a", team="dismissed"}', values: "0x4 3x2 0x13"}
       - {series: 'horae_jobs_overdue{job="horae", instance="a"}', values: "0x20"}
     alert_rule_test:
       - eval_time: 1m
@@ -73,7 +75,7 @@ tests:
           - exp_labels: {severity: warning, team: billing}
             exp_annotations:
               summary: Runs of team billing failed permanently
-              description: "List them with: horae run list --state dead --team billing"
+              description: "List them with: horae run dead --team billing"
       - eval_time: 4m
         alertname: HoraeJobsOverdue
         exp_alerts: []

@@ -198,11 +198,13 @@ groups:
         annotations:
           summary: "The 99th percentile of start delay is {{ $value }} s"
       - alert: HoraeRunsDead
-        expr: max by (team) (increase(horae_dead_runs_total{job="horae"}[15m])) > 0
+        expr: >-
+          max by (team) (increase(horae_dead_runs_total{job="horae"}[15m])) > 0
+          unless max by (team) (horae_dead_list_runs{job="horae"}) == 0
         labels: {severity: warning}
         annotations:
           summary: "Runs of team {{ $labels.team }} failed permanently"
-          description: "List them with: horae run list --state dead --team {{ $labels.team }}"
+          description: "List them with: horae run dead --team {{ $labels.team }}"
       - alert: HoraeTicksMissed
         expr: max by (reason) (increase(horae_ticks_skipped_total{job="horae", reason=~"misfire|deadline"}[15m])) > 0
         labels: {severity: warning}

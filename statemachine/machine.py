@@ -25,6 +25,8 @@ from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, retire_member, suspect_session
 from statemachine.cluster.upgrades import raise_version
 from statemachine.cluster.workers import forget_workers, renew_workers, worker_request
+from statemachine.dead.dismiss import dismiss_run, dismiss_runs
+from statemachine.dead.migration import index_dead_runs
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.dispatch.fan_out import fan_out
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
@@ -112,6 +114,9 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.CancelRun: cancel_run,
     c.Deadline: deadline,
     c.Redrive: redrive,
+    c.DismissRun: dismiss_run,
+    c.DismissRuns: dismiss_runs,
+    c.IndexDeadRuns: index_dead_runs,
     c.OpenSession: open_session,
     c.RenewSession: renew_session,
     c.SuspectSession: suspect_session,

@@ -13,6 +13,7 @@ from typing import Any, get_args
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
 from node.base.clock import rfc3339
 from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
+from statemachine.model.limits import STAMP_MAX
 
 START_S = 4
 """Start time of a scenario's steps, which gives the cluster time to become ready."""
@@ -223,9 +224,13 @@ class _Generator:
         return "POST", f"{self.run_path(state)}:cancel", None
 
     def redrive(self) -> Action:
-        if self.draw.random() < 0.3:
+        """Redrive or dismiss dead runs."""
+        choice = self.draw.random()
+        if choice < 0.2:
             return "POST", "/v1/runs:redrive", {"team": "default"}
-        return "POST", f"{self.run_path('dead')}:redrive", None
+        if choice < 0.3:
+            return "POST", "/v1/runs:dismiss", {"team": "default", "as_of": STAMP_MAX}
+        return "POST", f"{self.run_path('dead')}:{'dismiss' if choice < 0.5 else 'redrive'}", None
 
     def complete(self) -> Action:
         token = {"fence_token": self.draw.pick(1, 1, 2)}

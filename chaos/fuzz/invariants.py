@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import AbstractContextManager
+from itertools import pairwise
 from typing import Protocol
 
+from statemachine.dead.causes import dead_run_of
+from statemachine.dead.index import GroupKey
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunKind, RunState, Session
 from statemachine.model.stats import with_rollup_entry
@@ -145,11 +148,11 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
         assert session.held_due == claims[due] <= session.slots + leased[due]
         assert session.held_ahead == claims[ahead] <= session.ahead + leased[ahead]
     with driver.read_view() as view:
-        depth, counters = view.queue_depth(), view.counters()
+        depth, counters, version = view.queue_depth(), view.counters(), view.cluster_version()
     queued = [run for run in runs.values() if run.state is RunState.QUEUED]
     waiting = Counter(run.priority for run in queued if not (run.parked or run.fan_out))
     assert depth == [waiting[priority] for priority in range(10)]
-    states = Counter(run.state for run in runs.values())
+    states = Counter(run.state for run in runs.values() if version < 4 or not run.repeats_node_runs)
     assert counters.runs_dead == sum(counters.dead_by_team.values())
     ended = {state: getattr(counters, f"runs_{state.value}") for state in FINAL_STATES}
     assert all(count >= states[state] for state, count in ended.items())
@@ -205,6 +208,27 @@ def check_due_index(driver: Driver) -> None:
         assert set(ticks) <= {job.job_id for job in jobs}
 
 
+def check_dead_list(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check that the groups, their order and the totals add up, and that they count exactly the listed runs."""
+    with driver.read_view() as view:
+        dead, has_archive = view.dead_list, view.history_status().runs_archived > 0
+        groups = list(dead.groups(None, None, None))
+        slices = {group.key: list(dead.slices(group.key)) for group in groups}
+        for team in {None, *(group.team for group in groups)}:
+            own = [group for group in groups if team in (None, group.team)]
+            assert list(dead.groups(team, None, None)) == own and dead.count(team) == sum(group.runs for group in own)
+        listed = [dead_run_of(run) for run in runs.values() if dead.is_listed(run) and dead.is_indexed(run)]
+        stored = Counter((GroupKey.of(run), dead.slice_of(run)) for run in listed)
+    assert all(run.death is None for run in runs.values() if run.state is not RunState.DEAD)
+    assert len(driver.table("dead_group_order")) == 2 * len(groups) == 2 * len(driver.table("dead_groups"))
+    assert len(driver.table("dead_slices")) == sum(map(len, slices.values()))
+    for group in groups:
+        assert group.runs == sum(item.count for item in slices[group.key])
+        assert all(earlier.last < later.first for earlier, later in pairwise(slices[group.key]))
+        for item in slices[group.key]:
+            assert item.count >= stored[group.key, item] and (has_archive or item.count == stored[group.key, item])
+
+
 def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that every index row has a record and every record has its index rows."""
     rows = {run_id: row_key(key) for run_id in runs if (key := parse_run_id(run_id))}
@@ -217,6 +241,7 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     assert active == {run_id for run_id, run in runs.items() if run.exclusive and run.state not in FINAL_STATES}
     dead = {dead_key(run.team, run_id) for run_id, run in runs.items() if run.state is RunState.DEAD}
     assert set(driver.table("dead_runs")) == dead
+    check_dead_list(driver, runs)
     jobs = [decode_job(value) for value in driver.table("jobs").values()]
     assert set(driver.table("team_jobs")) == {f"{job.team}\0{job.job_id}".encode() for job in jobs}
     open_runs = [

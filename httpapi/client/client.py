@@ -321,7 +321,7 @@ class Client:
         """Cancel a run and return it. `effective` in the response is true once its attempt is known to have stopped."""
         return await self._json("POST", path_of("runs", run_id, ":cancel"), body=_without_none(reason=reason))
 
-    async def dead_runs(
+    async def dead_run_groups(
         self,
         *,
         team: str | None = None,
@@ -330,21 +330,55 @@ class Client:
         cursor: str | None = None,
         consistency: Consistency | None = None,
     ) -> Json:
-        """Return a page of dead runs, newest first."""
-        query = query_of(state="dead", team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency)
-        return await self._json("GET", "/v1/runs", query=query)
+        """Return a page of dead runs grouped by job and cause, latest failure first, with `total_runs` and `as_of`."""
+        query = query_of(team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency)
+        return await self._json("GET", "/v1/dead-run-groups", query=query)
+
+    async def dead_runs(
+        self,
+        *,
+        team: str | None = None,
+        job_id: str | None = None,
+        cause: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+        consistency: Consistency | None = None,
+    ) -> Json:
+        """Return a page of dead runs that have not been dismissed, newest first. `cause` requires `job_id`."""
+        query = query_of(team=team, job_id=job_id, cause=cause, limit=limit, cursor=cursor, consistency=consistency)
+        return await self._json("GET", "/v1/dead-runs", query=query)
+
+    async def dismiss_run(self, run_id: str, *, as_of: int | None = None) -> Json:
+        """Remove a dead run from the dead list, and return it."""
+        return await self._json("POST", path_of("runs", run_id, ":dismiss"), body=_without_none(as_of=as_of))
+
+    async def dismiss_dead(
+        self,
+        *,
+        as_of: int,
+        team: str | None = None,
+        job_id: str | None = None,
+        cause: str | None = None,
+        cursor: str | None = None,
+    ) -> Json:
+        """Dismiss a batch of the dead runs of a team, a job or a group. Return `dismissed` and `next_cursor`.
+
+        `as_of` comes from `dead_run_groups`. Runs that died after that call are not dismissed.
+        """
+        body = _without_none(as_of=as_of, team=team, job_id=job_id, cause=cause, cursor=cursor)
+        return await self._json("POST", "/v1/runs:dismiss", body=body)
 
     async def redrive_run(self, run_id: str) -> Json:
         """Queue a dead run again and return it."""
         return await self._json("POST", path_of("runs", run_id, ":redrive"), body={})
 
     async def redrive_dead(
-        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
+        self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
     ) -> Json:
-        """Redrive up to 1,000 dead runs of a team or a job. Return `redriven`, `refused`, `remaining` and
+        """Redrive up to 1,000 dead runs of a team, a job or a group. Return `redriven`, `refused`, `remaining` and
         `next_cursor`.
         """
-        body = _without_none(team=team, job_id=job_id, cursor=cursor)
+        body = _without_none(team=team, job_id=job_id, cause=cause, cursor=cursor)
         return await self._json("POST", "/v1/runs:redrive", body=body)
 
     async def complete_run(

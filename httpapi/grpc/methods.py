@@ -10,7 +10,7 @@ import msgspec
 
 from httpapi.grpc.schema import PACKAGE, Field, Message, comment, message_of, message_text, with_nested
 from httpapi.openapi.document import PATH_DESCRIPTIONS
-from httpapi.routes import jobs, logs, overview, runs
+from httpapi.routes import dead_runs, jobs, logs, overview, runs
 from httpapi.web import parameters
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import Operation, Parameter, operation_of
@@ -138,8 +138,13 @@ METHODS = (
     Method("GetRun", runs.route, runs.show),
     Method("ListRuns", runs.route, runs.list_runs),
     Method("ListNodeRuns", runs.route, runs.list_nodes),
-    Method("ListDeadRuns", runs.route, runs.search, fixed={"state": "dead"}, summary="List dead runs, newest first"),
     Method("SearchRuns", runs.route, runs.search),
+    Method("ListDeadRuns", dead_runs.route, dead_runs.list_dead),
+    Method("ListDeadRunGroups", dead_runs.route, dead_runs.list_groups),
+    Method("RedriveRun", runs.route, runs.redrive),
+    Method("RedriveRuns", dead_runs.route, dead_runs.redrive_many),
+    Method("DismissRun", dead_runs.route, dead_runs.dismiss),
+    Method("DismissRuns", dead_runs.route, dead_runs.dismiss_many),
     Method("CancelRun", runs.route, runs.cancel),
     Method("GetRunLog", logs.route, logs.show, fixed={"follow": "0"}, response=RunLog, summary="Get a run's log"),
     Method(

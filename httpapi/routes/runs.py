@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from typing import Annotated
 
 import msgspec
@@ -32,22 +31,17 @@ from httpapi.wire.operations import Response
 from httpapi.wire.problem import Forbidden
 from httpapi.wire.responses import (
     HeartbeatResponse,
-    RedrivenResponse,
     RunCancelledResponse,
     RunPageResponse,
     RunResponse,
 )
 from node.interface import (
     CALLER,
-    TEAM_LENGTH_MAX,
     Completion,
     CompletionOutcome,
-    FieldError,
-    Invalid,
     RunFilter,
     Scheduler,
     doc,
-    identifier_error,
 )
 
 route = Routes(tag="runs")
@@ -67,14 +61,6 @@ class CancelBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 class NoBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """An empty request body."""
-
-
-class RedriveBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A request to redrive the dead runs of a team or a job."""
-
-    team: Annotated[str | None, doc("Redrive only this team's dead runs.")] = None
-    job_id: Annotated[str | None, doc("Redrive only this job's dead runs.")] = None
-    cursor: Annotated[str | None, doc("`next_cursor` from the previous response.")] = None
 
 
 class CompleteBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -198,30 +184,6 @@ async def redrive(api: Scheduler, run_id: str, body: NoBody, _key: IdempotencyKe
     Retries the run with the job's current definition. Fails with 409 if the run is not dead.
     """
     return run_response(api, await api.runs.redrive(run_id))
-
-
-@route(
-    "POST",
-    "/v1/runs:redrive",
-    role="operator",
-    scope=scopes.in_handler,
-    example={"team": "billing"},
-    responses={200: Response("The number of runs redriven and rejected.", RedrivenResponse)},
-    errors=(404, 409),
-)
-async def redrive_many(api: Scheduler, body: RedriveBody, _key: IdempotencyKey) -> web.Response:
-    """Redrive the dead runs of a job or team.
-
-    Handles up to 1,000 runs, newest first. To continue, send the response's `next_cursor` as `cursor`.
-    """
-    team = body.team
-    if team is not None and (error := identifier_error(team, TEAM_LENGTH_MAX)) is not None:
-        raise Invalid(errors=[FieldError(path="team", message=error)])
-    if body.job_id is not None:
-        await scopes.check_job_history(api, body.job_id)
-    if body.job_id is None or team is not None:
-        team = scopes.team_filter(team)
-    return json_response(asdict(await api.runs.redrive_dead(team=team, job_id=body.job_id, cursor=body.cursor)))
 
 
 @route(

@@ -47,13 +47,18 @@ def page_response(page: Page[Item], render_item: Callable[[Item], dict[str, Any]
 
 def run_response(api: Scheduler, run: Run, **options: Any) -> web.Response:
     """Return a run with its job's name. `options` are those of `json_response`."""
-    return json_response(render.run(run, api.runs.job_names([run]).get(run.job_id)), **options)
+    return json_response(_run_body(api, run, api.runs.job_names([run])), **options)
 
 
 def run_page_response(api: Scheduler, page: Page[Run]) -> web.Response:
     """Return one page of runs with their jobs' names."""
     names = api.runs.job_names(page.items)
-    return page_response(page, lambda run: render.run(run, names.get(run.job_id)))
+    return page_response(page, lambda run: _run_body(api, run, names))
+
+
+def _run_body(api: Scheduler, run: Run, names: Mapping[str, str]) -> dict[str, Any]:
+    body = render.run(run, names.get(run.job_id))
+    return body | {"dismissed": True} if api.dead_runs.is_dismissed(run) else body
 
 
 async def write_chunk(request: web.Request, response: web.StreamResponse, data: bytes) -> None:

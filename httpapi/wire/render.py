@@ -21,6 +21,7 @@ from node.interface import (
     Caller,
     ClusterPause,
     ClusterView,
+    DeadGroups,
     Explanation,
     Heartbeat,
     Job,
@@ -35,12 +36,14 @@ from node.interface import (
     Run,
     RunCancelled,
     RunKind,
+    RunState,
     SecretView,
     Target,
     TeamView,
     Token,
     Upcoming,
     WorkerSession,
+    cause_of,
     job_state,
     parent_id_of,
 )
@@ -179,6 +182,8 @@ def run(record: Run, job_name: str | None) -> Json:
         body |= {"until_at": rfc3339(record.until_ms), "count": record.count}
     if record.fan_out is not None:
         body["nodes"] = _fill(responses.NodeRunCounts, record.fan_out, total=record.fan_out.total)
+    if record.state is RunState.DEAD:
+        body["cause"] = cause_of(record)
     if record.kind is RunKind.NODE:
         body["parent_run_id"] = parent_id_of(record.run_id)
     return body
@@ -197,6 +202,25 @@ def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:
         stopping = "The cancellation is accepted. The run ends when all nodes have stopped their attempts."
     detail = "The run is cancelled." if cancelled.effective else stopping
     return run(cancelled.run, job_name) | {"effective": cancelled.effective, "detail": detail}
+
+
+def dead_run_groups(groups: DeadGroups) -> Json:
+    items = [
+        _fill(
+            responses.DeadRunGroupResponse,
+            group,
+            job_name=groups.job_names.get(group.job_id),
+            job_deleted=group.job_id in groups.deleted_job_ids,
+            count=group.runs,
+            first_at=rfc3339(group.first_stamp // 1000),
+            last_at=rfc3339(group.last_stamp // 1000),
+            sample_run_id=group.run_id,
+            sample_error=group.error,
+        )
+        for group in groups.page.items
+    ]
+    page = {"items": items, "next_cursor": groups.page.next_cursor, "total_runs": groups.total}
+    return _fill(responses.DeadRunGroupPageResponse, groups, **page)
 
 
 def heartbeat(run_id: str, beat: Heartbeat) -> Json:

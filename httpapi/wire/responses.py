@@ -343,6 +343,8 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     until_at: Annotated[Instant | UnsetType, doc("Last tick of a skipped range. `due_at` is the first.")] = UNSET
     count: Annotated[int | UnsetType, doc("Number of ticks in a skipped range.")] = UNSET
     nodes: Annotated[NodeRunCounts | UnsetType, doc("For a job with `all_nodes`: the run's node runs.")] = UNSET
+    cause: Annotated[str | UnsetType, doc("For a dead run: the kind of error, such as `HTTP 503`.")] = UNSET
+    dismissed: Annotated[bool | UnsetType, doc("True if the run is dead and has left the dead list.")] = UNSET
     parent_run_id: Annotated[str | UnsetType, doc("For a node run: the run that it is part of.")] = UNSET
 
 
@@ -355,6 +357,36 @@ class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):
 
 class RunPageResponse(PageResponse[RunResponse], frozen=True, kw_only=True):
     """A page of runs."""
+
+
+class DeadRunGroupResponse(ResponseBody, frozen=True, kw_only=True):
+    """The dead runs of one job that have the same cause."""
+
+    job_id: JobId
+    job_name: Annotated[str | None, doc("Name of the job.")]
+    job_deleted: Annotated[bool, doc("True if the job is deleted, so that its runs cannot be redriven.")]
+    team: Team
+    cause: Annotated[str, doc("The kind of error, such as `HTTP 503`, `exit code 2` or `timeout`.")]
+    count: Annotated[Count, doc("Number of runs.")]
+    first_at: Annotated[Instant, doc("Time at which the first run died.")]
+    last_at: Annotated[Instant, doc("Time at which the last run died.")]
+    sample_run_id: Annotated[str | None, doc("The last run. Null if it was archived and has since left the group.")]
+    sample_error: Annotated[str, doc("The error of that run, shortened to 300 characters.")]
+
+
+class DeadRunGroupPageResponse(PageResponse[DeadRunGroupResponse], frozen=True, kw_only=True):
+    """A page of groups of dead runs."""
+
+    total_runs: Annotated[Count, doc("Number of runs in the groups of all pages.")]
+    as_of: Annotated[Count, doc("Marks the moment of this read. Send it to dismiss only the runs that were dead then.")]
+    complete: Annotated[bool, doc("False while runs from before an upgrade are being indexed, and may be missing.")]
+
+
+class DismissedResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of dismissing a batch of dead runs."""
+
+    dismissed: Annotated[Count, doc("Runs that were dismissed.")]
+    next_cursor: NextCursor
 
 
 class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):

@@ -29,6 +29,7 @@ from node.interface.cluster import (
     UnrunnableJob,
     UnrunnableJobs,
 )
+from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
 from node.interface.errors import (
     Conflict,
     DiskFull,
@@ -100,6 +101,7 @@ from node.interface.secrets import SECRET_VALUE_BYTES_MAX, SECRET_VALUE_CHARS_MI
 from node.interface.services import Scheduler
 from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Tenant
 from node.interface.teams import TeamRequest, TeamView
+from statemachine.dead.causes import cause_of
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.health import HEALTHS, Health
@@ -117,10 +119,12 @@ from statemachine.model.job_spec import (
 )
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
+    CAUSE_LENGTH_MAX,
     DETAIL_LENGTH_MAX,
     LABELS_MAX,
     NAME_LENGTH_MAX,
     SCHEDULES_MAX,
+    STAMP_MAX,
     TEAM_LENGTH_MAX,
 )
 from statemachine.model.records import (

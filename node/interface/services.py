@@ -16,6 +16,7 @@ from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated,
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
 from node.interface.cluster import ClusterView, NodeView, ResumePreview, UnrunnableJobs
+from node.interface.dead_runs import DeadRunService
 from node.interface.errors import HoraeError
 from node.interface.explanations import Explanation
 from node.interface.jobs import (
@@ -172,9 +173,9 @@ class RunService(Protocol):
         """Retry a dead run with the job's current definition. Raise Conflict if that is not possible."""
 
     async def redrive_dead(
-        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
+        self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
     ) -> Redriven:
-        """Redrive up to 1,000 dead runs of a job or a team, newest first. Skip and count those that are rejected."""
+        """Redrive up to 1,000 runs of the dead list, newest first. Skip and count those that are rejected."""
 
     async def complete(self, run_id: str, *, token: int, completion: Completion) -> Run:
         """Record an attempt's result. Idempotent. Raise Fenced if `token` is not the active attempt's."""
@@ -468,6 +469,7 @@ class Scheduler:
     runs: RunService
     explanations: ExplanationService
     overview: OverviewService
+    dead_runs: DeadRunService
     logs: LogService
     events: EventService
     backfills: BackfillService

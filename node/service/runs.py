@@ -10,7 +10,7 @@ from contextlib import (
 )
 from dataclasses import replace
 from io import BytesIO
-from typing import TypeVar, Unpack
+from typing import Unpack
 
 import msgspec
 
@@ -22,6 +22,7 @@ from node.interface import (
     Completion,
     Conflict,
     Consistency,
+    DeadFilter,
     Fenced,
     FieldError,
     Heartbeat,
@@ -40,9 +41,10 @@ from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.cursors import decode_cursor, encode_cursor, invalid_cursor
-from node.service.core.history import RunHistory
-from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.core.cursors import decode_cursor, encode_cursor
+from node.service.core.dead_list import DEAD, listed_runs
+from node.service.core.history import RunHistory, before_cursor, node_runs_of
+from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Lane
 from statemachine.model.limits import INT_MAX
@@ -57,7 +59,7 @@ from statemachine.protocol import commands
 from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, PlainReply, Redrive, RestoreRun
 from statemachine.runs.async_completion import is_repeated_completion
 from statemachine.runs.redrive import PARENT_ENDED
-from statemachine.store.keys import node_runs_prefix, parent_id_of, parse_run_id
+from statemachine.store.keys import parent_id_of
 
 CANCELLED_WITHIN_S = 3.0
 """Time to wait for a cancelled run to stop. A command that uses its `kill_grace_s` can take longer."""
@@ -65,16 +67,11 @@ CANCELLED_POLL_S = 0.02
 CANCELLED_POLL_GROWTH = 1.5
 REDRIVE_MAX = 1_000
 """Dead runs handled per request."""
-SLICE = 100
-"""Redrives proposed at once."""
 RESTORE_TRIES_MAX = 5
-DEAD = frozenset({RunState.DEAD})
 ASKED_AHEAD = frozenset({RunState.SCHEDULED, RunState.CLAIMED})
 """Most runs in these states are not due yet, so a filter by one of them asks for such runs."""
 NEVER_AHEAD = frozenset({RunState.RUNNING, RunState.RETRYING, RunState.SUCCEEDED, RunState.DEAD})
 """A list of these states needs no end, so it is complete even if this node's clock is behind."""
-
-T = TypeVar("T")
 
 
 class Runs(BaseService):
@@ -103,7 +100,7 @@ class Runs(BaseService):
         return await self._page(f"runs of {job_id}", selection, page)
 
     async def list_nodes(self, parent: Run, **page: Unpack[PageOptions]) -> Page[Run]:
-        return await self._page(f"node runs of {parent.run_id}", _node_runs_of(parent), page)
+        return await self._page(f"node runs of {parent.run_id}", node_runs_of(parent), page)
 
     async def search(self, where: RunFilter, **page: Unpack[PageOptions]) -> Page[Run]:
         index, before_id, limit = await self._reads.start_page("runs", page)
@@ -116,7 +113,7 @@ class Runs(BaseService):
             from_id=bound_at(where.from_ms or 0),
             before_id=self._end_of(where),
         )
-        (runs, cut_at), read = await self._history.fill_page(_before(selection, before_id), limit, index)
+        (runs, cut_at), read = await self._history.fill_page(before_cursor(selection, before_id), limit, index)
         return Page(items=runs, next_cursor=cut_at and encode_cursor("runs", cut_at), read=read)
 
     def _end_of(self, where: RunFilter) -> str:
@@ -134,7 +131,7 @@ class Runs(BaseService):
 
     async def _page(self, listing: str, selection: Selection, page: PageOptions) -> Page[Run]:
         index, before_id, limit = await self._reads.start_page(listing, page)
-        (runs, cut_at), read = await self._history.newest(_before(selection, before_id), limit, index)
+        (runs, cut_at), read = await self._history.newest(before_cursor(selection, before_id), limit, index)
         return Page(items=runs, next_cursor=cut_at and encode_cursor(listing, cut_at), read=read)
 
     # --- Cancellation
@@ -201,26 +198,20 @@ class Runs(BaseService):
         return (await read_after_commit("The run was redriven", self.get(run_id)))[0]
 
     async def redrive_dead(
-        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
+        self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
     ) -> Redriven:
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
-        if job_id is not None:
-            with await self._reads.open() as (view, _):
-                if (job := view.job(job_id)) is None:
-                    raise NotFound.of("job", job_id)
-            team = job.team
-        listing = f"dead runs of {job_id or team} to redrive"
-        selection = _before(Selection(job_id=job_id, team=team, states=DEAD), decode_cursor(listing, cursor))
+        listing, where = f"dead runs of {job_id or team} to redrive", DeadFilter(team=team, job_id=job_id, cause=cause)
+        before_id = before_cursor(Selection(), decode_cursor(listing, cursor)).before_id
 
         async def read() -> Newest:
-            return (await self._history.newest(selection, REDRIVE_MAX, 0))[0]
+            return (await listed_runs(self._deps, self._history, where, before_id, REDRIVE_MAX, 0))[0]
 
         dead, cut_at = await self._restore(read)
-        dead = [run for run in dead if run.fan_out is None or not run.fan_out.dead]  # Their node runs reopen them.
         for run in {parent_id_of(run.run_id): run for run in dead if run.kind is RunKind.NODE}.values():
             await self._restore_relatives(run)
-        replies = await _in_slices(self._propose_redrive, [run.run_id for run in dead])
+        replies = await in_slices(self._propose_redrive, [run.run_id for run in dead])
         redriven = sum(reply.code == "ok" for reply in replies)
         next_cursor = cut_at and encode_cursor(listing, cut_at)
         return Redriven(
@@ -234,7 +225,7 @@ class Runs(BaseService):
         async def read() -> Newest:
             if run.kind is RunKind.NODE:
                 return Newest([(await self.get(parent_id_of(run.run_id)))[0]])
-            selection = _before(replace(_node_runs_of(run), states=DEAD), before_id)
+            selection = before_cursor(replace(node_runs_of(run), states=DEAD), before_id)
             return (await self._history.newest(selection, REDRIVE_MAX, 0))[0]
 
         if run.kind is RunKind.NODE or run.fan_out is not None:
@@ -251,7 +242,7 @@ class Runs(BaseService):
             with self._reads.open_at(0) as (view, _read):
                 archived = [run for run in found.runs if run.state is RunState.DEAD and view.run(run.run_id) is None]
             restores = [RestoreRun(now_ms=self._clock.wall_ms(), run=run, sequence=sequence) for run in archived]
-            if all(reply.code != "version_conflict" for reply in await _in_slices(self._proposer.propose, restores)):
+            if all(reply.code != "version_conflict" for reply in await in_slices(self._proposer.propose, restores)):
                 return found
         raise Unavailable("The history archive kept changing during the redrive. Nothing was redriven; retry.")
 
@@ -338,27 +329,6 @@ class Runs(BaseService):
             return ()
         CURRENT_TEAM.set(job.team)
         return self._secrets.values(job.team, msgspec.to_builtins(job.target))
-
-
-def _node_runs_of(parent: Run) -> Selection:
-    prefix = node_runs_prefix(parent.run_id)
-    return Selection(job_id=parent.job_id, from_id=prefix, before_id=prefix + "g")  # Hex digits follow the prefix.
-
-
-def _before(selection: Selection, run_id: str | None) -> Selection:
-    """Limit a selection to the runs before the run id in a cursor. Raise Malformed."""
-    if run_id is None:
-        return selection
-    if parse_run_id(run_id) is None:
-        raise invalid_cursor()
-    return replace(selection, before_id=min(selection.before_id, run_id))
-
-
-async def _in_slices(propose: Callable[[T], Awaitable[AnyReply]], items: Sequence[T]) -> list[AnyReply]:
-    replies: list[AnyReply] = []
-    for start in range(0, len(items), SLICE):
-        replies += await asyncio.gather(*map(propose, items[start : start + SLICE]))
-    return replies
 
 
 def _clamped(token: int) -> int:

@@ -46,6 +46,8 @@ class StateGauges:
     """Hosts, images and programs that time out often and are limited to a share of the slots."""
     team_claims: Mapping[str, int] = field(default_factory=dict)
     """Claimed and running runs, for each team that has settings (capped)."""
+    dead_list: Mapping[str, int] = field(default_factory=dict)
+    """Dead runs that are neither redriven nor dismissed, by team. Empty until an upgrade has indexed them."""
     attempts_disconnected: int = 0
     """Started attempts whose node has no session."""
     workers: WorkerTotals = field(default_factory=WorkerTotals)
@@ -250,6 +252,8 @@ def _state(gauges: StateGauges) -> Iterable[Metric]:
     healths: dict[str, int] = {health: gauges.jobs_by_health.get(health, 0) for health in HEALTHS}
     text = "Jobs by health, as in `horae job list --health`."
     yield _labelled(GaugeMetricFamily, "horae_jobs_by_health", text, "health", healths)
+    text = "Dead runs that have been neither redriven nor dismissed."
+    yield _labelled(GaugeMetricFamily, "horae_dead_list_runs", text, "team", gauges.dead_list)
     claims = gauges.team_claims
     yield _labelled(
         GaugeMetricFamily, "horae_team_claims", "Claimed or running runs per configured team.", "team", claims

@@ -29,8 +29,10 @@ def read_state_gauges(
         live_nodes = [session.node for session in view.sessions() if session.live]
         workers = view.worker_totals()
         disconnected = sum(view.disconnected_claims(session.node) for session in view.sessions())
+        counters, dead = view.counters(), view.dead_list
         return StateGauges(
-            counters=view.counters(),
+            counters=counters,
+            dead_list={} if dead.status().indexed_from else {team: dead.count(team) for team in counters.dead_by_team},
             cluster_version=view.cluster_version(),
             queue_depth=dict(enumerate(view.queue_depth())),
             due_not_queued=_due_before(view, now),

@@ -142,6 +142,10 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
         case c.CancelRun() | c.Redrive():
             run = ctx.run(command.run_id)
             return _Subject(command.run_id, team=None if run is None else run.team)
+        case c.DismissRun():
+            return _Subject(command.run.run_id, team=command.run.team)
+        case c.DismissRuns():
+            return _dead_runs(ctx, command)
         case c.PutTeam():
             return _team(ctx, command.team.team)
         case c.DeleteTeam():
@@ -169,6 +173,13 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
 def _job(ctx: ApplyContext, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:
     job = ctx.job(job_id) if 1 <= len(job_id) <= JOB_ID_LENGTH_MAX else None
     return _Subject(job_id, name, team) if job is None else _Subject(job_id, job.name, job.team, job.version)
+
+
+def _dead_runs(ctx: ApplyContext, command: c.DismissRuns) -> _Subject:
+    if command.job_id is None:
+        return _Subject(command.team, team=command.team)
+    name = ": ".join(filter(None, (_job(ctx, command.job_id).name, command.cause)))
+    return _Subject(command.job_id, name or None, command.team)
 
 
 def _team(ctx: ApplyContext, team: str) -> _Subject:

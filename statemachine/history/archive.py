@@ -13,6 +13,8 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
+from statemachine.dead.causes import dead_run_of
+from statemachine.dead.changes import compact
 from statemachine.history.retention import ended_ms, needed_from_ms
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.limits import ARCHIVE_AFTER_MS, STUBS_DELETED_MAX
@@ -129,6 +131,9 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
     transaction.delete_all([run.run_id.encode() for run in runs], db=tables.runs)
     transaction.delete_all([_row_key(run) for run in runs if not _is_needed(run, needed_ms)], db=tables.job_runs)
     transaction.delete_all([dead_key(run.team, run.run_id) for run in runs if run.state is _DEAD], db=tables.dead_runs)
+    for run in runs:
+        if run.state is _DEAD:
+            compact(ctx, dead_run_of(run))
     return len(runs)
 
 

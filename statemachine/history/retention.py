@@ -14,6 +14,8 @@ from itertools import chain, groupby, islice
 from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
+from statemachine.dead.changes import unlist_run
+from statemachine.dead.dismiss import expire, rows_before
 from statemachine.model.limits import (
     BACKFILLS_KEPT_MS,
     BACKFILLS_SCAN_MAX,
@@ -24,6 +26,7 @@ from statemachine.model.limits import (
     PRUNE_SCAN_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
+    TIME_MS_MAX,
 )
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, Team
 from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
@@ -35,6 +38,7 @@ from statemachine.store.keys import (
     LANE_END,
     SEPARATOR,
     U64,
+    RunKey,
     dead_key,
     job_backfill_key,
     parse_run_id,
@@ -91,7 +95,8 @@ def find_expired(
     needed_ms, latest_ms = needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
     scanned = 0
-    for run_id, ended_before_ms in _expiry_candidates(transaction, tables, job.job_id, keep, latest_ms):
+    last_kept = _last_kept(transaction, tables, job.job_id, keep)
+    for run_id, ended_before_ms in _expiry_candidates(transaction, tables, job.job_id, keep, last_kept, latest_ms):
         if len(found) == runs_max or scanned == PRUNE_SCAN_MAX:
             break
         scanned += 1
@@ -101,7 +106,10 @@ def find_expired(
     versions = next(_old_versions(transaction, tables, job), None) is not None
     backfills = _expired_backfills(transaction, tables, job, keep, now_ms)
     tombstone = _is_tombstone_expired(transaction, tables, job, min(keep.after_ms, latest_ms))
-    if not (found or versions or backfills or tombstone):
+    # A run that died before the last kept one was due is older than it, and has expired too.
+    dead_before_ms = min(max(keep.after_ms, 0 if last_kept is None else last_kept.due_ms), latest_ms)
+    dead_rows = rows_before(transaction, tables, job, dead_before_ms)
+    if not (found or versions or backfills or tombstone or dead_rows):
         return ExpiredRecords(None, scanned)
     item = PruneItem(
         job_id=job.job_id,
@@ -110,21 +118,29 @@ def find_expired(
         versions=versions,
         job=tombstone,
         backfills=tuple(backfills),
+        dead_before_ms=dead_before_ms if dead_rows else None,
     )
-    return ExpiredRecords(item, scanned + len(backfills))
+    return ExpiredRecords(item, scanned + len(backfills) + dead_rows)
+
+
+def _last_kept(transaction: Any, tables: Tables, job_id: str, keep: RetentionRule) -> RunKey | None:
+    """Return the oldest run that `keep_runs` keeps, or None if the job has fewer runs or no such limit."""
+    if not keep.runs:
+        return None
+    # Node runs do not count. They sort just above their parent, so they expire with it.
+    counted = _newest(transaction, tables, job_id, LANE_END, node_runs=False)
+    return parse_run_id(next(islice(counted, keep.runs - 1, None), ""))
 
 
 def _expiry_candidates(
-    transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, latest_ms: int
+    transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, last_kept: RunKey | None, latest_ms: int
 ) -> Iterator[tuple[str, int]]:
     """Yield (run id, cutoff) for runs beyond the age or count limit. A run expires if it ended before its cutoff."""
     expired = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
-    if keep.runs is None:
+    if last_kept is None and keep.runs != 0:
         return expired
-    # Node runs do not count. They sort just above their parent, so they expire with it.
-    counted = islice(_newest(transaction, tables, job_id, LANE_END, node_runs=False), keep.runs + 1)
-    ends = [LANE_END, *(row_suffix(key) for run_id in counted if (key := parse_run_id(run_id)))]
-    surplus = _newest(transaction, tables, job_id, ends[-2], node_runs=True) if len(ends) > keep.runs + 1 else ()
+    end = LANE_END if last_kept is None else row_suffix(last_kept)
+    surplus = _newest(transaction, tables, job_id, end, node_runs=True)
     return chain(expired, ((run_id, latest_ms) for run_id in surplus))
 
 
@@ -173,7 +189,8 @@ def jobs_to_check(
 
     Jobs without history are never read. Others that need no check are yielded as None, so the caller can pause.
     """
-    sources = (tables.job_archive,) if only_deleted else (tables.job_archive, tables.job_backfills, tables.job_runs)
+    others = (tables.job_backfills, tables.job_runs, tables.dead_slices, tables.dismissed_runs)
+    sources = (tables.job_archive,) if only_deleted else (tables.job_archive, *others)
     rows = merge(*(_jobs_in(transaction, tables, table, after_id) for table in sources))
     for key, group in groupby(rows, itemgetter(0)):
         job_id, job = key.decode(), None
@@ -297,7 +314,7 @@ def _is_backfill_expired(transaction: Any, tables: Tables, backfill: Backfill, b
 
 def _is_tombstone_expired(transaction: Any, tables: Tables, job: Job, before_ms: int) -> bool:
     """Return whether a job was deleted before `before_ms` and has no runs or backfills left."""
-    if job.deleted_ms is None or job.deleted_ms >= before_ms:
+    if job.deleted_ms is None or job.deleted_ms >= before_ms or rows_before(transaction, tables, job, TIME_MS_MAX, 1):
         return False
     has_runs = _oldest_due_ms(transaction, tables, job.job_id) is not None
     return not has_runs and next(_backfills_of(transaction, tables, job.job_id), None) is None
@@ -313,7 +330,7 @@ def prune_runs(ctx: ApplyContext, command: PruneRuns) -> PlainReply:
     items = ctx.each(command.items, attrgetter("job_id"))
     pruned = [run for item in items if not ctx.is_quarantined(item.job_id) for run in _prune(ctx, item)]
     if pruned:
-        ctx.count("runs_pruned", len(pruned))
+        ctx.count("runs_pruned", sum(ctx.version < 4 or not run.repeats_node_runs for run in pruned))
         ctx.emit(EVERY_NODE, RunsPruned(runs=tuple((run.run_id, run.attempt) for run in pruned), by=ctx.proposer))
     return PlainReply()
 
@@ -323,6 +340,8 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
     if job is None or job.version != item.version:
         return []
     pruned = _prune_runs(ctx, job, item)
+    if item.dead_before_ms is not None:
+        expire(ctx, job, min(item.dead_before_ms, ctx.now_ms - PRUNE_AFTER_MS))
     if item.versions:
         for key in list(_old_versions(ctx.transaction, ctx.tables, job)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
@@ -362,5 +381,6 @@ def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
             ctx.drop_run(run_id)
             if run.state is RunState.DEAD:
                 ctx.transaction.delete(dead_key(run.team, run_id), db=ctx.tables.dead_runs)
+                unlist_run(ctx, run)
             pruned.append(run)
     return pruned

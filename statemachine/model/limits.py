@@ -203,6 +203,14 @@ ROLLUP_BACKLOG_MAX = 100_000
 """Results waiting for the rollup above which every apply rolls some up. A burst of this size can start undisturbed."""
 PRUNED_RUNS_MAX = 512
 """Runs deleted per PruneRuns: about 10 ms."""
+CAUSE_LENGTH_MAX = 40
+STAMP_MAX = 2**62
+DISMISS_COST_MAX = 2048
+"""Slices of the dead list deleted per DismissRuns: about 10 ms."""
+DISMISS_GROUP_COST = 16
+"""The work of updating one group, in slices."""
+INDEXED_DEAD_RUNS_MAX = 256
+"""Runs per IndexDeadRuns: about 30 ms."""
 ARCHIVE_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS
 """Minimum age of an archived run. By then, a repeat of the RunNow that created it is rejected as `clock_off`."""
 ARCHIVED_RUNS_MAX = 512

@@ -14,6 +14,7 @@ import msgspec
 from statemachine.model.cluster_version import since
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
+from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX
 from statemachine.model.targets import TargetType
 
 FORMAT_VERSION = 3
@@ -249,6 +250,19 @@ class Wait(Record, frozen=True, kw_only=True):
     used: int = 0
 
 
+Stamp = Annotated[int, msgspec.Meta(ge=0, le=STAMP_MAX)]
+"""The time of a death in Unix microseconds, raised if necessary so that stamps increase in the order of the log."""
+Cause = Annotated[str, msgspec.Meta(max_length=CAUSE_LENGTH_MAX, pattern=r"\A[ -~]+\Z")]
+
+
+@since(4)
+class Death(Record, frozen=True, kw_only=True):
+    """The place of a dead run in the dead list (statemachine/dead)."""
+
+    stamp: Stamp
+    cause: Cause
+
+
 class Run(Record, frozen=True, kw_only=True):
     """A run of a job or, in state `skipped`, a range of skipped ticks.
 
@@ -333,11 +347,22 @@ class Run(Record, frozen=True, kw_only=True):
     """Set in a parent, from its release on."""
     waits: Annotated[tuple[Wait, ...], since(4)] = ()
     """The obstacles to its first start, one per cause. Empty for a run that started on time."""
+    death: Annotated[Death | None, since(4)] = None
+    """Set while the run is dead, unless it is a parent with dead node runs."""
 
     @property
     def has_executed(self) -> bool:
         """Return whether a finished run or one of its node runs had an attempt."""
         return bool(self.attempts) or (self.fan_out is not None and self.fan_out.has_executed)
+
+    @property
+    def repeats_node_runs(self) -> bool:
+        """Return whether this is a parent whose result is also that of a node run. Counters leave it out."""
+        return (
+            self.fan_out is not None
+            and self.state is not RunState.SKIPPED
+            and bool(getattr(self.fan_out, self.state, 0))
+        )
 
     @property
     def is_remote(self) -> bool:

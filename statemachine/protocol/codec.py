@@ -59,7 +59,7 @@ APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
-_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 2).to_bytes(2)
+_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 3).to_bytes(2)
 """The format version and a MessagePack `array 16` header."""
 
 
@@ -75,10 +75,10 @@ def encode(value: Any) -> bytes:
 
 
 def encode_run(run: Run) -> bytes:
-    """Return `encode(run)`, several times faster: if no field depends on the version, only the last two are omitted."""
-    if run.fan_out is not None or run.attempt_lease is not None or run.waits:
+    """Return `encode(run)`, several times faster: if no field depends on the version, the last three are omitted."""
+    if run.fan_out is not None or run.attempt_lease is not None or run.waits or run.death is not None:
         return encode(run)
-    return _RUN_START + _pack(run)[3:-2]
+    return _RUN_START + _pack(run)[3:-3]
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:

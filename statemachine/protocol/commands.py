@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Meta
 
 from statemachine.model.cluster_version import since
+from statemachine.model.dead_list import DeadRun, TeamName
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import (
@@ -24,6 +25,7 @@ from statemachine.model.limits import (
     DIGEST_BYTES_MAX,
     HISTORY_FILES_REMOVED_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
+    INDEXED_DEAD_RUNS_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
     KIND_SLOTS_MAX,
@@ -51,11 +53,13 @@ from statemachine.model.records import (
     AttemptLease,
     AttemptOutcome,
     Calendar,
+    Cause,
     DigestReport,
     Job,
     KeyReport,
     Run,
     Secret,
+    Stamp,
     Team,
     Token,
 )
@@ -76,6 +80,7 @@ from statemachine.protocol.events import (
 
 CREATED_JOBS_MAX = 256
 """Jobs per CreateJobs: about 10 ms."""
+GROUP_KEY_BYTES_MAX = 160
 FIRE_ITEMS_MAX = 512
 FIRE_RUNS_MAX = 64
 """Runs that one item of a Fire may create."""
@@ -376,6 +381,52 @@ class Redrive(Command, frozen=True, kw_only=True, tag="redrive"):
     """
 
     run_id: RunId
+
+
+@since(4)
+class DismissRun(Command, frozen=True, kw_only=True, tag="dismiss_run"):
+    """Remove a run from the dead list. `sequence` is that of the archive when the proposer read the run.
+
+    Errors: `illegal_state` (it has been redriven), `version_conflict` (the archive has changed), `indexing`.
+    """
+
+    run: DeadRun
+    sequence: Count
+
+
+@since(4)
+class DismissRuns(Command, frozen=True, kw_only=True, tag="dismiss_runs"):
+    """Remove the runs of a team, a job or one cause of a job from the dead list, up to the stamp `as_of`.
+
+    Errors: `indexing`.
+    """
+
+    team: TeamName
+    job_id: JobId | None = None
+    cause: Cause | None = None
+    as_of: Stamp
+    start: Annotated[bytes, Meta(max_length=GROUP_KEY_BYTES_MAX)] = b""
+    """The `start` of the previous reply."""
+
+
+@since(4)
+class DismissReply(Reply, frozen=True, kw_only=True, tag="dismiss"):
+    """The number of runs dismissed. If `start` is set, there may be more."""
+
+    dismissed: int = 0
+    start: bytes | None = None
+
+
+@since(4)
+class IndexDeadRuns(Command, frozen=True, kw_only=True, tag="index_dead_runs"):
+    """Add the runs with ids in [`from_id`, `before_id`) that died before cluster version 4 to the dead list.
+
+    Errors: `version_conflict` (this is not the next range).
+    """
+
+    from_id: Annotated[str, Meta(max_length=RUN_ID_LENGTH_MAX + 1)]
+    before_id: Annotated[str, Meta(max_length=RUN_ID_LENGTH_MAX + 1)]
+    runs: Annotated[tuple[DeadRun, ...], Meta(max_length=INDEXED_DEAD_RUNS_MAX)]
 
 
 class CancelRun(Command, frozen=True, kw_only=True, tag="cancel_run"):
@@ -841,6 +892,8 @@ class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """Delete the tombstone of a deleted job that has no runs or backfills left."""
     backfills: Annotated[tuple[BackfillId, ...], Meta(max_length=PRUNED_BACKFILLS_MAX)] = ()
     """Finished backfills to delete."""
+    dead_before_ms: Annotated[TimeMs | None, since(4)] = None
+    """Remove the runs that died before this time from the dead list."""
 
 
 class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
@@ -929,6 +982,8 @@ AuditedCommand = (
     | CancelBackfill
     | CancelRun
     | Redrive
+    | DismissRun
+    | DismissRuns
     | PutTeam
     | DeleteTeam
     | PutCalendar
@@ -968,6 +1023,9 @@ AnyCommand = (
     | CancelRun
     | Deadline
     | Redrive
+    | DismissRun
+    | DismissRuns
+    | IndexDeadRuns
     | OpenSession
     | RenewSession
     | SuspectSession
@@ -1009,6 +1067,7 @@ AnyReply = (
     | TeamReply
     | RunReply
     | LeaseReply
+    | DismissReply
     | BackfillReply
     | CalendarReply
     | FireReply
@@ -1057,6 +1116,7 @@ ERROR_CODES = {
     "unknown_backfill": "no such backfill",
     "backfills_limit": "the limit on running backfills is reached",
     "backlog": "too many runs are waiting",
+    "indexing": "the dead runs from before the upgrade are still being indexed",
     "unknown_calendar": "no such calendar",
     "calendar_in_use": "a job uses the calendar",
     "calendars_limit": "the cluster has reached its calendar limit",

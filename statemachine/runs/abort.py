@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from statemachine.dead.changes import list_run
 from statemachine.model.records import FINAL_STATES, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.protocol.events import RunsChanged, StopRequested, change_of
 from statemachine.runs.indexes import rows_of
-from statemachine.runs.lifecycle import count_detached, hold
+from statemachine.runs.lifecycle import count_detached, count_result, hold
 from statemachine.runs.max_runs import refund
 from statemachine.runs.node_runs import count_node_run
 from statemachine.store.apply_context import WATCHERS, ApplyContext
@@ -43,6 +44,8 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         stop=None,
         parked=False,
     )
+    with best_effort():
+        dead = list_run(ctx, dead)
     ctx.put_run(dead)
     if run.kind is RunKind.NODE:
         with best_effort():
@@ -52,8 +55,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
     kind: RollupKind = "node_ended" if run.kind is RunKind.NODE else "ended"
     ctx.add_rollup_entry(RollupEntry(run_id=run_id, kind=kind, state=dead.state, at_ms=ctx.now_ms, reason=QUARANTINED))
     ctx.transaction.put(dead_key(run.team, run_id), b"", db=ctx.tables.dead_runs)
-    ctx.count("runs_dead")
-    ctx.count_dead(run.team)
+    count_result(ctx, dead)
 
 
 def _remove_index_rows(ctx: ApplyContext, run: Run) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from statemachine.dead.changes import list_run, unlist_run
 from statemachine.model.limits import ATTEMPTS_KEPT_MAX
 from statemachine.model.records import FINAL_STATES, Attempt, Job, Run, RunKind, RunState, TimerEntry, Wait
 from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
@@ -101,6 +102,10 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     if new.budget_id is not None and state in FINAL_STATES and not new.has_executed:
         refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
+    if state is _DEAD:
+        new = list_run(ctx, new)
+    elif run.death is not None:
+        new = msgspec.structs.replace(new, death=None)
     if state is not _RUNNING or not (is_held(new) and is_held(run)):
         _leave(ctx, run)
         _enter(ctx, new)
@@ -318,6 +323,7 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
     elif state is _DEAD:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
+        unlist_run(ctx, run)
 
 
 def count_detached(ctx: ApplyContext, run: Run, change: int) -> None:
@@ -351,12 +357,20 @@ def _end(ctx: ApplyContext, run: Run) -> None:
     deactivate(ctx, run)
     if run.state is _DEAD:
         ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
-        ctx.count_dead(run.team)
     if run.state is _SKIPPED:
         assert run.reason is not None
         ctx.count_skip(reason_code(run.reason), run.count)
     else:
-        ctx.count("runs_" + run.state)
+        count_result(ctx, run)
+
+
+def count_result(ctx: ApplyContext, run: Run) -> None:
+    """Count a run that has succeeded, died or been cancelled, unless its node runs were counted for that result."""
+    if run.fan_out is not None and ctx.version >= 4 and run.repeats_node_runs:
+        return
+    ctx.count("runs_" + run.state)
+    if run.state is _DEAD:
+        ctx.count_dead(run.team)
 
 
 def is_held(run: Run) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from statemachine.access.tokens import is_worker_token
+from statemachine.dead.causes import error_of
 from statemachine.model.limits import NODE_FAILURE_LENGTH_MAX, NODE_FAILURES_KEPT_MAX
 from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
 from statemachine.model.workers import WorkerPool
@@ -104,7 +105,7 @@ def count_node_run(ctx: ApplyContext, before: Run | None, run: Run) -> None:
     counts = {name: getattr(parent.fan_out, name) + change for name, change in ((old, -1), (new, 1)) if name}
     failures = {node: text for node, text in parent.fan_out.failures.items() if node != run.node}
     if run.state is RunState.DEAD and len(failures) < NODE_FAILURES_KEPT_MAX:
-        failures[str(run.node)] = _failure(run)[:NODE_FAILURE_LENGTH_MAX]
+        failures[str(run.node)] = error_of(run)[:NODE_FAILURE_LENGTH_MAX]
     skip_reason = run.reason if run.state is RunState.SKIPPED else parent.fan_out.skip_reason
     has_executed = parent.fan_out.has_executed or run.has_executed
     fan_out = replace(parent.fan_out, **counts, failures=failures, skip_reason=skip_reason, has_executed=has_executed)
@@ -114,9 +115,3 @@ def count_node_run(ctx: ApplyContext, before: Run | None, run: Run) -> None:
 def _count_name(run: Run) -> str:
     """Return the field of `FanOut` that counts the run."""
     return run.state.value if run.state in FINAL_STATES else "unfinished"
-
-
-def _failure(run: Run) -> str:
-    """Return the detail of the attempt that ended the run, or else the run's reason."""
-    last = run.attempts[-1] if run.attempts else None
-    return (last.detail if last is not None and last.outcome == run.reason else None) or str(run.reason)

@@ -40,6 +40,7 @@ LATE_KEY = b"late"
 LATE_UNMATCHED_KEY = b"late_unmatched"
 ALARMS_KEY = b"alarms"
 BACKUPS_KEY = b"backups"
+DEAD_LIST_KEY = b"dead_list"
 HISTORY_KEY = b"history"
 INTERRUPTIONS_KEY = b"interruptions"
 SCHEDULING_KEY = b"scheduling"
@@ -93,6 +94,11 @@ class Tables:
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing
     dead_counts: Any  # team → total number of runs that ended dead
+    dead_slices: Any  # job_id \0 cause \0 last stamp → DeadSlice: the dead list (statemachine/dead)
+    dead_groups: Any  # team \0 job_id \0 cause \0 → number of runs, last stamp
+    dead_group_order: Any  # team or nothing \0 last stamp, key of dead_groups → nothing
+    dead_list_counts: Any  # team or nothing \0 → number of runs in the dead list
+    dismissed_runs: Any  # job_id \0 stamp run_id → nothing: runs that were dismissed one by one
     active_by_job: Any  # scope \0 run_id → "c" if catch-up: runs that count against a concurrency limit
     parked: Any  # scope \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
     fan_outs: Any  # team \0 class run_id → nothing: parent runs with work to do (dispatch/fan_out.py)

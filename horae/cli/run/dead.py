@@ -2,40 +2,135 @@
 
 from __future__ import annotations
 
+import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, find_job
+from horae.cli.support.api import CommandFailed, call, find_job, looks_like_an_id
 from horae.cli.support.completers import complete_dead_runs, complete_jobs
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.output import Json, fields, fitted_table, output_option, plural, show
+from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, with_page_hint
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
+from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 
+_cause_option = click.option("--cause", help="With --job, only the runs with this cause, as shown by `horae run dead`.")
+
+
+@click.command()
+@click.argument("job", metavar="[JOB]", required=False, shell_complete=complete_jobs)
+@click.option("--team", help="Show only this team's dead runs. With JOB, selects the job's team.")
+@page_options(has_all=False)
+@watch_option
+@server_option
+@output_option
+def dead(
+    server: str, output: str | None, watch: bool, job: str | None, team: str | None, limit: int, cursor: str | None
+) -> None:
+    """List dead runs, grouped by job and cause.
+
+    The latest failure is first. Runs leave this list when they are redriven or dismissed. With JOB, the first
+    failure and the ID of the last run are shown too.
+
+    \b
+    Examples:
+      horae run dead
+      horae run dead --team billing
+      horae run dead nightly-report
+    """
+
+    async def work(client: Client) -> Json:
+        return await client.dead_run_groups(**await _scope(client, job, team), limit=limit, cursor=cursor)
+
+    show_or_watch(server, work, output, lambda page: _groups(page, of_job=job is not None), watch=watch)
+
+
+@click.command()
+@click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
+@click.option("--job", shell_complete=complete_jobs, help="Dismiss all dead runs of this job (name or ID).")
+@_cause_option
+@click.option("--team", help="Dismiss all dead runs of this team. With --job, only selects the job's team.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@server_option
+@output_option
+def dismiss(
+    server: str,
+    output: str | None,
+    run_ids: tuple[str, ...],
+    job: str | None,
+    cause: str | None,
+    team: str | None,
+    yes: bool,
+) -> None:
+    """Remove dead runs from the dead list without retrying them.
+
+    A dismissed run stays dead in the history, and can still be redriven by its ID. --job and --team show the runs and
+    ask for confirmation. Runs that die after that are not dismissed.
+
+    \b
+    Examples:
+      horae run dismiss 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
+      horae run dismiss --job nightly-report --cause 'HTTP 503'
+      horae run dismiss --team billing --yes
+    """
+    _check_selection(run_ids, job, cause, team)
+    if not (run_ids or yes or sys.stdin.isatty()):
+        raise click.UsageError("Dismissing needs confirmation, but input is not interactive. Pass --yes.")
+
+    async def by_id(client: Client) -> Json:
+        with progress("dismissing", len(run_ids), min_total=PROGRESS_MIN_ITEMS) as advance:
+            for run_id in run_ids:
+                await client.dismiss_run(run_id)
+                advance()
+        return {"dismissed": len(run_ids)}
+
+    async def by_filter(client: Client) -> Json:
+        scope = await _scope(client, job, team)
+        page = await _selected_groups(client, scope, cause)
+        if page["total_runs"] and not yes:
+            click.echo(_group_table(page["items"]), err=True)
+            click.confirm(f"Dismiss {plural(page['total_runs'], 'dead run')}?", abort=True, err=True)
+        dismissed, cursor = 0, None
+        with progress("dismissing", page["total_runs"], min_total=PROGRESS_MIN_ITEMS) as advance:
+            while True:
+                done = await client.dismiss_dead(**scope, cause=cause, as_of=page["as_of"], cursor=cursor)
+                dismissed += done["dismissed"]
+                advance(done["dismissed"])
+                if (cursor := done["next_cursor"]) is None:
+                    return {"dismissed": dismissed}
+
+    show(call(server, by_id if run_ids else by_filter), output, lambda done: f"{done['dismissed']} dismissed")
+
+
 @click.command()
 @click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
 @click.option("--job", shell_complete=complete_jobs, help="Retry all dead runs of this job (name or ID).")
+@_cause_option
 @click.option("--team", help="Retry all dead runs of this team. With --job, only selects the job's team.")
 @server_option
 @output_option
-def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, team: str | None) -> None:
+def redrive(
+    server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, cause: str | None, team: str | None
+) -> None:
     """Retry dead (permanently failed) runs using the job's current definition.
 
     --job and --team also retry runs whose result was lost (reason `lost`), which may repeat work that was already done.
-    Exits with 1 if any run cannot be retried.
+    They leave out dismissed runs. Exits with 1 if any run cannot be retried.
 
     \b
     Examples:
       horae run redrive 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
       horae run redrive --job nightly-report
+      horae run redrive --job nightly-report --cause 'HTTP 503'
       horae run redrive --team billing
     """
-    if bool(run_ids) == (job is not None or team is not None):
-        raise click.UsageError("Specify either run IDs or a filter (--job, --team), but not both.")
+    _check_selection(run_ids, job, cause, team)
 
     async def work(client: Client) -> Json:
         if run_ids:
@@ -44,8 +139,10 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
                     await client.redrive_run(run_id)
                     advance()
             return {"redriven": len(run_ids), "refused": 0, "remaining": False}
-        job_id = None if job is None else (await find_job(client, job, team))["job_id"]
-        return await _redrive_all(client, job_id, team if job is None else None)
+        scope = await _scope(client, job, team)
+        if cause is not None:
+            await _selected_groups(client, scope, cause)
+        return await _redrive_all(client, scope, cause)
 
     done = call(server, work)
     show(done, output, _redriven)
@@ -53,13 +150,68 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
         raise CommandFailed("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
 
-async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> Json:
+def _check_selection(run_ids: tuple[str, ...], job: str | None, cause: str | None, team: str | None) -> None:
+    if cause is not None and job is None:
+        raise click.UsageError("--cause requires --job.")
+    if bool(run_ids) == (job is not None or team is not None):
+        raise click.UsageError("Specify either run IDs or a filter (--job, --team), but not both.")
+
+
+async def _scope(client: Client, job: str | None, team: str | None) -> Json:
+    """Return the API's filter for a job or else a team."""
+    from httpapi.client.client import Refused
+
+    if job is None:
+        return {"team": team}
+    if looks_like_an_id(job):  # A deleted job keeps its dead runs, but is found only by ID.
+        with suppress(Refused):
+            await client.dead_run_groups(job_id=job, team=team, limit=1)
+            return {"job_id": job}
+    return {"job_id": (await find_job(client, job, team))["job_id"]}
+
+
+async def _selected_groups(client: Client, scope: Json, cause: str | None) -> Json:
+    """Return the first page of the selected groups. Fail for a cause that the job does not have."""
+    page = await client.dead_run_groups(**scope, limit=LIMIT_DEFAULT if cause is None else LIMIT_MAX)
+    if cause is None:
+        return page
+    items = [group for group in page["items"] if group["cause"] == cause]
+    if page["items"] and not items:
+        causes = ", ".join(f"'{group['cause']}'" for group in page["items"])
+        raise CommandFailed(f"The job has no dead runs with the cause '{cause}'. Its causes are {causes}.")
+    return {**page, "items": items, "total_runs": sum(group["count"] for group in items)}
+
+
+def _groups(page: Json, *, of_job: bool) -> str:
+    notice = "" if page["complete"] else "\nSome runs from before the upgrade may be missing: they are being indexed."
+    if not page["items"]:
+        return "No dead runs." + notice
+    if of_job:
+        names = ("cause", "count", "first_at", "last_at", "sample_error", "sample_run_id")
+        text = "\n\n".join(fields([(name, group[name]) for name in names]) for group in page["items"])
+    else:
+        text = _group_table(page["items"])
+    return with_page_hint(text, page, has_all=False) + notice
+
+
+def _group_table(groups: list[Json]) -> str:
+    def job(group: Json) -> str:
+        return str(group["job_id"] if group["job_deleted"] else group["job_name"])
+
+    rows = [
+        (job(group), group["team"], group["cause"], group["count"], group["last_at"], group["sample_error"])
+        for group in groups
+    ]
+    return fitted_table(("JOB", "TEAM", "CAUSE", "RUNS", "LAST", "ERROR"), rows)
+
+
+async def _redrive_all(client: Client, scope: Json, cause: str | None) -> Json:
     """Redrive dead runs page by page, newest first, visiting each run once."""
     redriven = rejected = 0
     cursor: str | None = None
     with progress("redriving", None) as advance:
         while True:
-            done = await client.redrive_dead(job_id=job_id, team=team, cursor=cursor)
+            done = await client.redrive_dead(**scope, cause=cause, cursor=cursor)
             redriven += done["redriven"]
             rejected += done["refused"]
             advance(done["redriven"])

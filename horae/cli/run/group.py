@@ -6,7 +6,7 @@ import click
 
 from horae.cli.run.async_completion import complete, heartbeat
 from horae.cli.run.cancel import cancel
-from horae.cli.run.dead import redrive
+from horae.cli.run.dead import dead, dismiss, redrive
 from horae.cli.run.listing import list_runs
 from horae.cli.run.logs import logs
 from horae.cli.run.show import show_run
@@ -16,6 +16,8 @@ from horae.cli.run.show import show_run
     commands=[
         cancel,
         complete,
+        dead,
+        dismiss,
         heartbeat,
         list_runs,
         logs,

@@ -16,6 +16,7 @@ from node.interface import Consistency, NotFound, Read, SharedLimit, Unavailable
 from node.policy.pending_reasons import with_pending_reason
 from node.service.core.archive_search import SEARCHES_MAX, search
 from node.service.core.base import BaseService, Dependencies
+from node.service.core.cursors import invalid_cursor
 from node.service.core.run_search import LONG_SEARCHES_MAX, SEARCH_S, find_runs, label_test, labelled_jobs
 from node.service.core.scans import in_turns, take_page
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
@@ -23,7 +24,7 @@ from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import DAY_S
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind
 from statemachine.queries.read_view import ReadView
-from statemachine.store.keys import parse_run_id
+from statemachine.store.keys import node_runs_prefix, parse_run_id
 
 REQUEST_S_MAX = 10.0
 """Time after which a request that still has no result fails."""
@@ -172,6 +173,20 @@ def _runs_of_job(view: ReadView, selection: Selection, limit: int) -> Newest:
     page = view.runs_of_job(str(selection.job_id), selection.states, first_ms, last_ms + 1, before_id, limit)
     runs = [run for run in page.items if selection.from_id <= run.run_id < before_id and selection.matches(run)]
     return Newest(runs, page.next_key if page.next_key and page.next_key > selection.from_id else None)
+
+
+def node_runs_of(parent: Run) -> Selection:
+    prefix = node_runs_prefix(parent.run_id)
+    return Selection(job_id=parent.job_id, from_id=prefix, before_id=prefix + "g")  # Hex digits follow the prefix.
+
+
+def before_cursor(selection: Selection, run_id: str | None) -> Selection:
+    """Limit a selection to the runs before the run id in a cursor. Raise Malformed."""
+    if run_id is None:
+        return selection
+    if parse_run_id(run_id) is None:
+        raise invalid_cursor()
+    return replace(selection, before_id=min(selection.before_id, run_id))
 
 
 @asynccontextmanager

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from typing import TypeVar
 
@@ -40,6 +40,8 @@ from statemachine.reader import StateReader
 T = TypeVar("T")
 
 WRITE_TIMEOUT_S = 10.0
+SLICE = 100
+"""Commands of one request that are proposed at once."""
 VERSION_WAIT_S = 5.0
 VERSION_POLL_S = 0.05
 CLIENT_BYTES_MAX = 512 * 1024
@@ -147,6 +149,14 @@ async def read_after_commit(done: str, read: Awaitable[T]) -> T:
         if not error.definite:
             raise
         raise OutcomeUnknown(f"{done}, but this node could not read the result: {error}") from error
+
+
+async def in_slices(propose: Callable[[T], Awaitable[AnyReply]], items: Sequence[T]) -> list[AnyReply]:
+    """Propose a command for each item, SLICE at a time, and return the replies."""
+    replies: list[AnyReply] = []
+    for start in range(0, len(items), SLICE):
+        replies += await asyncio.gather(*map(propose, items[start : start + SLICE]))
+    return replies
 
 
 def _with_caller(command: Command) -> Command:

@@ -137,7 +137,7 @@ def test_run_ids_are_never_truncated() -> None:
 VERBS = {
     "": "serve dev demo bench audit",
     "job": "create list show apply pause resume run backfill delete batch",
-    "run": "list show logs cancel redrive complete heartbeat",
+    "run": "list show logs cancel dead redrive dismiss complete heartbeat",
     "schedule": "preview",
     "crontab": "import",
     "k8s": "import",

@@ -15,7 +15,7 @@ from statemachine.history.retention import RetentionRule
 from statemachine.model.cluster_version import versioned_fields
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FAN_OUT_MAX
-from statemachine.model.records import FINAL_STATES, AttemptLease, AttemptOutcome, FanOut, Run, RunKind
+from statemachine.model.records import FINAL_STATES, AttemptLease, AttemptOutcome, Death, FanOut, Run, RunKind
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
@@ -599,9 +599,19 @@ def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monke
     assert ticked.result(run_id_of("A", NOW_MS + 1000)) == ("skipped", "misfire")
 
 
-@pytest.mark.parametrize("run", [DEAD_RUN, replace(DEAD_RUN, fan_out=FanOut()), replace(DEAD_RUN, attempt_lease=LEASE)])
+@pytest.mark.parametrize(
+    "run",
+    [
+        DEAD_RUN,
+        replace(DEAD_RUN, death=Death(stamp=1, cause="timeout")),
+        replace(DEAD_RUN, fan_out=FanOut()),
+        replace(DEAD_RUN, attempt_lease=LEASE),
+    ],
+)
 def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
-    assert {field.name for field in versioned_fields(Run)} == {"kind", "attempt_lease", "fan_out"}, "update encode_run"
+    assert {field.name for field in versioned_fields(Run)} == {"kind", "attempt_lease", "fan_out", "waits", "death"}, (
+        "update encode_run"
+    )
     assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
 
 

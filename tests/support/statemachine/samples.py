@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from statemachine.dead.causes import dead_run_of
 from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, Token
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
@@ -50,6 +51,9 @@ COMMANDS: list[c.Command] = [
     c.Complete(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, detail="no", retry_at_ms=2),
     c.Deadline(now_ms=1, run_id="r", at_ms=5),
     c.Redrive(now_ms=1, run_id="r"),
+    c.DismissRun(now_ms=1, run=dead_run_of(DEAD_RUN), sequence=0),
+    c.DismissRuns(now_ms=1, team="t", job_id="A", cause="timeout", as_of=1),
+    c.IndexDeadRuns(now_ms=1, from_id="", before_id="r", runs=(dead_run_of(DEAD_RUN),)),
     c.CancelRun(now_ms=1, run_id="r", reason="typo"),
     open_session("n1", 1, slots=1, ahead=2),
     c.RenewSession(

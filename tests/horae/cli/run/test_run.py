@@ -62,6 +62,29 @@ def test_run_show_prints_the_full_attempt_detail(horae: Horae, server: Server) -
     assert "x" * 200 + " remedy" in horae("run", "show", run_id, "-o", "table").stdout
 
 
+def test_dead_runs_are_grouped_and_dismissed(horae: Horae, server: Server) -> None:
+    backend = server.backend
+    job_id = backend.create_job(name="report", max_retries=0)
+    details = ("HTTP 503 a", "HTTP 503 b", "exit code 2", "HTTP 500")
+    runs = [backend.finish(backend.fire(job_id), outcome="failed", detail=detail) for detail in details]
+    assert horae("run", "dead", "-o", "table").stdout.splitlines()[3].split()[:5] == [
+        "report",
+        "default",
+        "HTTP",
+        "503",
+        "2",
+    ]
+    assert runs[2] in horae("run", "dead", "report", "-o", "table").stdout
+    assert "--yes" in horae("run", "dismiss", "--job", "report", exit_code=2).stderr
+    assert "'HTTP 503'" in horae("run", "dismiss", "--job", "report", "--cause", "503", "--yes", exit_code=1).stderr
+    assert (
+        horae("run", "dismiss", "--job", "report", "--cause", "HTTP 503", "-y", "-o", "table").stdout == "2 dismissed\n"
+    )
+    assert horae("run", "dismiss", runs[2], "-o", "table").stdout == "1 dismissed\n"
+    assert horae("run", "redrive", "--job", job_id, "--cause", "HTTP 500", "-o", "table").stdout == "1 redriven\n"
+    assert horae("run", "dead", "-o", "table").stdout == "No dead runs.\n"
+
+
 def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     runs = [server.backend.exhaust(server.backend.fire(job_id)) for _ in range(3)]

@@ -1,0 +1,176 @@
+"""Routes of the dead list: the dead runs that nobody has redriven or dismissed."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Annotated
+
+import msgspec
+from aiohttp import web
+
+from httpapi.web import parameters, scopes
+from httpapi.web.parameters import IdempotencyKey, JobIdFilter, Paging, TeamFilter
+from httpapi.web.respond import READ_HEADERS, json_response, read_headers, run_page_response, run_response
+from httpapi.web.routing import Routes
+from httpapi.wire import render
+from httpapi.wire.operations import Response
+from httpapi.wire.responses import (
+    DeadRunGroupPageResponse,
+    DismissedResponse,
+    RedrivenResponse,
+    RunPageResponse,
+    RunResponse,
+)
+from node.interface import (
+    CAUSE_LENGTH_MAX,
+    STAMP_MAX,
+    TEAM_LENGTH_MAX,
+    Consistency,
+    DeadFilter,
+    FieldError,
+    Invalid,
+    Scheduler,
+    doc,
+    identifier_error,
+)
+
+route = Routes(tag="runs")
+
+CAUSE = parameters.text("cause", "Filter by the `cause` of a group. Requires `job_id`.", CAUSE_LENGTH_MAX)
+_AS_OF = "`as_of` from the list of groups. Runs that died after that list was read are not dismissed."
+
+
+class BulkBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request for the dead runs of a team, a job or a group."""
+
+    team: Annotated[str | None, doc("Select this team's dead runs.")] = None
+    job_id: Annotated[str | None, doc("Select this job's dead runs.")] = None
+    cause: Annotated[str | None, doc("With `job_id`: select only the runs with this cause.")] = None
+    cursor: Annotated[str | None, doc("`next_cursor` from the previous response.")] = None
+
+
+class DismissManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to dismiss the dead runs of a team, a job or a group."""
+
+    as_of: Annotated[int, doc(_AS_OF)]
+
+
+class DismissBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to dismiss a run."""
+
+    as_of: Annotated[int | None, doc(_AS_OF)] = None
+
+
+@route(
+    "GET",
+    "/v1/dead-run-groups",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("A page of groups.", DeadRunGroupPageResponse, headers=READ_HEADERS)},
+    errors=(404,),
+)
+async def list_groups(api: Scheduler, team: TeamFilter, job_id: JobIdFilter, page: Paging) -> web.Response:
+    """List dead runs grouped by job and cause.
+
+    The group with the latest failure is first, so a group that gains a run moves to the first page. Dismissed runs are
+    left out. For a job with `all_nodes`, the groups count node runs.
+    """
+    where = await _permitted(api, team, job_id, None, page["consistency"])
+    groups = await api.dead_runs.groups(where, **page)
+    return json_response(render.dead_run_groups(groups), headers=read_headers(groups.page.read))
+
+
+@route(
+    "GET",
+    "/v1/dead-runs",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("A page of runs.", RunPageResponse, headers=READ_HEADERS)},
+    errors=(404,),
+)
+async def list_dead(
+    api: Scheduler, team: TeamFilter, job_id: JobIdFilter, cause: Annotated[str | None, CAUSE], page: Paging
+) -> web.Response:
+    """List dead runs that have not been dismissed, newest first.
+
+    `GET /v1/runs?state=dead` also lists dismissed runs. A page can be short or empty; continue with `next_cursor`.
+    """
+    where = await _permitted(api, team, job_id, cause, page["consistency"])
+    return run_page_response(api, await api.dead_runs.list(where, **page))
+
+
+@route(
+    "POST",
+    "/v1/runs:redrive",
+    role="operator",
+    scope=scopes.in_handler,
+    example={"team": "billing"},
+    responses={200: Response("The number of runs redriven and rejected.", RedrivenResponse)},
+    errors=(404, 409),
+)
+async def redrive_many(api: Scheduler, body: BulkBody, _key: IdempotencyKey) -> web.Response:
+    """Redrive the dead runs of a team, a job or a group.
+
+    Handles up to 1,000 runs, newest first, and leaves out dismissed runs. To continue, send the response's
+    `next_cursor` as `cursor`.
+    """
+    where = await _selected(api, body)
+    return json_response(asdict(await api.runs.redrive_dead(**asdict(where), cursor=body.cursor)))
+
+
+@route(
+    "POST",
+    "/v1/runs/{run_id}:dismiss",
+    role="operator",
+    scope=scopes.run,
+    body_optional=True,
+    example={},
+    responses={200: Response("The dismissed run.", RunResponse)},
+    errors=(409,),
+)
+async def dismiss(api: Scheduler, run_id: str, body: DismissBody, _key: IdempotencyKey) -> web.Response:
+    """Dismiss a dead run.
+
+    The run leaves the dead list and bulk redrives. It stays `dead` in the history, and can still be redriven by its ID.
+    For a job with `all_nodes`, the run's dead node runs are dismissed. The request is safe to retry.
+    """
+    return run_response(api, await api.dead_runs.dismiss(run_id, as_of=body.as_of))
+
+
+@route(
+    "POST",
+    "/v1/runs:dismiss",
+    role="operator",
+    scope=scopes.in_handler,
+    example={"team": "billing", "as_of": 1798310400000000},
+    responses={200: Response("The number of runs dismissed.", DismissedResponse)},
+    errors=(404, 409),
+)
+async def dismiss_many(api: Scheduler, body: DismissManyBody, _key: IdempotencyKey) -> web.Response:
+    """Dismiss the dead runs of a team, a job or a group.
+
+    To continue, send the response's `next_cursor` as `cursor`. The request is safe to retry.
+    """
+    if not 0 <= body.as_of <= STAMP_MAX:
+        raise Invalid(errors=[FieldError(path="as_of", message="must be the as_of of GET /v1/dead-run-groups")])
+    where = await _selected(api, body)
+    return json_response(asdict(await api.dead_runs.dismiss_many(where, as_of=body.as_of, cursor=body.cursor)))
+
+
+async def _selected(api: Scheduler, body: BulkBody) -> DeadFilter:
+    if body.team is not None and (error := identifier_error(body.team, TEAM_LENGTH_MAX)) is not None:
+        raise Invalid(errors=[FieldError(path="team", message=error)])
+    return await _permitted(api, body.team, body.job_id, body.cause)
+
+
+async def _permitted(
+    api: Scheduler, team: str | None, job_id: str | None, cause: str | None, consistency: Consistency = "linearizable"
+) -> DeadFilter:
+    """Return the filter, limited to the caller's team. Raise Invalid, Forbidden or NotFound."""
+    if cause is not None and not (0 < len(cause) <= CAUSE_LENGTH_MAX and cause.isascii() and cause.isprintable()):
+        raise Invalid(errors=[FieldError(path="cause", message="must be the cause of a group, such as `HTTP 503`")])
+    if job_id is not None:
+        await scopes.check_job_history(api, job_id, consistency)
+    if job_id is None or team is not None:
+        team = scopes.team_filter(team)
+    return DeadFilter(team=team, job_id=job_id, cause=cause)

@@ -1,0 +1,1 @@
+"""The dead list: its service, and the loop that fills it after an upgrade."""

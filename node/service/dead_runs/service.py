@@ -1,0 +1,168 @@
+"""The service of the dead list: group, list and dismiss dead runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, replace
+from itertools import islice
+from typing import Unpack
+
+from node.history.selection import Selection
+from node.interface import (
+    Conflict,
+    DeadFilter,
+    DeadGroups,
+    Dismissed,
+    FieldError,
+    Invalid,
+    Page,
+    PageOptions,
+    Unavailable,
+)
+from node.service.core.base import BaseService, Dependencies
+from node.service.core.cursors import decode_cursor, encode_cursor, invalid_cursor
+from node.service.core.dead_list import DEAD, listed_runs, with_team
+from node.service.core.history import RunHistory, before_cursor, node_runs_of
+from node.service.core.proposer import expect_ok, in_slices
+from statemachine.dead.causes import dead_run_of, is_summary
+from statemachine.dead.dismiss import INDEXING
+from statemachine.dead.index import DeadGroup, GroupKey
+from statemachine.model.records import Run, RunState
+from statemachine.protocol.commands import GROUP_KEY_BYTES_MAX, AnyReply, DismissReply, DismissRun, DismissRuns
+
+UNINDEXED_MAX = 500
+"""Runs from before an upgrade that a request groups itself, while they are not indexed."""
+NODE_RUNS_PAGE = 500
+DISMISS_S = 1.0
+"""Time after which a bulk dismissal returns a cursor."""
+TRIES_MAX = 5
+
+
+class DeadRuns(BaseService):
+    """Implements DeadRunService."""
+
+    def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
+        super().__init__(deps)
+        self._history = history
+
+    async def groups(self, where: DeadFilter, **page: Unpack[PageOptions]) -> DeadGroups:
+        listing = "dead run groups"
+        index, after, limit = await self._reads.start_page(listing, page)
+        before = None if after is None else _key_in_cursor(after)
+        with self._reads.open_at(index) as (view, read):
+            where, dead, status = with_team(view, where), view.dead_list, view.dead_list.status()
+            groups = list(islice(dead.groups(where.team, where.job_id, before), limit + 1))
+            total = dead.count(where.team, where.job_id)
+        if status.indexed_from:
+            selection = Selection(job_id=where.job_id, team=where.team, states=DEAD, before_id=status.indexed_from)
+            (runs, _), _ = await self._history.newest(selection, UNINDEXED_MAX, index)
+            earlier = _groups_of(run for run in runs if run.death is None and not is_summary(run))
+            total += sum(group.runs for group in earlier)
+            with self._reads.open_at(index) as (view, _):
+                groups += filter(None, (view.dead_list.group(item.key) for item in earlier))
+            groups = [group for group in _combined(groups, earlier) if before is None or group.position < before]
+        with self._reads.open_at(index) as (view, _):
+            jobs = [job for job in map(view.job, {group.job_id for group in groups}) if job is not None]
+        cursor = encode_cursor(listing, groups[limit - 1].position.hex()) if len(groups) > limit else None
+        return DeadGroups(
+            page=Page(items=groups[:limit], next_cursor=cursor, read=read),
+            job_names={job.job_id: job.name for job in jobs},
+            deleted_job_ids=frozenset(job.job_id for job in jobs if job.deleted_ms is not None),
+            total=total,
+            as_of=status.stamp,
+            complete=not status.indexed_from,
+        )
+
+    async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
+        listing = "dead runs" if where.team is None else f"dead runs of {where.team}"
+        index, after, limit = await self._reads.start_page(listing, page)
+        before_id = before_cursor(Selection(), after).before_id
+        (runs, cut_at), read = await listed_runs(self._deps, self._history, where, before_id, limit, index)
+        return Page(items=runs, next_cursor=cut_at and encode_cursor(listing, cut_at), read=read)
+
+    def is_dismissed(self, run: Run) -> bool:
+        if run.state is not RunState.DEAD or is_summary(run):
+            return False
+        with self._reads.open_at(0) as (view, _):
+            return not view.dead_list.is_listed(run)
+
+    async def dismiss(self, run_id: str, *, as_of: int | None = None) -> Run:
+        for _ in range(TRIES_MAX):
+            with await self._reads.open() as (view, _read):
+                sequence = view.history_status().sequence
+            run, _read = await self._history.get(run_id, "local")
+            if run.state is not RunState.DEAD:
+                raise Conflict(f"Run {run_id} is {run.state}; only dead runs can be dismissed.")
+            dead = [dead_run_of(item) for item in (await self._listed_node_runs(run) if is_summary(run) else [run])]
+            if as_of is not None and any(item.stamp > as_of for item in dead):
+                raise Conflict(f"Run {run_id} has died since the list was read. Look at it again.")
+            commands = [DismissRun(now_ms=self._clock.wall_ms(), run=item, sequence=sequence) for item in dead]
+            replies = await in_slices(self._proposer.propose, commands)
+            if all(reply.code != "version_conflict" for reply in replies):
+                for reply in replies:
+                    _check(reply)
+                return run
+        raise Unavailable("The history archive kept changing. Retry.")
+
+    async def _listed_node_runs(self, parent: Run) -> Sequence[Run]:
+        runs: tuple[Run, ...] = ()
+        selection, cut_at = replace(node_runs_of(parent), states=DEAD), None
+        while True:
+            (found, cut_at), _ = await self._history.newest(before_cursor(selection, cut_at), NODE_RUNS_PAGE, 0)
+            runs += tuple(run for run in found if not self.is_dismissed(run))
+            if cut_at is None:
+                return runs
+
+    async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> Dismissed:
+        with await self._reads.open() as (view, _):
+            where = with_team(view, where)
+        if where.team is None:
+            raise Invalid(errors=[FieldError(path="team", message="set team or job_id")])
+        listing = f"dead runs of {where.job_id or where.team} to dismiss"
+        start, dismissed = _key_in_cursor(decode_cursor(listing, cursor) or ""), 0
+        deadline_s = self._clock.monotonic() + DISMISS_S
+        while True:
+            command = DismissRuns(now_ms=self._clock.wall_ms(), **asdict(where), as_of=as_of, start=start)
+            reply = _check(await self._proposer.propose(command))
+            dismissed += reply.dismissed
+            if reply.start is None:
+                return Dismissed(dismissed=dismissed, next_cursor=None)
+            start = reply.start
+            if self._clock.monotonic() >= deadline_s:
+                return Dismissed(dismissed=dismissed, next_cursor=encode_cursor(listing, start.hex()))
+
+
+def _check(reply: AnyReply) -> DismissReply:
+    if reply.code == INDEXING:
+        raise Conflict("The dead runs from before the upgrade are still being indexed. Retry in a few minutes.")
+    if reply.code == "illegal_state":
+        raise Conflict("The run was redriven in the meantime. Look at it again.")
+    expect_ok(reply)
+    assert isinstance(reply, DismissReply)
+    return reply
+
+
+def _key_in_cursor(text: str) -> bytes:
+    try:
+        key = bytes.fromhex(text)
+    except ValueError:
+        raise invalid_cursor() from None
+    if len(key) > GROUP_KEY_BYTES_MAX:
+        raise invalid_cursor()
+    return key
+
+
+def _groups_of(runs: Iterable[Run]) -> list[DeadGroup]:
+    dead = map(dead_run_of, runs)
+    return _combined([], [DeadGroup(*GroupKey.of(run), 1, run.stamp, run.stamp, run.run_id, run.error) for run in dead])
+
+
+def _combined(groups: Iterable[DeadGroup], additions: Iterable[DeadGroup]) -> list[DeadGroup]:
+    """Add runs to groups, and return all groups in the order of the list."""
+    by_key = {group.key: group for group in groups}
+    for added in additions:
+        if (known := by_key.setdefault(added.key, added)) is not added:
+            last = max(known, added, key=lambda group: group.last_stamp)
+            first_stamp = min(known.first_stamp, added.first_stamp)
+            by_key[added.key] = last._replace(runs=known.runs + added.runs, first_stamp=first_stamp)
+    return sorted(by_key.values(), key=lambda group: group.position, reverse=True)

@@ -1,0 +1,183 @@
+"""Read the dead list, in apply and in queries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from struct import Struct
+from typing import Any, NamedTuple
+
+from statemachine.dead.causes import dead_run_of, is_summary
+from statemachine.model.dead_list import DeadListStatus, DeadRun, DeadSlice
+from statemachine.model.limits import TIME_MS_MAX
+from statemachine.model.records import Run, RunState
+from statemachine.protocol.codec import decoder_of
+from statemachine.store.keys import LANE_END, SEPARATOR, U64, job_id_of, team_prefix
+from statemachine.store.tables import DEAD_LIST_KEY, Tables
+
+GROUP_ROW = Struct(">QQ")
+"""A value of `dead_groups`: the number of runs, and the last stamp of the last slice."""
+NOT_INDEXED = DeadListStatus(indexed_from=f"{TIME_MS_MAX + 1:012x}-0")
+
+decode_slice = decoder_of(DeadSlice)
+_decode_status = decoder_of(DeadListStatus)
+
+
+class GroupKey(NamedTuple):
+    """The identity of a group. No part contains NUL."""
+
+    team: str
+    job_id: str
+    cause: str
+
+    @classmethod
+    def of(cls, run: DeadRun) -> GroupKey:
+        return cls(run.team, job_id_of(run.run_id), run.cause)
+
+    @classmethod
+    def decode(cls, key: bytes) -> GroupKey:
+        return cls(*key.decode().split("\0")[:3])
+
+    def encode(self) -> bytes:
+        """Return the key in `dead_groups`."""
+        return groups_prefix(*self)
+
+    def slice_key(self, last: int) -> bytes:
+        return self.slices_prefix + U64.pack(last)
+
+    @property
+    def slices_prefix(self) -> bytes:
+        return f"{self.job_id}\0{self.cause}\0".encode()
+
+
+class DeadGroup(NamedTuple):
+    """The listed runs of one job that have one cause. `run_id` and `error` are those of the last slice."""
+
+    team: str
+    job_id: str
+    cause: str
+    runs: int
+    first_stamp: int
+    last_stamp: int
+    run_id: str | None
+    error: str
+
+    @property
+    def key(self) -> GroupKey:
+        return GroupKey(self.team, self.job_id, self.cause)
+
+    @property
+    def position(self) -> bytes:
+        """The sort key of the list of groups, which is in descending order."""
+        return position_of(self.key, self.last_stamp)
+
+
+def groups_prefix(team: str, job_id: str | None = None, cause: str | None = None) -> bytes:
+    """Return the prefix in `dead_groups` of a team, of one of its jobs, or of one cause of that job."""
+    return b"".join(part.encode() + SEPARATOR for part in (team, job_id, job_id and cause) if part is not None)
+
+
+def position_of(group: GroupKey, last_stamp: int) -> bytes:
+    return U64.pack(last_stamp) + group.encode()
+
+
+def dismissal_key(run: DeadRun) -> bytes:
+    """Return a key of `dismissed_runs`. It includes the stamp, so a run that is redriven and dies again is listed."""
+    return job_id_of(run.run_id).encode() + SEPARATOR + U64.pack(run.stamp) + run.run_id.encode()
+
+
+class DeadList:
+    """The dead list in one transaction. A team of None stands for all teams, and a job requires its team."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+
+    def status(self) -> DeadListStatus:
+        value = self._transaction.get(DEAD_LIST_KEY, db=self._tables.meta)
+        if value is not None:
+            return _decode_status(value)  # type: ignore[no-any-return]
+        return NOT_INDEXED if self._transaction.stat(self._tables.dead_counts)["entries"] else DeadListStatus()
+
+    def count(self, team: str | None = None, job_id: str | None = None) -> int:
+        """Return the number of listed runs. It is too low until the upgrade has indexed all earlier runs."""
+        if team is not None and job_id is not None:
+            rows = self.rows(self._tables.dead_groups, groups_prefix(team, job_id))
+            return sum(GROUP_ROW.unpack(value)[0] for _, value in rows)
+        value = self._transaction.get(team_prefix(team or ""), db=self._tables.dead_list_counts)
+        return 0 if value is None else int(U64.unpack(value)[0])
+
+    def is_listed(self, run: Run) -> bool:
+        """Return whether a run of either tier is in the dead list."""
+        if run.state is not RunState.DEAD or is_summary(run):
+            return False
+        return not self.is_indexed(run) or self.slice_of(dead_run_of(run)) is not None
+
+    def is_indexed(self, run: Run) -> bool:
+        """Return whether a dead run has been added to the slices. It may have been dismissed since."""
+        return run.death is not None or run.run_id >= self.status().indexed_from
+
+    def slice_of(self, run: DeadRun) -> DeadSlice | None:
+        """Return the slice that counts a run, if any."""
+        found = next(self.slices(GroupKey.of(run), run.stamp), None)
+        if found is None or found.first > run.stamp:
+            return None
+        return found if self._transaction.get(dismissal_key(run), db=self._tables.dismissed_runs) is None else None
+
+    def slices(self, group: GroupKey, from_stamp: int = 0) -> Iterator[DeadSlice]:
+        """Yield a group's slices that end at or after a stamp, oldest first."""
+        rows = self.rows(self._tables.dead_slices, group.slices_prefix, U64.pack(from_stamp))
+        return (decode_slice(value) for _, value in rows)
+
+    def slice_before(self, group: GroupKey, stamp: int = 2**64 - 1) -> DeadSlice | None:
+        """Return the group's last slice that ends before a stamp."""
+        cursor = self._transaction.cursor(db=self._tables.dead_slices)
+        is_found = cursor.set_before(group.slice_key(stamp)) and cursor.key().startswith(group.slices_prefix)
+        return decode_slice(cursor.value()) if is_found else None
+
+    def group_keys(self, prefix: bytes, start: bytes = b"") -> Iterator[GroupKey]:
+        """Yield the groups with a `groups_prefix`, in key order, from the key `prefix + start`."""
+        return (GroupKey.decode(key) for key, _ in self.rows(self._tables.dead_groups, prefix, start))
+
+    def groups(self, team: str | None, job_id: str | None, before: bytes | None) -> Iterator[DeadGroup]:
+        """Yield the groups before a `position`, last failure first."""
+        if team is not None and job_id is not None:
+            rows = self.rows(self._tables.dead_groups, groups_prefix(team, job_id))
+            positions = sorted(U64.pack(GROUP_ROW.unpack(value)[1]) + key for key, value in rows)
+            yield from (self._group_at(item) for item in reversed(positions) if before is None or item < before)
+            return
+        prefix, cursor = team_prefix(team or ""), self._transaction.cursor(db=self._tables.dead_group_order)
+        found = cursor.set_before(prefix + (before or LANE_END))
+        while found and cursor.key().startswith(prefix):
+            yield self._group_at(cursor.key()[len(prefix) :])
+            found = cursor.prev()
+
+    def _group_at(self, position: bytes) -> DeadGroup:
+        group = self.group(GroupKey.decode(position[U64.size :]))
+        assert group is not None, "a listed group has a slice"
+        return group
+
+    def group(self, key: GroupKey) -> DeadGroup | None:
+        if (last := self.slice_before(key)) is None:
+            return None
+        runs, _ = GROUP_ROW.unpack(self._transaction.get(key.encode(), db=self._tables.dead_groups))
+        return DeadGroup(*key, runs, next(self.slices(key)).first, last.last, last.run_id, last.error)
+
+    def due_ranges(self, prefix: bytes, limit: int) -> list[tuple[int, int]] | None:
+        """Return inclusive ranges that hold the due times of all listed runs with a `groups_prefix`.
+
+        Return None if they are not known, or if there are more than `limit`.
+        """
+        if self.status().indexed_from:
+            return None
+        slices = islice((item for group in self.group_keys(prefix) for item in self.slices(group)), limit + 1)
+        ranges = [(item.from_ms, item.until_ms) for item in slices]
+        return ranges if len(ranges) <= limit else None
+
+    def rows(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows of a table that have a prefix, from the key `prefix + start`."""
+        cursor = self._transaction.cursor(db=table)
+        found = cursor.set_range(prefix + start) if prefix + start else cursor.first()
+        while found and cursor.key().startswith(prefix):
+            yield cursor.item()
+            found = cursor.next()

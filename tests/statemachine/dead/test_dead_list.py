@@ -1,0 +1,218 @@
+"""The dead list counts each dead run once, until it is redriven, dismissed or expired."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.fuzz import invariants
+from statemachine.dead import dismiss as dismiss_module
+from statemachine.dead.causes import dead_run_of
+from statemachine.dead.index import NOT_INDEXED
+from statemachine.history.retention import RetentionRule
+from statemachine.model.limits import STAMP_MAX
+from statemachine.model.records import AttemptOutcome, Run, RunState
+from statemachine.protocol import commands as c
+from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver, set_version
+from tests.support.statemachine.history import a_file
+from tests.support.statemachine.runs import manual, run_now
+
+LATER_MS = NOW_MS + 2 * 3_600_000
+
+
+class Cluster:
+    """One node, with the jobs A and B of team t, and C of team u."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver, self.now_ms, self.count = driver, NOW_MS, 0
+        driver.open()
+        for job_id, team in ("At", "Bt", "Cu"):
+            driver.put(job_id, team=team, max_retries=0)
+
+    def apply(self, kind: type[c.Command], **fields: Any) -> Any:
+        reply = self.driver.apply(kind(now_ms=self.now_ms, **fields)).reply
+        invariants.check(self.driver)
+        return reply
+
+    def wait(self, now_ms: int) -> None:
+        self.now_ms = now_ms
+        for renewal in range(now_ms, now_ms + 3):
+            self.driver.renew(renewal=renewal, now_ms=now_ms)
+
+    def die(self, job_id: str = "A", detail: str = "HTTP 503 Busy") -> Run:
+        self.count += 1
+        self.now_ms += 1
+        self.driver.apply(run_now(job_id, f"x{self.count}", self.now_ms))
+        return self.fail(manual(job_id, f"x{self.count}", self.now_ms), detail)
+
+    def fail(self, run_id: str, detail: str = "HTTP 503 Busy") -> Run:
+        times = {"started_ms": self.now_ms, "finished_ms": self.now_ms}
+        token = self.driver.run(run_id).token
+        self.apply(c.Finish, run_id=run_id, token=token, outcome=AttemptOutcome.FAILED, detail=detail, **times)
+        return self.driver.run(run_id)
+
+    def archive(self, *runs: Run) -> None:
+        self.wait(self.now_ms + 60_000)
+        with self.driver.read_view() as view:
+            file, stored = a_file(view.history_status().sequence), list(view.stored_runs("", self.now_ms))
+        self.apply(c.ChangeHistoryFiles, sequence=file.sequence, added=file)
+        self.apply(c.ArchiveRuns, file=file, runs=tuple((run.run_id, crc) for run, crc, _ in stored if run in runs))
+
+    def prune(self, keep: RetentionRule, job_id: str = "A") -> None:
+        with self.driver.read_view() as view:
+            job = dict(view.jobs_to_check("", only_deleted=False))[job_id]
+            assert job is not None
+            item = view.find_expired(job, keep, self.now_ms).item
+        self.apply(c.PruneRuns, items=(item,))
+
+    def dismiss(self, run: Run, sequence: int = 0) -> Any:
+        return self.apply(c.DismissRun, run=dead_run_of(run), sequence=sequence)
+
+    def groups(self, team: str | None = None, job_id: str | None = None) -> list[tuple[str, str, int]]:
+        with self.driver.read_view() as view:
+            groups = list(view.dead_list.groups(team, job_id, None))
+            assert view.dead_list.count(team, job_id) == sum(group.runs for group in groups)
+            assert not groups or list(view.dead_list.groups(team, job_id, groups[0].position)) == groups[1:]
+        return [(group.job_id, group.cause, group.runs) for group in groups]
+
+    def listed(self, *runs: Run) -> list[bool]:
+        with self.driver.read_view() as view:
+            return [view.dead_list.is_listed(run) for run in runs]
+
+    def as_of(self) -> int:
+        with self.driver.read_view() as view:
+            return view.dead_list.status().stamp
+
+    def due_ranges(self, limit: int) -> list[tuple[int, int]] | None:
+        with self.driver.read_view() as view:
+            return view.dead_list.due_ranges(b"", limit)
+
+
+@pytest.fixture
+def cluster(driver: Driver) -> Cluster:
+    return Cluster(driver)
+
+
+@pytest.fixture
+def old() -> Iterator[Cluster]:
+    with scratch_driver(version=3) as driver:
+        yield Cluster(driver)
+
+
+def test_groups_are_ordered_by_their_last_failure(cluster: Cluster) -> None:
+    for job_id, detail in (("A", "HTTP 503 a"), ("C", "exit code 2"), ("A", "HTTP 500"), ("A", "HTTP 503 b")):
+        last = cluster.die(job_id, detail)
+    assert cluster.groups() == [("A", "HTTP 503", 2), ("A", "HTTP 500", 1), ("C", "exit code 2", 1)]
+    assert cluster.groups("t") == cluster.groups("t", "A") == cluster.groups()[:2]
+    cluster.apply(c.Redrive, run_id=last.run_id)
+    assert cluster.groups("t") == [("A", "HTTP 500", 1), ("A", "HTTP 503", 1)]
+
+
+def test_dismissal_leaves_a_later_death_even_with_an_earlier_time(cluster: Cluster) -> None:
+    seen, as_of = cluster.die(), cluster.as_of()
+    cluster.now_ms -= 1
+    unseen = cluster.die()
+    assert cluster.apply(c.DismissRuns, team="t", as_of=as_of).dismissed == 1
+    assert cluster.listed(seen, unseen) == [False, True]
+    assert cluster.driver.run(seen.run_id) == seen
+
+
+def test_dismissal_selects_a_group_a_job_or_a_team(cluster: Cluster) -> None:
+    for job_id, detail in (("A", "HTTP 503"), ("A", "HTTP 500"), ("B", "HTTP 503"), ("C", "HTTP 503")):
+        cluster.die(job_id, detail)
+    assert cluster.apply(c.DismissRuns, team="t", job_id="C", as_of=STAMP_MAX).dismissed == 0
+    for scope in ({"job_id": "A", "cause": "HTTP 503"}, {"job_id": "A"}, {}):
+        assert cluster.apply(c.DismissRuns, team="t", as_of=STAMP_MAX, **scope).dismissed == 1
+    assert cluster.groups() == [("C", "HTTP 503", 1)]
+
+
+def test_dismissal_is_bounded_and_continues(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dismiss_module, "DISMISS_COST_MAX", 3)
+    monkeypatch.setattr(dismiss_module, "DISMISS_GROUP_COST", 1)
+    for job_id in "AAAABB":
+        cluster.die(job_id)
+    counts, start = [], b""
+    while start is not None:
+        reply = cluster.apply(c.DismissRuns, team="t", as_of=STAMP_MAX, start=start)
+        counts, start = [*counts, reply.dismissed], reply.start
+    assert (counts, cluster.groups()) == ([3, 2, 1], [])
+
+
+def test_dismissed_run_returns_if_it_dies_again(cluster: Cluster) -> None:
+    run, other = cluster.die(), cluster.die()
+    assert [cluster.dismiss(run).dismissed for _ in range(2)] == [1, 0]
+    cluster.apply(c.Redrive, run_id=run.run_id)
+    assert cluster.groups() == [("A", "HTTP 503", 1)]
+    again = cluster.fail(run.run_id)
+    assert cluster.dismiss(run).code == "illegal_state"
+    assert cluster.dismiss(replace(run, run_id="x")).code == "unknown_run"
+    assert cluster.listed(again, other) == [True, True]
+
+
+def test_archived_runs_share_a_row_and_can_be_dismissed_or_redriven(cluster: Cluster) -> None:
+    runs = [cluster.die() for _ in range(4)]
+    cluster.dismiss(runs[1])
+    cluster.archive(*runs)
+    assert cluster.due_ranges(1) == [(runs[0].due_ms, runs[3].due_ms)] and cluster.due_ranges(0) is None
+    assert cluster.listed(*runs) == [True, False, True, True]
+    assert cluster.dismiss(runs[3]).code == "version_conflict"
+    assert cluster.dismiss(runs[3], sequence=1).dismissed == 1
+    for run in runs[:2]:
+        cluster.apply(c.RestoreRun, run=run, sequence=1)
+        cluster.apply(c.Redrive, run_id=run.run_id)
+    assert cluster.groups() == [("A", "HTTP 503", 1)]
+
+
+def test_retention_removes_stored_and_archived_runs_and_their_dismissals(cluster: Cluster) -> None:
+    runs = [cluster.die() for _ in range(4)]
+    cluster.dismiss(runs[1])
+    cluster.archive(*runs[:3])
+    cluster.wait(LATER_MS)
+    recent = cluster.die()
+    cluster.prune(RetentionRule(after_ms=LATER_MS - 1, runs=None))
+    assert cluster.groups() == [("A", "HTTP 503", 1)] and cluster.listed(recent) == [True]
+    assert not cluster.driver.table("dismissed_runs")
+
+
+def test_keep_runs_expires_archived_runs_too(cluster: Cluster) -> None:
+    cluster.archive(cluster.die())
+    cluster.die()
+    cluster.wait(LATER_MS)
+    cluster.prune(RetentionRule(after_ms=0, runs=1))
+    assert cluster.groups() == [("A", "HTTP 503", 1)]
+
+
+def test_deleted_job_outlives_its_groups(cluster: Cluster) -> None:
+    cluster.archive(cluster.die())
+    cluster.apply(c.DeleteJob, job_id="A")
+    cluster.wait(LATER_MS)
+    for has_job in (True, False):
+        cluster.prune(RetentionRule(after_ms=LATER_MS, runs=None))
+        assert (bool(cluster.driver.table("job_archive")), cluster.groups()) == (has_job, [])
+
+
+def test_upgrade_indexes_earlier_runs_once(old: Cluster) -> None:
+    runs = [old.die() for _ in range(6)]
+    old.archive(*runs[:3])
+    set_version(old.driver.machine)
+    new = old.die()
+    assert old.listed(*runs, new) == [True] * 7 and old.due_ranges(9) is None
+    assert old.dismiss(new).code == old.apply(c.DismissRuns, team="t", as_of=STAMP_MAX).code == "indexing"
+
+    def index(page: list[Run], from_id: str, before_id: str) -> str:
+        listed = tuple(map(dead_run_of, page))
+        return str(old.apply(c.IndexDeadRuns, runs=listed, from_id=from_id, before_id=before_id).code)
+
+    old.apply(c.Redrive, run_id=runs[5].run_id)  # after the leader has read it
+    assert index([replace(new, run_id="x")], "", NOT_INDEXED.indexed_from) == "malformed"
+    for code in ("ok", "version_conflict"):
+        assert index(runs[:1:-1], runs[2].run_id, NOT_INDEXED.indexed_from) == code
+    old.apply(c.Redrive, run_id=runs[4].run_id)
+    assert old.driver.run(runs[4].run_id).state is not RunState.DEAD
+    assert index([runs[0], runs[1]], "", runs[2].run_id) == "ok"
+    assert old.groups() == [("A", "HTTP 503", 5)]
+    assert old.apply(c.DismissRuns, team="t", as_of=old.as_of()).dismissed == 5
+    assert not any(old.listed(*runs, new))
