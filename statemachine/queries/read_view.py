@@ -606,7 +606,7 @@ class ReadView:
             return error
         run = self.run(stats.last_failure_run_id)  # It failed before cluster version 4.
         detail = run.attempts[-1].detail if run and run.state is RunState.DEAD and run.attempts else None
-        return job_error_of(stats.last_failure_run_id, stats.last_failure_ms, run and run.reason, detail)
+        return job_error_of(stats.last_failure_run_id, stats.last_failure_ms, run.reason if run else None, detail)
 
     def activity(self, resolution: Resolution, team: str | None, now_ms: int) -> list[Interval]:
         """Return the time series of one team or of all teams, oldest first."""

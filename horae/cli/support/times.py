@@ -10,7 +10,7 @@ from typing import Any
 
 from node.base.clock import SystemClock
 
-UNITS_S = {"ms": Fraction(1, 1000), "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+UNITS_S: dict[str, Fraction | int] = {"ms": Fraction(1, 1000), "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _TERM = re.compile(r"(\d{1,15}(?:\.\d{1,15})?)(ms|[smhdw])", re.ASCII)
 _TIME_OF_DAY = re.compile(r"\d\d?:\d\d(:\d\d)?", re.ASCII)
 
