@@ -10,7 +10,9 @@ import asyncio
 import statistics
 import sys
 import time
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import patch
 
 import lmdb
 from msgspec.structs import replace
@@ -22,7 +24,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode
 from statemachine.runs.indexes import rows_of
 from statemachine.store.keys import dead_key, pack_row, run_id_of, tick_row_key
-from statemachine.store.tables import DATABASES_MAX, MAP_SIZE_BYTES, read_applied_index
+from statemachine.store.tables import DATABASES_MAX, MAP_SIZE_BYTES
 from tests.support.httpapi.backend import NOW_MS, Backend, ManualClock
 from tests.support.node.direct_log import DirectLog
 from tests.support.node.history import write_history_file
@@ -111,10 +113,8 @@ def main(directory: Path, jobs: int) -> None:
     directory.mkdir(exist_ok=True)
     environment = lmdb.open(str(directory / "db"), map_size=MAP_SIZE_BYTES, max_dbs=DATABASES_MAX, sync=False)
     log = DirectLog(environment, node="n1")
-    with log.machine.begin() as state:
-        log.index = read_applied_index(state, state.tables)
-    log.incarnation += log.index
-    backend = Backend("n1", directory, log, ManualClock(), MemoryStore())
+    with nullcontext() if is_new else patch.object(Backend, "open_session"):  # A later call only reads.
+        backend = Backend("n1", directory, log, ManualClock(), MemoryStore())
     if is_new:
         fill(backend, directory, jobs)
     asyncio.run(measure(backend))
