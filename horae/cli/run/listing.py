@@ -11,7 +11,7 @@ from horae.cli.support.api import find_job, looks_like_an_id
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, selector_option
-from horae.cli.support.output import Json, fitted_table, output_option
+from horae.cli.support.output import Json, fitted_table, output_option, terminal_width
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.times import parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -99,6 +99,8 @@ def _run_table(page: Json, *, with_job: bool) -> str:
         return with_page_hint("No runs found" + (" so far." if page["next_cursor"] else "."), page, has_all=False)
     hidden = {"JOB": not with_job, "TEAM": len({row["TEAM"] for row in rows}) == 1}
     columns = [name for name in rows[0] if not hidden.get(name)]
+    if terminal_width() is None:  # Scripts take the ID from the last field.
+        columns[-2:] = "REASON", "RUN ID"
     return with_page_hint(fitted_table(columns, [[row[name] for name in columns] for row in rows]), page, has_all=False)
 
 

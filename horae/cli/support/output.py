@@ -81,15 +81,19 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bo
     return "\n".join(_line(row, widths, states if number else ()) for number, row in enumerate(cells))
 
 
+def terminal_width() -> int | None:
+    """Return the width that output should fit, or None in a pipe unless COLUMNS is set."""
+    return shutil.get_terminal_size().columns if wants_table(None) or "COLUMNS" in os.environ else None
+
+
 def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
     """Format a table whose last column is free text to the terminal's width, without cutting anything off.
 
     The text is wrapped. The columns that do not fit, counted from the right, move to indented lines below their row.
     In a pipe, each row is one line unless COLUMNS is set.
     """
-    if not (wants_table(None) or "COLUMNS" in os.environ):
+    if (width := terminal_width()) is None:
         return table(columns, rows, truncate=False)
-    width = shutil.get_terminal_size().columns
     cells = [list(columns), *([cell(value, truncate=False) for value in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     widths[-1] = min(widths[-1], TEXT_WIDTH_MIN)
@@ -106,8 +110,9 @@ def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
             text, *rest = wrap(row[-1]) or ["-"]
             first_lines.append([*row[:-1], text])
         else:
-            moved = ("  ".join(text for text in part if text != "-") for part in (row[kept:-1], row[-1:]))
-            rest = [line for text in moved for line in wrap(text)]
+            pairs = zip(columns[kept:-1], row[kept:-1], strict=True)
+            moved = (text if name.endswith("ID") else f"{name.lower()}={text}" for name, text in pairs if text != "-")
+            rest = [*wrap("  ".join(moved)), *(wrap(row[-1]) if row[-1] != "-" else ())]
             first_lines.append(row[:kept])
         below.append(rest)
     lines = table(columns[:kept], first_lines, truncate=False).split("\n")

@@ -23,12 +23,12 @@ const STATES = [
 ];
 const COLUMNS = [
   { title: "Job", class: "column-name column-wide runs-job" },
-  { title: "Due", class: "column-time column-plain runs-due" },
+  { title: "Due", class: "column-time column-wide runs-due" },
   { title: "State", class: "column-plain runs-state" },
   { title: "Start delay", class: "column-number runs-number" },
   { title: "Duration", class: "column-number runs-number" },
   { title: "Node", class: "runs-node" },
-  { title: "Reason", class: "column-wide column-plain" },
+  { title: "Reason", class: "column-wide column-plain runs-reason" },
   { title: "Action", hidden: true, class: "column-wide runs-action" },
 ];
 
@@ -36,8 +36,9 @@ export function showRuns(page) {
   page.title("Runs");
   const state = page.query.getAll("state").join(",");
   if (state) page.query.set("state", state);
+  const options = STATES.some(([value]) => value === state) ? STATES : [...STATES, [state, state.replaceAll(",", ", ")]];
   const fields = [
-    { name: "state", label: "State", type: "select", options: STATES.some(([value]) => value === state) ? STATES : [...STATES, [state, state]] },
+    { name: "state", label: "State", type: "select", options },
     { name: "team", label: "Team" },
     { name: "label", label: "Labels", multiple: true },
     { name: "node", label: "Node" },
@@ -48,6 +49,7 @@ export function showRuns(page) {
   const bar = filterBar(page, fields, () => list.restart());
   const list = new RunList(bar, page.signal);
   page.show(element("div", { class: "head" }, page.heading, list.updated), bar.root, list.status, list.root, list.more);
+  bar.root.classList.add("runs-filters");
   list.poll();
 }
 
@@ -159,21 +161,23 @@ class RunList {
     const filterLink = (field, attributes = {}) => {
       const query = new URLSearchParams(location.search);
       query.set(field, run[field]);
-      return element("a", { href: `/ui/runs?${query}`, title: `Filter by this ${field}`, "data-key": `${field} ${run.run_id}`, ...attributes }, run[field]);
+      const link = { href: `/ui/runs?${query}`, title: `Filter by this ${field}`, "data-key": `${field} ${run.run_id}` };
+      return element("a", { ...link, ...attributes }, run[field]);
     };
     const notes = [run.kind === "scheduled" ? null : run.kind, run.attempt > 1 ? `attempt ${run.attempt}` : null].filter(Boolean);
     const isRunning = run.state === "running" && run.started_at !== null;
     const [delayMs, durationMs] = [startDelayOf(run), isRunning ? Math.max(now() - Date.parse(run.started_at), 0) : durationOf(run)];
     const reason = [reasonOf(run), run.count > 1 ? `(${count(run.count, "tick")})` : null].filter(Boolean).join(" ");
     const subject = `the run of ${name} due ${formatTime(run.due_at)}`;
+    const jobLink = element("a", { href: jobUrl(run.job_id), class: "job-name", "data-key": `job ${run.run_id}` }, name);
     return row(COLUMNS, [
-      [element("a", { href: jobUrl(run.job_id), class: "job-name", "data-key": `job ${run.run_id}` }, name), filterLink("team", { class: "chip" })],
+      [jobLink, filterLink("team", { class: "chip" })],
       element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at)),
-      [badge(run.state), notes.length ? element("span", { class: "soft" }, notes.join(", ")) : null],
+      badge(run.state),
       delayMs === null ? "–" : duration(delayMs),
       durationMs === null ? "–" : duration(durationMs),
       run.nodes ? count(run.nodes.total, "node") : run.node && filterLink("node"),
-      reason || [],
+      [reason ? element("span", {}, reason) : null, notes.length ? element("span", { class: "soft" }, notes.join(", ")) : null],
       runButton(run, subject, () => this.#reread(run)) ?? [],
     ]);
   }

@@ -41,6 +41,8 @@ def test_each_option_filters_the_runs_of_all_jobs(horae: Horae, runs: list[str])
     for options, numbers in expected.items():
         listed = json.loads(horae("run", "list", *options.split()).stdout)["items"]
         assert {runs.index(run["run_id"]) for run in listed} == numbers, options
+    piped = horae("run", "list", "-o", "table").stdout.splitlines()
+    assert {line.split()[-1] for line in piped[1:]} == set(runs)
     assert horae("run", "list", "--node", "n2", "-o", "table").stdout == "No runs found.\n"
 
 
@@ -53,4 +55,4 @@ def test_table_fits_the_terminal_and_cuts_nothing_off(
     assert max(map(len, text.splitlines())) <= width
     words = " ".join(text.split())
     assert ERROR.strip() in words and all(run_id in words for run_id in runs)
-    assert "nightly-billing-report succeeded 2026-11-30T01:00:05Z 4ms 1.0s n1 red" in words
+    assert "nightly-billing-report succeeded 2026-11-30T01:00:05Z 4ms 1.0s n1" in words
