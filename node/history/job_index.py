@@ -49,6 +49,11 @@ class RowGroup(msgspec.Struct, frozen=True, array_like=True, gc=False):
     has_teams_and_nodes: bool = False
     """False in files that releases before 0.4.0 wrote. Those releases ignore this field."""
 
+    def selected_jobs(self, selection: Selection) -> tuple[str, ...] | None:
+        """Return the selection's job ids that are in this group's range, or None if it selects any job."""
+        ids = selection.job_ids if selection.job_id is None else (selection.job_id,)
+        return ids and ids[bisect_left(ids, self.first_job_id) : bisect_right(ids, self.last_job_id)]
+
 
 _decode_directory = msgspec.msgpack.Decoder(list[RowGroup]).decode
 
@@ -101,17 +106,15 @@ def find_groups(file: BinaryIO, selection: Selection) -> list[RowGroup]:
     start = end - size
     if magic != _MAGIC or crc32(directory := _read(file, start, size)) != checksum:
         raise ValueError("the job index is damaged")
-    job_ids = selection.job_ids if selection.job_id is None else (selection.job_id,)
     team_prefix = _DEAD if selection.states == {RunState.DEAD} else _TEAM
     named = {team_prefix: selection.team, _NODE: selection.node}
 
     def may_match(group: RowGroup) -> bool:
         if selection.states and selection.states.isdisjoint(group.states):
             return False
-        if job_ids is not None:
-            first, last = bisect_left(job_ids, group.first_job_id), bisect_right(job_ids, group.last_job_id)
-            if last - first <= _PROBES_MAX and not any(may_contain(group, each) for each in job_ids[first:last]):
-                return False
+        job_ids = group.selected_jobs(selection)
+        if job_ids is not None and len(job_ids) <= _PROBES_MAX and not any(may_contain(group, job) for job in job_ids):
+            return False
         return selection.overlaps(group.from_ms, group.until_ms) and all(
             may_contain(group, prefix + name)
             for prefix, name in named.items()

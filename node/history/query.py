@@ -155,20 +155,20 @@ def _read_group(file: pq.ParquetFile, group: RowGroup, selection: Selection, lim
             columns.update(zip(missing, file.read_row_group(group.number, missing, use_threads=False), strict=True))
         return pa.table({name: columns[name] for name in names})
 
-    positions = pc.indices_nonzero(_matches(read, selection))
+    positions = pc.indices_nonzero(_matches(read, group, selection))
     if len(positions):
         rows = read(*KEY, *ENDED).take(positions).append_column("position", positions)
         positions = rows.filter(_is_in_range(rows, selection)).sort_by(_NEWEST_FIRST)[:limit]["position"]
     return runs_of(read(*SCHEMA.names).take(positions)) if len(positions) else []
 
 
-def _matches(read: Callable[..., pa.Table], selection: Selection) -> pa.ChunkedArray:
+def _matches(read: Callable[..., pa.Table], group: RowGroup, selection: Selection) -> pa.ChunkedArray:
     """Return `Selection.matches` for each row, and false for most rows outside the range. `read` returns columns."""
     due_ms = read("due_at")[0].cast(pa.int64())
     first_ms, last_ms = selection.due_range_ms
     tests = [pc.greater_equal(due_ms, first_ms), pc.less_equal(due_ms, last_ms)]
     allowed = {
-        "job_id": selection.job_ids if selection.job_id is None else [selection.job_id],
+        "job_id": group.selected_jobs(selection),
         "team": None if selection.team is None else [selection.team],
         "state": selection.states or None,
     }

@@ -11,8 +11,9 @@ from heapq import merge
 from typing import Any
 
 from statemachine.model.records import RunState
-from statemachine.protocol.codec import decode_job
+from statemachine.protocol.codec import decode_job, decode_timer
 from statemachine.runs.indexes import RUN_ID_AT
+from statemachine.runs.lifecycle import TIMER_KINDS
 from statemachine.runs.node_runs import has_unfinished_node_runs
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.keys import (
@@ -68,13 +69,14 @@ class RunIndex:
     def unfinished(self, states: Collection[RunState]) -> Iterator[str | None]:
         """Yield, in any order and with repeats, ids that include those of all unfinished runs in these states."""
         names = {name for state in states for name in _TABLES_OF.get(state, ())}
+        kinds = {TIMER_KINDS.get(state) for state in states}
         # A parent that only waits for its node runs is in no table. It is found through them.
         needs_parents = "fan_outs" in names and has_unfinished_node_runs(self._transaction, self._tables)
         for name in ("claims", "timers", "waiting", "parked", "fan_outs"):
             if name in names or needs_parents:
-                for key, _ in self._transaction.cursor(db=getattr(self._tables, name)):
+                for key, value in self._transaction.cursor(db=getattr(self._tables, name)):
                     run_id = _RUN_ID_AT[name](key)
-                    yield run_id if name in names else None
+                    yield run_id if name in names and (name != "timers" or decode_timer(value).kind in kinds) else None
                     if needs_parents and run_id[13:].partition("-")[2].startswith("n"):
                         yield parent_id_of(run_id)
 

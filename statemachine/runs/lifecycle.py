@@ -44,7 +44,7 @@ UNCLAIMED: dict[str, Any] = {
     "started_ms": None,
 }
 """Field values that clear a run's claim."""
-_TIMERS: dict[RunState, Literal["release", "retry", "lease"]] = {
+TIMER_KINDS: dict[RunState, Literal["release", "retry", "lease"]] = {
     RunState.SCHEDULED: "release",
     RunState.RETRYING: "retry",
     RunState.RUNNING: "lease",
@@ -258,7 +258,7 @@ def timer_key(run: Run) -> bytes:
 
 
 def timer_value(run: Run) -> bytes:
-    return encode(TimerEntry(token=run.token, kind=_TIMERS[run.state], team=run.team))
+    return encode(TimerEntry(token=run.token, kind=TIMER_KINDS[run.state], team=run.team))
 
 
 def outstanding_key(run: Run) -> bytes:

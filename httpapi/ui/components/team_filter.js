@@ -15,3 +15,14 @@ export function teamFilterBar(page, fields, onChange) {
   filters.root.addEventListener("focusin", suggest, { once: true });
   return filters;
 }
+
+/** Offer completions in the fields `team` and `label` once the bar gets the focus. The fields also work without them. */
+export function suggestTeamsAndLabels(filters, signal) {
+  const items = (path, query) => readLocal(path, { query, signal }).then(({ body }) => body.items, () => []);
+  const suggest = async () => {
+    const [teams, labels] = await Promise.all([items("/v1/teams", { limit: LIST_LIMIT_MAX }), items("/v1/labels", {})]);
+    filters.suggest("team", teams.map(({ team }) => team));
+    filters.suggest("label", labels.flatMap(({ name, values }) => values.map((value) => `${name}=${value}`)));
+  };
+  filters.root.addEventListener("focusin", suggest, { once: true });
+}

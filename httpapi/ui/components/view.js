@@ -20,6 +20,7 @@ export function failure(problem, retry = null) {
     { class: "state failure", role: "alert" },
     element("p", { class: "state-title" }, titleOf(problem)),
     element("p", {}, problem.message),
+    (problem.errors ?? []).map(({ path, message }) => element("p", {}, `${path}: ${message}`)),
     retry ? element("button", { type: "button", "data-key": "retry", on: { click: retry } }, "Try again") : null,
   );
 }

@@ -1,11 +1,12 @@
 // The Jobs page: a filtered list with each job's health, next run and recent outcomes, and bulk actions.
 
 import { element, keepFocus } from "../lib/dom.js";
-import { LIST_LIMIT_MAX, read, readLocal } from "../lib/api.js";
+import { LIST_LIMIT_MAX, read } from "../lib/api.js";
 import { everySecond } from "../lib/clock.js";
 import { refreshCountdowns } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { filterBar } from "../components/filters.js";
+import { suggestTeamsAndLabels } from "../components/team_filter.js";
 import { asOf, empty, failed, loading, staleNotice } from "../components/view.js";
 import { JobRows } from "../jobs/job_rows.js";
 import { Selection } from "../jobs/selection.js";
@@ -104,7 +105,7 @@ export function showJobs(page) {
 
   const create = may("editor") && element("a", { class: "button primary", href: "/ui/new" }, "New job");
   filters.root.append(clear);
-  filters.root.addEventListener("focusin", () => suggest(filters, page.signal), { once: true });
+  suggestTeamsAndLabels(filters, page.signal);
   page.show(element("div", { class: "head" }, page.heading, updated, create), filters.root, notice, list, more);
   everySecond(() => {
     refreshCountdowns(list);
@@ -129,14 +130,6 @@ async function readJobs(query, pages, from, signal) {
   }
   signal.throwIfAborted();
   return { jobs, cursor, requests, staleSeconds };
-}
-
-/** Offer the cluster's teams and labels as completions. The fields also work without them. */
-async function suggest(filters, signal) {
-  const items = (path, query) => readLocal(path, { query, signal }).then(({ body }) => body.items, () => []);
-  const [teams, labels] = await Promise.all([items("/v1/teams", { limit: LIST_LIMIT_MAX }), items("/v1/labels", {})]);
-  filters.suggest("team", teams.map(({ team }) => team));
-  filters.suggest("label", labels.flatMap(({ name, values }) => values.map((value) => `${name}=${value}`)));
 }
 
 function emptyList(hasMore, isFiltered) {

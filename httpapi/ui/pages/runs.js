@@ -10,10 +10,12 @@ import { runButton } from "../components/run_actions.js";
 import { reasonOf } from "../components/run_table.js";
 import { FINAL, RUN_STATES, badge } from "../components/states.js";
 import { row, table } from "../components/table.js";
+import { suggestTeamsAndLabels } from "../components/team_filter.js";
 import { asOf, empty, failed, loading, staleNotice } from "../components/view.js";
 
 const PAGE = 50;
 const POLL_MS = 3000; // A busy cluster has too many events for a browser to follow.
+const IDLE_FACTOR = 10; // A slow search is repeated less often, so that an open tab does not keep the node busy.
 const REREAD_MAX = 10;
 const STATES = [
   ["", "Any state"],
@@ -50,6 +52,7 @@ export function showRuns(page) {
   const list = new RunList(bar, page.signal);
   page.show(element("div", { class: "head" }, page.heading, list.updated), bar.root, list.status, list.root, list.more);
   bar.root.classList.add("runs-filters");
+  suggestTeamsAndLabels(bar, page.signal);
   list.poll();
 }
 
@@ -68,8 +71,9 @@ class RunList {
 
   async poll() {
     while (!this.signal.aborted) {
+      const startedMs = performance.now();
       if (document.visibilityState === "visible" || !this.rows.size) await this.#load();
-      await sleep(POLL_MS, this.signal).catch(() => {});
+      await sleep(Math.max(POLL_MS, IDLE_FACTOR * (performance.now() - startedMs)), this.signal).catch(() => {});
     }
   }
 

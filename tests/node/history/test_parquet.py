@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
-from node.history import parquet
+from node.history import job_index, parquet
 from node.history.job_index import find_groups
 from node.history.parquet import merge_files, read_runs, write_runs
 from node.history.selection import Selection
@@ -81,6 +81,22 @@ def test_the_index_finds_every_job_and_rules_out_most_others(tmp_path: Path) -> 
         found = [[group.number for group in find_groups(file, Selection(job_id=f"j{job:04}"))] for job in range(1000)]
     assert found[::2] == [[row // 50] for row in range(500)]
     assert sum(map(len, found[1::2])) < 40
+
+
+def test_the_index_rules_out_teams_and_nodes_unless_it_predates_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs = [finished_run(f"j{job:03}", DUE_MS) for job in range(100)]
+    runs[70] = replace(runs[70], team="blue", attempts=(FAILED, *runs[70].attempts))
+
+    def groups(path: Path) -> list[list[int]]:
+        with path.open("rb") as file:
+            selections = Selection(team="blue"), Selection(node="n2"), Selection(job_ids=("j001", "j0705"))
+            return [[group.number for group in find_groups(file, selection)] for selection in selections]
+
+    assert groups(written(tmp_path / "new", runs)) == [[1], [1], [0]]
+    monkeypatch.setattr(job_index, "RowGroup", lambda *fields: fields[:-1])  # as release 0.3.0 wrote it
+    assert groups(written(tmp_path / "old", runs)) == [[0, 1], [0, 1], [0]]
 
 
 def test_damage_to_the_index_never_hides_a_job(tmp_path: Path) -> None:

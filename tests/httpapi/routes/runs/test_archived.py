@@ -49,6 +49,19 @@ async def job_with_runs(backend: Backend, outcomes: str, **fields: Any) -> tuple
     return job_id, [ends[letter](backend.fire(job_id)) for letter in outcomes][::-1]
 
 
+async def test_runs_of_all_jobs_have_names_and_stay_within_the_team(backend: Backend, secured: TestClient) -> None:
+    red, (recent, archived) = await job_with_runs(backend, "sd", name="gone", team="red", labels={"env": "prod"})
+    _, [blue] = await job_with_runs(backend, "s", team="blue", labels={"env": "prod"})
+    backend.archive([archived])
+    headers = await backend.auth("viewer", "red")
+    for query in ("limit=1", "label=env", "node=n1", "state=dead,succeeded"):
+        assert await listed(secured, f"/v1/runs?{query}", headers=headers) == [recent, archived]
+    await backend.service.jobs.delete(red)
+    _, page = await answer(secured, "GET", "/v1/runs", headers=await backend.auth("viewer"))
+    assert {run["run_id"]: run["job_name"] for run in page["items"]} == {recent: "gone", archived: "gone", blue: "beat"}
+    assert await listed(secured, "/v1/runs?team=red", headers=headers) == [recent, archived]
+
+
 async def test_archiving_changes_no_response(backend: Backend, api: TestClient) -> None:
     job_id, run_ids = await job_with_runs(backend, "sdsd", team="red")
     backend.misfire(job_id, 3)

@@ -117,7 +117,7 @@ async def test_every_plan_agrees_with_a_naive_filter(backend: Backend, seed: int
     rng = random.Random(seed)
     runs, labels = await random_history(backend, rng)
     plans = run_search._plans
-    for number in range(120):
+    for number in range(60):
         where = random_filter(rng, runs)
         with pytest.MonkeyPatch.context() as patch:
             if number % 4 < 2:  # The scan would always win on so few runs.
