@@ -38,6 +38,11 @@ PAGE_PATHS = (
     "/ui/new",
     "/ui/upcoming",
     "/ui/cluster",
+    "/ui/audit",
+    "/ui/calendars",
+    "/ui/secrets",
+    "/ui/teams",
+    "/ui/tokens",
     "/ui/dead",
 )
 """The paths in ui/routes.js. All serve the same page, so that links and reloads work."""

@@ -1,5 +1,10 @@
 // Client-side routes. The server returns index.html for each of these paths (httpapi/routes/ui.py).
 
+import { showAudit } from "./admin/audit.js";
+import { showCalendars } from "./admin/calendars.js";
+import { showSecrets } from "./admin/secrets.js";
+import { showTeams } from "./admin/teams.js";
+import { showTokens } from "./admin/tokens.js";
 import { showCluster } from "./pages/cluster.js";
 import { showCreate, showEdit } from "./pages/edit.js";
 import { showDead } from "./pages/dead.js";
@@ -21,6 +26,11 @@ const ROUTES = [
   [/^\/ui\/upcoming$/, "upcoming", showUpcoming],
   [/^\/ui\/dead$/, "dead", showDead],
   [/^\/ui\/cluster$/, "cluster", showCluster],
+  [/^\/ui\/audit$/, "audit", showAudit],
+  [/^\/ui\/calendars$/, "calendars", showCalendars],
+  [/^\/ui\/secrets$/, "secrets", showSecrets],
+  [/^\/ui\/teams$/, "teams", showTeams],
+  [/^\/ui\/tokens$/, "tokens", showTokens],
 ];
 
 /** Return {name, show, id} for a path, or null if no route matches. */

@@ -46,21 +46,27 @@ CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)
 class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to create an API token."""
 
-    name: Annotated[str, doc("Unique name that identifies the token's holder.")]
+    name: Annotated[str, doc("Unique name that identifies the token's holder.", "Name")]
     role: Annotated[
         TokenRole,
         doc(
             "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, "
             "redrives and backfills. `editor` changes jobs, calendars and secrets. "
             "`admin` manages teams, tokens and the cluster. "
-            "`worker` is separate: it only lets `horae worker` join."
+            "`worker` is separate: it only lets `horae worker` join.",
+            "Role",
         ),
     ]
-    team: Annotated[str | None, doc("The only team that the token can access, or null for cluster-wide access.")] = None
-    expires_at: Annotated[str | None, doc("Token expiry time, or null if it never expires.")] = None
+    team: Annotated[
+        str | None, doc("The only team that the token can access, or null for cluster-wide access.", "Team")
+    ] = None
+    expires_at: Annotated[str | None, doc("Token expiry time, or null if it never expires.", "Expiry")] = None
     tags: Annotated[
         dict[str, str],
-        doc("For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."),
+        doc(
+            "For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them.",
+            "Tags",
+        ),
     ] = {}
 
 

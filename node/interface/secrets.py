@@ -22,13 +22,16 @@ class SecretRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         str,
         doc(
             "Secret value. The API never returns it.",
+            "Value",
             min_length=SECRET_VALUE_CHARS_MIN,
             max_length=SECRET_VALUE_BYTES_MAX,
         ),
     ]
     team: Annotated[
         str | None,
-        doc("Owning team. Defaults to the token's team, or `default`.", min_length=1, max_length=TEAM_LENGTH_MAX),
+        doc(
+            "Owning team. Defaults to the token's team, or `default`.", "Team", min_length=1, max_length=TEAM_LENGTH_MAX
+        ),
     ] = None
 
     def __repr__(self) -> str:

@@ -9,6 +9,7 @@ import pytest
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 
+from tests.support.browser.guarded import Guarded, guarded_dashboard
 from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
 
@@ -49,3 +50,9 @@ def screen(driver: Chrome, node: NodeProcess) -> Iterator[Screen]:
     driver.get("about:blank")  # or the page's later requests would be attributed to the next test
     assert errors == []
     assert [url for url in urls if not url.startswith(f"{node.url}/")] == []
+
+
+@pytest.fixture
+def guarded(driver: Chrome) -> Iterator[Guarded]:
+    with guarded_dashboard(driver) as opened:
+        yield opened

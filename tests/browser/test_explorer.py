@@ -2,28 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
-import pytest
-from selenium.webdriver import Chrome
-
-from tests.support.browser.guarded import Guarded, guarded_dashboard
+from tests.support.browser.guarded import Guarded
 
 
-@pytest.fixture
-def site(driver: Chrome) -> Iterator[Guarded]:
-    with guarded_dashboard(driver) as opened:
-        yield opened
-
-
-def test_explorer_sends_a_request_with_the_token_and_ignores_query_configuration(site: Guarded) -> None:
-    screen, token = site.screen, site.sign_in("editor")
+def test_explorer_sends_a_request_with_the_token_and_ignores_query_configuration(guarded: Guarded) -> None:
+    screen, token = guarded.screen, guarded.sign_in("editor")
     screen.driver.get(f"{screen.url}/docs?url=https://example.com/a.json&configUrl=/healthz&docExpansion=none")
     screen.click("#operations-jobs-jobs_create .opblock-summary-control")
     screen.press("Try it out")
     screen.press("Execute")
     screen.see("job_id", ".live-responses-table")
-    assert [job.name for job in site.backend.jobs()] == ["nightly-report"]
+    assert [job.name for job in guarded.backend.jobs()] == ["nightly-report"]
     screen.see("Bearer TOKEN", ".curl")
     assert token not in screen.driver.page_source
     screen.press("Schema")

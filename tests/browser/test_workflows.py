@@ -51,6 +51,14 @@ def test_validation_errors_appear_at_their_fields(screen: Screen, node: NodeProc
     assert node.call("GET", "/v1/jobs?name=refused")["items"] == []
 
 
+def test_yaml_job_template_is_rejected_with_a_remedy(screen: Screen) -> None:
+    screen.open("/ui/new")
+    screen.field("Type").send_keys("kubernetes")
+    screen.find("[name='target.job_template']").send_keys("spec: {}")
+    screen.press("Create job")
+    screen.see("horae k8s import", ".field-error")
+
+
 def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     target = {"type": "http", "url": "https://a.example", "headers": {"X-A": "1"}, "signing_secret": secret}
@@ -61,7 +69,7 @@ def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> N
     screen.open(f"/ui/jobs/{job_id}/edit")
     assert screen.field("OAuth2 client ID").get_attribute("value") == "a"
     assert not screen.find("[name='target.aws.region']").is_displayed()
-    screen.fill("Attempt timeout (s)", "90")
+    screen.fill("Attempt timeout (s)", "1m30s")
     screen.press("Save")
     screen.see("changed", "h1")
     screen.see("90 s", "dl")

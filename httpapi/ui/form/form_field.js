@@ -21,7 +21,7 @@ export class FormField {
     const mark = spec.required ? element("span", { class: "soft" }, " required") : null;
     const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark]);
     const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
-    this.root = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.error);
+    this.root = element("div", { class: classes }, spec.kind !== "set" && label, spec.kind !== "flag" && this.control, hint, this.error);
     this.control.addEventListener("input", () => this.showError(null));
     if (spec.kind === "time") this.#trackTime(value ?? null, label);
   }
@@ -47,7 +47,8 @@ export class FormField {
   get value() {
     if (this.spec.kind === "flag") return this.control.checked;
     if (this.spec.kind === "time") return this.instant;
-    return READERS[this.spec.kind](this.control.value, this.spec);
+    if (this.spec.kind === "set") return readSet(this.control, this.spec);
+    return (this.spec.read ?? READERS[this.spec.kind])(this.control.value, this.spec);
   }
 
   /** Show an error message, or clear it if the argument is null. */
@@ -72,17 +73,59 @@ function controlOf(spec, id, value) {
   if (spec.kind === "flag") return element("input", { id, type: "checkbox", checked: value === true });
   if (spec.kind === "choice") return element("select", { id }, spec.options.map(([one, label]) => element("option", { value: one, selected: one === (value ?? "") }, label)));
   if (spec.kind === "time") return element("input", { ...attributes, type: "datetime-local", step: 1 });
+  if (spec.kind === "set") return setControl(spec, id, value);
   const text = WRITERS[spec.kind](value);
+  // A password input would drop the line breaks of a key, and make the browser offer to save the value.
+  if (spec.kind === "secret") return element("textarea", { ...attributes, class: "masked", rows: 3, spellcheck: "false" });
   if (["lines", "pairs", "json", "long"].includes(spec.kind)) return element("textarea", { ...attributes, rows: spec.rows ?? 2, spellcheck: "false" }, text);
   const mode = spec.kind === "number" ? "decimal" : (spec.mode ?? null);
   return element("input", { ...attributes, type: "text", inputmode: mode, list: spec.list, spellcheck: "false", value: text });
+}
+
+/** Create a checkbox for each option. A set that can be null also gets "Use the default", since null and empty differ. */
+function setControl(spec, id, value) {
+  const box = (item, checked) => element("input", { type: "checkbox", value: item, checked });
+  const boxes = spec.options.map(([item]) => box(item, value?.includes(item)));
+  const labels = boxes.map((input) => element("label", {}, input, input.value));
+  if (spec.fallback === null) {
+    const useDefault = box("", value === null);
+    useDefault.addEventListener("input", () => boxes.forEach((input) => (input.checked = false)));
+    boxes.forEach((input) => input.addEventListener("input", () => (useDefault.checked = false)));
+    labels.unshift(element("label", {}, useDefault, "Use the default"));
+  }
+  return element("fieldset", { id, tabindex: "-1" }, element("legend", {}, spec.label), element("div", { class: "radios" }, labels));
+}
+
+function readSet(control, spec) {
+  const items = [...control.querySelectorAll(":checked")].map((input) => input.value);
+  const isDefault = items.includes("") || (spec.fallback?.length === items.length && spec.fallback.every((item) => items.includes(item)));
+  return isDefault ? null : items;
+}
+
+const UNIT_SECONDS = { ms: 0.001, s: 1, m: 60, h: 3600, d: 86400, w: 604800 };
+const DURATION_PART = /(\d+(?:\.\d+)?) *(ms|[smhdw]) */g;
+
+/** Convert a duration with units, such as "1h30m", to seconds. Return null for any other text. */
+export function parseDuration(text) {
+  const parts = [...text.matchAll(DURATION_PART)];
+  if (parts.length === 0 || text.replace(DURATION_PART, "").trim()) return null;
+  return Math.round(parts.reduce((sum, [, size, unit]) => sum + size * UNIT_SECONDS[unit], 0) * 1000) / 1000;
+}
+
+function readNumber(text, expected) {
+  const trimmed = text.trim();
+  if (!trimmed) return null;
+  if (!/^-?[0-9]+([.][0-9]+)?$/.test(trimmed)) throw new FieldError(`must be ${expected}`);
+  return Number(trimmed);
 }
 
 const plain = (value) => (value === null ? "" : String(value));
 const WRITERS = {
   text: plain,
   long: plain,
+  secret: plain,
   number: plain,
+  seconds: plain,
   lines: (value) => (Array.isArray(value) ? value.join("\n") : plain(value)),
   pairs: (value) => Object.entries(value ?? {}).map(([name, one]) => `${name}=${one}`).join("\n"),
   json: (value) => (value === null ? "" : JSON.stringify(value, null, 2)),
@@ -92,12 +135,9 @@ const READERS = {
   text: (text) => text.trim() || null,
   long: (text) => text || null,
   choice: (text) => text || null,
-  number: (text) => {
-    const trimmed = text.trim();
-    if (!trimmed) return null;
-    if (!/^-?[0-9]+([.][0-9]+)?$/.test(trimmed)) throw new FieldError("must be a number, such as 60 or 0.5");
-    return Number(trimmed);
-  },
+  secret: (text) => text || null,
+  number: (text) => readNumber(text, "a number, such as 60 or 0.5"),
+  seconds: (text) => parseDuration(text) ?? readNumber(text, "a number of seconds, or a duration such as 5m or 1h30m"),
   lines: (text, spec) => {
     const lines = text.split("\n").map((line) => (spec.isList ? line : line.trim())).filter((line) => line !== "");
     if (spec.isList) return lines.length ? lines : null;
@@ -112,12 +152,12 @@ const READERS = {
     }
     return Object.keys(pairs).length ? pairs : null;
   },
-  json: (text) => {
+  json: (text, spec) => {
     if (!text.trim()) return null;
     try {
       return JSON.parse(text);
     } catch (error) {
-      throw new FieldError(`is not valid JSON: ${error.message}`);
+      throw new FieldError(`is not valid JSON: ${error.message}. ${spec.remedy ?? ""}`.trim());
     }
   },
 };

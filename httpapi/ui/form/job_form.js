@@ -1,10 +1,10 @@
 // The form for creating or editing a job, with a live preview of its schedule.
 
 import { element, uniqueId } from "../lib/dom.js";
-import { zoneNames } from "../lib/timezone.js";
-import { at, bodyOf, fieldFor } from "./job_body.js";
+import { at, bodyOf, showAtFields } from "./body.js";
 import { busy } from "../components/dialogs.js";
 import { FormField } from "./form_field.js";
+import { grid, zones } from "./layout.js";
 import { livePreview } from "./live_preview.js";
 
 export class JobForm {
@@ -89,7 +89,7 @@ export class JobForm {
   }
 
   #targets() {
-    const groups = Object.entries(this.targets).map(([type, fields]) => [type, targetGrid(fields)]);
+    const groups = Object.entries(this.targets).map(([type, fields]) => [type, grid(fields)]);
     const adjust = () => groups.forEach(([type, group]) => (group.hidden = type !== this.type.value || !group.childElementCount));
     this.type.control.addEventListener("change", adjust);
     adjust();
@@ -108,17 +108,9 @@ export class JobForm {
     try {
       await this.save(body);
     } catch (problem) {
-      const others = (problem.errors ?? []).filter((error) => !this.#showAtField(error));
+      const others = showAtFields(this.fields, problem.errors);
       this.#showErrors(problem.message, others, problem.outcome === "indefinite");
     }
-  }
-
-  /** Show an API error next to its field. Return false if the form has no such field. */
-  #showAtField({ path, message }) {
-    const field = fieldFor(this.fields, path);
-    if (field === null) return false;
-    field.showError(path === field.path ? message : `${path} ${message}`);
-    return true;
   }
 
   /** Show the error summary and focus the first invalid field. `others` are errors without a field. */
@@ -146,23 +138,4 @@ export class JobForm {
 function card(title, ...content) {
   const id = uniqueId("part");
   return element("section", { class: "card", "aria-labelledby": id }, element("h2", { id }, title), content);
-}
-
-function grid(fields) {
-  return element("div", { class: "fields" }, fields.map((field) => field.root));
-}
-
-/** Lay out a target's fields. Those of a nested struct are collapsed unless the job uses it. */
-function targetGrid(fields) {
-  const inGroup = (group) => fields.filter((field) => field.spec.group === group);
-  const root = grid(inGroup(undefined));
-  for (const group of new Set(fields.map((field) => field.spec.group).filter(Boolean))) {
-    const open = Object.keys(bodyOf(inGroup(group)) ?? {}).length > 0;
-    root.append(element("details", { class: "wide", open }, element("summary", {}, group), grid(inGroup(group))));
-  }
-  return root;
-}
-
-function zones() {
-  return element("datalist", { id: "zones" }, zoneNames().map((name) => element("option", { value: name })));
 }

@@ -5,17 +5,14 @@ import { displayZone } from "../lib/timezone.js";
 import { jobUrl } from "../lib/urls.js";
 import { newIdempotencyKey, jobPath, Problem, read, write } from "../lib/api.js";
 import { toast } from "../components/dialogs.js";
-import { hasInnerNull, patchOf } from "../form/job_body.js";
+import { hasInnerNull, patchOf } from "../form/body.js";
 import { jobFields } from "../form/job_fields.js";
 import { JobForm } from "../form/job_form.js";
+import { loadApi } from "../form/schema.js";
 import { failure, loading } from "../components/view.js";
 
-let fieldSpecs = null;
-
-/** Return the form's field specs, which are loaded once. */
 async function loadSpecs(signal) {
-  fieldSpecs ??= jobFields((await read("/openapi.json", { signal })).body.components.schemas);
-  return fieldSpecs;
+  return jobFields((await loadApi(signal)).components.schemas);
 }
 
 export async function showCreate(page) {

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -20,6 +22,15 @@ class Guarded:
 
     screen: Screen
     backend: Any
+    other_token: str
+
+    def call(self, method: str, path: str, body: Any = None) -> Any:
+        """Send an API request as another administrator, and return the JSON response."""
+        data = None if body is None else json.dumps(body).encode()
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {self.other_token}"}
+        request = urllib.request.Request(self.screen.url + path, data, headers, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return json.loads(response.read() or "null")
 
     def sign_in(self, role: str = "admin", team: str | None = None) -> str:
         """Store a new token in the browser tab for the next page, and return it."""
@@ -37,7 +48,7 @@ def guarded_dashboard(driver: Chrome) -> Iterator[Guarded]:
         screen.console_errors(), screen.requested_urls()
         try:
             with screen.emulate():
-                yield Guarded(screen, server.backend)
+                yield Guarded(screen, server.backend, server.backend.create_token(name="colleague"))
             errors, urls = screen.console_errors(), screen.requested_urls()
         finally:
             driver.get("about:blank")

@@ -168,9 +168,10 @@ class Backend:
         """Create JOB with the given fields replaced, and return its ID."""
         return (await self.service.jobs.create(build(JobRequest, JOB | fields))).job_id
 
-    async def create_token(self, role: Any = "admin", team: str | None = None) -> str:
+    async def create_token(self, role: Any = "admin", team: str | None = None, *, name: str | None = None) -> str:
         """Create an API token and return its text."""
-        return (await self.service.tokens.create(TokenRequest(name=f"{role}-{team}", role=role, team=team))).text
+        request = TokenRequest(name=name or f"{role}-{team}", role=role, team=team)
+        return (await self.service.tokens.create(request)).text
 
     async def auth(self, role: Any = "admin", team: str | None = None) -> dict[str, str]:
         """Create an API token and return its Authorization header."""

@@ -1,4 +1,4 @@
-// Conversion between form fields and a job's JSON.
+// Conversion between form fields and a request's JSON.
 
 import { FieldError } from "./form_field.js";
 
@@ -57,8 +57,17 @@ export function hasInnerNull(value) {
   return !Array.isArray(value) && Object.values(value).some(hasInnerNull);
 }
 
+/** Show API errors next to their fields, and return those that have no field. */
+export function showAtFields(fields, errors = []) {
+  return errors.filter(({ path, message }) => {
+    const field = fieldFor(fields, path);
+    field?.showError(path === field.path ? message : `${path} ${message}`);
+    return field === null;
+  });
+}
+
 /** Return the field that contains an API error path such as `schedule[1]` or `target.headers.X-A`, or null. */
-export function fieldFor(fields, path) {
+function fieldFor(fields, path) {
   const parents = fields.filter((field) => path === field.path || path.startsWith(`${field.path}.`) || path.startsWith(`${field.path}[`));
   return parents.sort((a, b) => b.path.length - a.path.length)[0] ?? null;
 }

@@ -1,0 +1,101 @@
+// The dialogs that create, edit and delete a resource.
+
+import { element, uniqueId } from "../lib/dom.js";
+import { Problem, request } from "../lib/api.js";
+import { busy, confirmAction, toast } from "../components/dialogs.js";
+import { errorNotice } from "../components/problems.js";
+import { at, bodyOf, showAtFields } from "../form/body.js";
+import { FieldError, FormField } from "../form/form_field.js";
+import { grid, zones } from "../form/layout.js";
+import { loadApi, specsOf } from "../form/schema.js";
+
+const CHANGED = "Someone else changed this after you loaded it, so your change was not applied. Close this dialog and try again.";
+
+/** Show a modal dialog. It is removed from the document when it closes, or when the user leaves the page. */
+export function showDialog(page, title, ...content) {
+  const id = uniqueId("dialog");
+  const dialog = element("dialog", { class: "roomy", "aria-labelledby": id }, element("h2", { id }, title), content);
+  dialog.addEventListener("close", () => dialog.remove());
+  page.signal.addEventListener("abort", () => dialog.close());
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+export function closeButton(label) {
+  return element("button", { type: "button", on: { click: (event) => event.target.closest("dialog").close() } }, label);
+}
+
+/** Show a form for the request type `schema`, after the `extra` field specs. `omitted` and `overrides` are as for specsOf().
+ * `save(body)` is called on submit, and the dialog stays open with its errors if it throws. */
+export async function showForm(page, { title, verb, schema, extra = [], omitted, overrides, values = {}, save }) {
+  const { schemas } = (await loadApi(page.signal)).components;
+  if (page.signal.aborted) return;
+  const specs = [...extra, ...specsOf(schemas[schema], { omitted, overrides, schemas })];
+  const fields = specs.map((spec) => new FormField(spec, at(values, spec.path)));
+  const summary = element("div", { role: "alert" });
+  const submit = element("button", { type: "submit", class: "primary" }, verb);
+  const actions = element("div", { class: "actions" }, submit, closeButton("Cancel"));
+  const form = element("form", { method: "dialog", novalidate: true }, grid(fields), zones(), summary, actions);
+  const dialog = showDialog(page, title, form);
+
+  async function send() {
+    summary.replaceChildren();
+    for (const field of fields) field.showError(null);
+    const body = bodyOf(fields);
+    try {
+      if (body !== null) {
+        await save(body);
+        dialog.close();
+      }
+    } catch (problem) {
+      const errors = showAtFields(fields, problem.errors);
+      const isAtFields = problem.errors?.length > 0 && errors.length === 0;
+      if (!dialog.open) toast(problem.message, "bad");
+      else if (!isAtFields) summary.replaceChildren(errorNotice({ message: problem.message, outcome: problem.outcome, errors }));
+    }
+    const invalid = fields.filter((field) => field.control.hasAttribute("aria-invalid"));
+    for (const field of invalid) field.root.closest("details")?.setAttribute("open", "");
+    invalid[0]?.control.focus();
+    if (invalid.length === 0) summary.scrollIntoView({ block: "nearest" });
+  }
+
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    busy(submit, send);
+  });
+}
+
+/** Return the spec of a name that becomes part of the request's path, where the API cannot report every error. */
+export function nameSpec(path, hint) {
+  const read = (text) => {
+    const name = text.trim();
+    if (/[/:{}]|^\.+$/.test(name)) throw new FieldError("must contain only letters, digits, _ . - and start with a letter or digit");
+    return name || null;
+  };
+  return { path, label: "Name", kind: "text", required: true, hint, read };
+}
+
+/** Replace the resource at `path` if it still has `version`. Version 0 creates it, and `nameField` then gets a conflict. */
+export function put(path, body, version, nameField = null) {
+  const taken = nameField && [{ path: nameField, message: "already exists; edit it in the list, or choose another name" }];
+  return conditional("PUT", path, { body }, version, taken ?? []);
+}
+
+/** Ask for confirmation, then delete the resource at `path`, if it still has `version`. Resolves to true if it was deleted. */
+export function confirmDelete({ path, query, version, done, ...dialog }) {
+  const act = async () => {
+    await conditional("DELETE", path, { query }, version, []);
+    toast(done);
+    return true;
+  };
+  return confirmAction({ ...dialog, danger: true, act });
+}
+
+async function conditional(method, path, options, version, errors) {
+  try {
+    await request(method, path, { ...options, headers: version === undefined ? {} : { "If-Match": `"${version}"` } });
+  } catch (problem) {
+    throw problem.status === 412 ? new Problem({ status: 412, detail: CHANGED, errors }) : problem;
+  }
+}
