@@ -125,8 +125,8 @@ class Client:
     ) -> Json:
         """Return a page of jobs.
 
-        Filters: team, name, prefix, q, label, state, health, target, source, sort and consistency. `label` and `health`
-        also take a list.
+        Filters: team, name, prefix, q, label, state, health, target, source, calendar, sort and consistency.
+        `label` and `health` also take a list.
         """
         return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
 

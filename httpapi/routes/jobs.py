@@ -101,6 +101,7 @@ PREFIX = parameters.text(
 STATE = parameters.choice("state", "Filter by job state.", JobState)
 HEALTH = parameters.choices("health", "Filter by health. Repeat the parameter or separate values with commas.", HEALTHS)
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
+CALENDAR = parameters.text("calendar", "Filter by a calendar in `exclude_calendars`.")
 SOURCE = parameters.text(
     "source",
     "Filter by the `source.name` of imported jobs. A value that ends with `/` selects the sources in that folder. "
@@ -178,6 +179,7 @@ async def list_jobs(
     health: Annotated[tuple[Health, ...], HEALTH],
     target: Annotated[TargetType | None, TARGET],
     source: Annotated[str | None, SOURCE],
+    calendar: Annotated[str | None, CALENDAR],
     sort: Annotated[JobSort | None, SORT],
     page: Paging,
 ) -> web.Response:
@@ -196,6 +198,7 @@ async def list_jobs(
         health=health,
         target=target,
         source=source,
+        calendar=calendar,
     )
     return page_response(await api.jobs.list(where=where, sort=sort, **page), render.job)
 

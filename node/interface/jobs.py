@@ -46,6 +46,8 @@ class JobFilter:
     target: TargetType | None = None
     source: str | None = None
     """Name of an import's source, of its folder with a final slash, or of its cluster or host (the second part)."""
+    calendar: str | None = None
+    """A calendar in the job's `exclude_calendars`."""
 
     @property
     def indexed_source(self) -> str | None:
@@ -66,6 +68,7 @@ class JobFilter:
                 self.source is None
                 or (job.source is not None and self.source in {*job.source.filters(), *job.source.name.split(":")[1:2]})
             )
+            and (self.calendar is None or self.calendar in job.exclude_calendars)
         )
 
 

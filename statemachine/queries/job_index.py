@@ -33,6 +33,9 @@ class JobIndex(JobFilters):
     def by_source(self, source: str, after_id: str | None = None) -> Iterator[str]:
         return self._ids(self._tables.source_jobs, pair_prefix(source), after_id)
 
+    def by_calendar(self, calendar: str, after_id: str | None = None) -> Iterator[str]:
+        return self._ids(self._tables.calendar_jobs, calendar.encode() + SEPARATOR, after_id)
+
     def paused(self, after_id: str | None = None) -> Iterator[str]:
         return self._ids(self._tables.paused_jobs, b"", after_id)
 

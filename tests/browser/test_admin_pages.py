@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from selenium.webdriver.common.keys import Keys
+
+from statemachine.protocol.commands import NoteAction
 from tests.support.browser.guarded import Guarded
 from tests.support.browser.screen import Screen
 
@@ -134,7 +137,7 @@ def test_calendar_lists_its_days_and_jobs_and_cannot_be_deleted_while_in_use(gua
     screen.fill("Days", "2099-12-25")
     submit(screen, "Create calendar")
     screen.press("Edit holidays")
-    screen.field("Days").send_keys("\n2099-12-31/2100-01-01")
+    screen.field("Days").send_keys(Keys.END, "\n2099-12-31/2100-01-01")
     submit(screen, "Save")
     job_id = guarded.backend.create_job(name=HOSTILE, exclude_calendars=["holidays"])
     screen.press("View holidays")
@@ -155,10 +158,10 @@ def test_audit_log_is_filtered_by_the_url_paged_and_linked(guarded: Guarded) -> 
     job_id = guarded.backend.create_job(name=HOSTILE)
     guarded.call("POST", f"/v1/jobs/{job_id}:pause", {})
     for _ in range(100):
-        guarded.backend.audit_put_job(job_id)
+        guarded.backend.audit(NoteAction(now_ms=0, verb="test_notification", about=job_id))
     guarded.sign_in()
     screen.open(f"/ui/audit?about={job_id}")
-    assert "pause job" not in screen.text_of("tbody", "put job")
+    assert "pause job" not in screen.text_of("tbody", "test notification")
     screen.press("Show more")
     screen.see("pause job", "tbody")
     screen.press("colleague", "tbody")

@@ -42,6 +42,7 @@ def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Se
 @click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Filter by state.")
 @click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
 @click.option("--source", help="Show the jobs imported from this source, such as prod or kubernetes:prod:default.")
+@click.option("--calendar", help="Show the jobs that exclude this calendar.")
 @click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
 @click.option("--wide", is_flag=True, help="Also show each job's target and ID.")
 @page_options()

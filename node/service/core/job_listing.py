@@ -117,6 +117,8 @@ def _by_id(view: ReadView, where: JobFilter, after_id: str | None) -> Iterable[s
         return [job_id for job_id in index.named(where.team, where.name) if job_id > (after_id or "")]
     if where.indexed_source is not None:
         return index.by_source(where.indexed_source, after_id)
+    if where.calendar is not None and where.team is None:  # This index has the jobs of all teams.
+        return index.by_calendar(where.calendar, after_id)
     if where.state == "quarantined":
         return (job.job_id for job in view.quarantined_jobs(after_id))
     is_indexed = bool(where.labels or where.health)
@@ -173,9 +175,8 @@ def _scan_ticks(view: ReadView, where: JobFilter, after: DuePlace | None) -> Ite
 
 def _is_narrow(where: JobFilter) -> bool:
     """Return whether `_by_id` may have an index that lists fewer jobs than the team has."""
-    return where.state in ("paused", "quarantined") or bool(
-        where.name or where.indexed_source or where.labels or where.health
-    )
+    indexed = (where.name, where.indexed_source, where.calendar, where.labels, where.health)
+    return where.state in ("paused", "quarantined") or any(indexed)
 
 
 async def _few(job_ids: Iterable[str]) -> list[str] | None:

@@ -87,3 +87,16 @@ async def test_client_manages_calendars(api: TestClient) -> None:
         with pytest.raises(Refused):
             await client.delete_calendar("x", version=9)
         await client.delete_calendar("x", version=1)
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [("", ["a", "b"]), ("&team=red", ["a"]), ("&sort=-name", ["b", "a"]), ("%00" + "\u20ac" * 100, [])],
+)
+async def test_jobs_are_listed_by_calendar(api: TestClient, query: str, names: list[str]) -> None:
+    await put(api, "x")
+    await put(api, "xy")
+    for name, team, calendars in (("a", "red", ["x"]), ("b", "blue", ["xy", "x"]), ("c", "red", ["xy"])):
+        await create_job(api, name=name, team=team, exclude_calendars=calendars)
+    found = await (await api.get(f"/v1/jobs?calendar=x{query}")).json()
+    assert [job["name"] for job in found["items"]] == names

@@ -44,3 +44,12 @@ def test_calendars_are_read_by_name_and_in_order(driver: Driver) -> None:
         assert view.calendar("z") is None and view.calendar("") is None
         assert [calendar.name for calendar in view.calendars()] == ["a", "b", "c"]
         assert [calendar.name for calendar in view.calendars("a")] == ["b", "c"]
+
+
+def test_jobs_are_listed_by_calendar(driver: Driver) -> None:
+    put(driver, "x"), put(driver, "xy")
+    for job_id, calendars in (("A", ("x",)), ("B", ("xy",)), ("C", ("x", "xy"))):
+        assert driver.put(job_id, exclude_calendars=calendars).code == "ok"
+    with driver.read_view() as view:
+        assert list(view.job_index().by_calendar("x")) == ["A", "C"]
+        assert list(view.job_index().by_calendar("x", "A")) == ["C"]

@@ -87,9 +87,10 @@ class Screen:
         self.until(f"{selector} can be clicked", script, selector)
 
     def field(self, label: str) -> WebElement:
-        """Return the form control with this label."""
+        """Return the form control with this label, in the open dialog if there is one."""
         script = (
-            "return [...document.querySelectorAll('label')].filter(e => e.checkVisibility() && "
+            "const place = [...document.querySelectorAll('dialog[open]')].pop() ?? document;"
+            "return [...place.querySelectorAll('label')].filter(e => e.checkVisibility() && "
             "e.firstChild?.textContent.trim() === arguments[0]).map(e => e.control)[0]"
         )
         found: WebElement = self.until(f"a field {label!r}", script, label)
