@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from selenium.webdriver.common.keys import Keys
 
 from statemachine.protocol.commands import NoteAction
@@ -79,7 +80,7 @@ def test_token_is_shown_once_and_revoking_your_own_signs_you_out(guarded: Guarde
     screen.fill("Name", HOSTILE)
     screen.fill("Expiry", "soon")
     reject(screen, "Create token", "expires_at", "duration")
-    screen.fill("Expiry", "90d")
+    screen.fill("Expiry", "5000d")
     screen.press("Create token", "dialog")
     value = screen.find("textarea[readonly]").get_attribute("value") or ""
     caller = Guarded(screen, guarded.backend, value).call("GET", "/v1/whoami")
@@ -126,6 +127,7 @@ def test_secret_is_saved_exactly_and_leaves_no_trace(guarded: Guarded) -> None:
     screen.see("No secrets yet.")
 
 
+@pytest.mark.long
 def test_calendar_lists_its_days_and_jobs_and_cannot_be_deleted_while_in_use(guarded: Guarded) -> None:
     screen = guarded.screen
     guarded.sign_in("editor")
@@ -153,6 +155,7 @@ def test_calendar_lists_its_days_and_jobs_and_cannot_be_deleted_while_in_use(gua
     screen.see("No calendars yet.")
 
 
+@pytest.mark.long
 def test_audit_log_is_filtered_by_the_url_paged_and_linked(guarded: Guarded) -> None:
     screen = guarded.screen
     job_id = guarded.backend.create_job(name=HOSTILE)
@@ -174,6 +177,7 @@ def test_audit_log_is_filtered_by_the_url_paged_and_linked(guarded: Guarded) -> 
     screen.see(HOSTILE, "h1")
 
 
+@pytest.mark.long
 def test_team_viewer_is_offered_no_changes(guarded: Guarded) -> None:
     screen = guarded.screen
     guarded.call("PUT", "/v1/teams/billing", {"weight": 2})

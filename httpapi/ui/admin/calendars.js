@@ -69,7 +69,7 @@ export function showCalendars(page) {
   }
 
   function remove({ name, version }) {
-    return confirmDelete({
+    confirmDelete({
       title: `Delete calendar ${name}?`,
       message: "A calendar can be deleted only if no job uses it.",
       verb: "Delete calendar",

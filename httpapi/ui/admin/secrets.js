@@ -47,7 +47,7 @@ export function showSecrets(page) {
   }
 
   function remove({ name, team, version }) {
-    return confirmDelete({
+    confirmDelete({
       title: `Delete ${name} of team ${team}?`,
       message: "The value cannot be recovered. Attempts of jobs that refer to the secret will fail.",
       verb: "Delete secret",

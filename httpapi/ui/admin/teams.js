@@ -54,7 +54,7 @@ export function showTeams(page) {
   }
 
   function reset(team) {
-    return confirmDelete({
+    confirmDelete({
       title: `Reset team ${team.team}?`,
       message: "Its quotas, notifications, retention and permitted targets return to the defaults. Its jobs, secrets and tokens are kept.",
       verb: "Reset settings",

@@ -64,7 +64,7 @@ export function showTokens(page) {
 
   function revoke(token) {
     const warning = "You are signed in with this token. You will be signed out, and need another token to sign in again.";
-    return confirmDelete({
+    confirmDelete({
       title: `Revoke ${token.name}?`,
       message: [isOwn(token) && element("strong", { class: "notice below" }, warning), "Everything that uses the token loses access at once."],
       verb: isOwn(token) ? "Revoke and sign out" : "Revoke token",
@@ -79,7 +79,7 @@ function isOwn(token) {
 }
 
 function nameCell(token) {
-  return [element("span", {}, element("strong", {}, token.name), isOwn(token) && [" ", badge("active", "yours")]), soft(token.token_id)];
+  return [element("span", {}, element("strong", {}, token.name), isOwn(token) && [" ", element("span", { class: "chip" }, "yours")]), soft(token.token_id)];
 }
 
 function expiryCell({ expires_at: at }) {
@@ -98,7 +98,7 @@ function readExpiry(input) {
 }
 
 function showOnce(page, created) {
-  const value = element("textarea", { readonly: true, rows: 2, spellcheck: "false", "aria-label": "Token" }, created.token);
+  const value = element("textarea", { readonly: true, rows: 3, spellcheck: "false", "aria-label": "Token" }, created.token);
   const status = element("span", { role: "status", class: "soft" });
   const copy = async () => {
     value.select();
