@@ -112,7 +112,7 @@ class AuditFilter:
             self.team in (None, entry.team)
             and self.caller_id in (None, entry.caller_id)
             and self.verb in (None, entry.verb)
-            and self.about in (None, entry.about)
+            and self.about in (None, entry.about, entry.name)
             and (self.from_ms is None or entry.at_ms >= self.from_ms)
             and (self.to_ms is None or entry.at_ms < self.to_ms)
         )

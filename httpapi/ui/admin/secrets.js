@@ -7,7 +7,10 @@ import { toast } from "../components/dialogs.js";
 import { confirmDelete, nameSpec, put, showForm } from "./resource_dialogs.js";
 import { actionsColumn, button, showList, teamFilter } from "./resource_list.js";
 
-const OVERRIDES = { value: { kind: "secret", wide: true, hint: "Saved exactly as entered, including line breaks. It cannot be shown again." } };
+const OVERRIDES = {
+  value: { kind: "secret", wide: true, hint: "Saved exactly as entered, including line breaks. It cannot be shown again." },
+  team: { wide: true },
+};
 const pathOf = (name) => `/v1/secrets/${encodeURIComponent(name)}`;
 
 export function showSecrets(page) {

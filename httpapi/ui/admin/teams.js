@@ -85,5 +85,6 @@ function settings(team) {
 }
 
 function links({ team }) {
-  return [link("/ui/jobs", { team }, "Jobs"), link("/ui/jobs", { team, health: "failing" }, "Failing jobs"), link("/ui/runs", { team }, "Runs")];
+  const failing = link("/ui/jobs", { team, health: "failing" }, "Failing jobs");
+  return [link("/ui/jobs", { team }, "Jobs"), failing, link("/ui/runs", { team }, "Runs")];
 }

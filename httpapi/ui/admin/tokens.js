@@ -66,7 +66,7 @@ export function showTokens(page) {
     const warning = "You are signed in with this token. You will be signed out, and need another token to sign in again.";
     confirmDelete({
       title: `Revoke ${token.name}?`,
-      message: [isOwn(token) && element("strong", { class: "notice below" }, warning), "Everything that uses the token loses access at once."],
+      message: [isOwn(token) && element("strong", { class: "notice below" }, warning), "Every client that uses it loses access."],
       verb: isOwn(token) ? "Revoke and sign out" : "Revoke token",
       done: `Revoked ${token.name}.`,
       path: `/v1/tokens/${encodeURIComponent(token.token_id)}`,

@@ -56,3 +56,10 @@ async def test_every_audited_command_is_a_valid_verb_filter(api: TestClient) -> 
     assert {"put_job", "pause_job", "backup"} < set(AUDIT_VERBS)
     for verb in AUDIT_VERBS:
         assert (await api.get(f"/v1/audit?verb={verb}")).status == 200, verb
+
+
+async def test_about_matches_a_job_by_name(api: TestClient, backend: Backend) -> None:
+    backend.audit_put_job("A", name="nightly")
+    backend.audit_put_job("B", name="hourly")
+    found = await (await api.get("/v1/audit?about=nightly")).json()
+    assert [entry["about"] for entry in found["items"]] == ["A"]
