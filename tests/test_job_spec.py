@@ -109,7 +109,8 @@ def test_every_field_has_its_own_flag() -> None:
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
 def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
-    source = (ROOT / "httpapi" / "ui" / "form" / "job_fields.js").read_text()
+    modules = [(ROOT / "httpapi" / "ui" / "form" / name).read_text() for name in ("schema.js", "job_fields.js")]
+    source = "\n".join(line for module in modules for line in module.splitlines() if not line.startswith("import "))
     script = f"{source}\nconsole.log(JSON.stringify(jobFields({json.dumps(openapi)})));"
     result = subprocess.run(["node", "--input-type=module"], input=script, capture_output=True, text=True, check=True)
     sections = json.loads(result.stdout)

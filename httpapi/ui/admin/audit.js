@@ -1,11 +1,11 @@
 // The Audit page: who changed what, newest first.
 
 import { element } from "../lib/dom.js";
+import { loadOpenApi } from "../lib/api.js";
 import { timeElement } from "../lib/format.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
 import { badge } from "../components/states.js";
 import { failure, loading } from "../components/view.js";
-import { loadApi } from "../form/schema.js";
 import { link, showList, soft, teamFilter } from "./resource_list.js";
 
 const words = (code) => code.replaceAll("_", " ");
@@ -26,7 +26,7 @@ export async function showAudit(page) {
   page.title("Audit log");
   page.show(page.heading, loading("the audit log"));
   try {
-    const { parameters } = (await loadApi(page.signal)).paths["/v1/audit"].get;
+    const { parameters } = (await loadOpenApi(page.signal)).paths["/v1/audit"].get;
     if (page.signal.aborted) return;
     const hadFocus = document.activeElement === page.heading;
     showEntries(page, parameters.find(({ name }) => name === "verb").schema.enum);

@@ -1,13 +1,13 @@
 // The dialogs that create, edit and delete a resource.
 
 import { element, uniqueId } from "../lib/dom.js";
-import { Problem, request } from "../lib/api.js";
+import { loadOpenApi, Problem, request } from "../lib/api.js";
 import { busy, confirmAction, toast } from "../components/dialogs.js";
 import { errorNotice } from "../components/problems.js";
 import { at, bodyOf, showAtFields } from "../form/body.js";
 import { FieldError, FormField } from "../form/form_field.js";
 import { grid, zones } from "../form/layout.js";
-import { loadApi, specsOf } from "../form/schema.js";
+import { specsOf } from "../form/schema.js";
 
 const CHANGED = "Someone else changed this after you loaded it, so your change was not applied. Close this dialog and try again.";
 
@@ -29,7 +29,7 @@ export function closeButton(label) {
 /** Show a form for the request type `schema`, after the `extra` field specs. `omitted` and `overrides` are as for specsOf().
  * `save(body)` is called on submit, and the dialog stays open with its errors if it throws. */
 export async function showForm(page, { title, verb, schema, extra = [], omitted, overrides, values = {}, save }) {
-  const { schemas } = (await loadApi(page.signal)).components;
+  const { schemas } = (await loadOpenApi(page.signal)).components;
   if (page.signal.aborted) return;
   const specs = [...extra, ...specsOf(schemas[schema], { omitted, overrides, schemas })];
   const fields = specs.map((spec) => new FormField(spec, at(values, spec.path)));

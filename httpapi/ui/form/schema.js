@@ -1,20 +1,10 @@
 // Field specs, derived from the schemas in /openapi.json. A field's `path` is its place in the request's JSON and in API
 // errors. Its `kind` is text, long, secret, number, seconds, time, choice, set, lines, pairs, json or flag (see form_field.js).
 
-import { read } from "../lib/api.js";
-
 const KINDS = { string: "text", integer: "number", number: "number", boolean: "flag", array: "lines", object: "pairs" };
 /** A string that may be longer than this gets a text area. */
 const LINE_LENGTH_MAX = 8192;
 const FORMAT_HINTS = { lines: "One per line.", pairs: "One NAME=VALUE per line.", seconds: "Units are allowed: 5m, 1h30m." };
-
-let api = null;
-
-/** Return the OpenAPI document, which is loaded once. */
-export async function loadApi(signal) {
-  api ??= (await read("/openapi.json", { signal })).body;
-  return api;
-}
 
 export function resolve({ $ref }, schemas) {
   return schemas[$ref.split("/").pop()];

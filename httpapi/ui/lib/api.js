@@ -35,6 +35,14 @@ export async function readLocal(path, { query = {}, signal } = {}) {
   return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
 }
 
+let openApi = null;
+
+/** Return the OpenAPI document, which is loaded once. */
+export async function loadOpenApi(signal) {
+  openApi ??= (await read("/openapi.json", { signal })).body;
+  return openApi;
+}
+
 /** Preview a schedule or a job's next ticks. The result is computed, so it is never stale. */
 export async function preview(query, signal) {
   return (await request("GET", "/v1/schedules:preview", { query, signal })).json();

@@ -3,16 +3,15 @@
 import { element } from "../lib/dom.js";
 import { displayZone } from "../lib/timezone.js";
 import { jobUrl } from "../lib/urls.js";
-import { newIdempotencyKey, jobPath, Problem, read, write } from "../lib/api.js";
+import { newIdempotencyKey, jobPath, loadOpenApi, Problem, read, write } from "../lib/api.js";
 import { toast } from "../components/dialogs.js";
 import { hasInnerNull, patchOf } from "../form/body.js";
 import { jobFields } from "../form/job_fields.js";
 import { JobForm } from "../form/job_form.js";
-import { loadApi } from "../form/schema.js";
 import { failure, loading } from "../components/view.js";
 
 async function loadSpecs(signal) {
-  return jobFields((await loadApi(signal)).components.schemas);
+  return jobFields((await loadOpenApi(signal)).components.schemas);
 }
 
 export async function showCreate(page) {
