@@ -109,9 +109,9 @@ def test_secret_is_saved_exactly_and_leaves_no_trace(guarded: Guarded) -> None:
     screen.fill("Value", value)
     screen.fill("Team", "billing")
     screen.fill("Name", "../jobs")
-    reject(screen, "Create secret", "name", "only letters")
+    reject(screen, "Create secret", "name", "must not contain")
     screen.fill("Name", HOSTILE)
-    reject(screen, "Create secret", "name", "letters")
+    reject(screen, "Create secret", "name", "a-z")
     screen.fill("Name", "db")
     submit(screen, "Create secret")
     assert guarded.backend.secret_value("billing", "db") == value

@@ -70,7 +70,7 @@ export async function showForm(page, { title, verb, schema, extra = [], omitted,
 export function nameSpec(path, hint) {
   const read = (text) => {
     const name = text.trim();
-    if (/[/:{}]|^\.+$/.test(name)) throw new FieldError("must contain only letters, digits, _ . - and start with a letter or digit");
+    if (/[/:{}]|^\.+$/.test(name)) throw new FieldError("must start with a letter or digit, and must not contain / : { }");
     return name || null;
   };
   return { path, label: "Name", kind: "text", required: true, hint, read };
