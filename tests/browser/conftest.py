@@ -49,7 +49,7 @@ def screen(driver: Chrome, node: NodeProcess) -> Iterator[Screen]:
     errors, urls = dashboard.console_errors(), dashboard.requested_urls()
     driver.get("about:blank")  # or the page's later requests would be attributed to the next test
     assert errors == []
-    assert [url for url in urls if not url.startswith(f"{node.url}/")] == []
+    assert [url for url in urls if not url.startswith((f"{node.url}/", "data:"))] == []
 
 
 @pytest.fixture

@@ -72,7 +72,7 @@ def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> N
     screen.fill("Attempt timeout (s)", "1m30s")
     screen.press("Save")
     screen.see("changed", "h1")
-    screen.see("90 s", "dl")
+    screen.see("1 min 30 s", "dl")
     after = node.call("GET", f"/v1/jobs/{job_id}")
     kept = [name for name in before if name not in ("version", "updated_at", "timeout_s", "stats", "next_run_at")]
     assert {name: after[name] for name in kept} == {name: before[name] for name in kept}
