@@ -76,6 +76,7 @@ def set_up(bench: Bench, jobs: int) -> None:
     bench.apply([[OpenSession(now_ms=START_MS, node=node, incarnation=1, **capacity, **versions) for node in NODES]])
     moves = tuple(BucketMove(bucket=b, expected_epoch=0, node=NODES[b % 3]) for b in range(BUCKETS))
     bench.apply([[AssignBuckets(now_ms=START_MS, moves=moves)]])
+    bench.apply([[RenewSession(now_ms=START_MS, node="n2", incarnation=1, renewal=1)]])  # Leaves no jobs to migrate.
     for first in range(0, jobs, 1000):
         bench.apply([[put_job(number) for number in range(first, min(first + 1000, jobs))]])
 

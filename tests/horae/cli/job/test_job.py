@@ -208,6 +208,7 @@ def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Ser
     with patch("statemachine.jobs.fire._advance", side_effect=KeyError), pytest.raises(AssertionError):
         server.backend.fire(job_id)
     assert json.loads(horae("job", "show", job_id).stdout)["state"] == "quarantined"
+    assert names(horae, "--health", "quarantined") == ["beat"]
     assert horae("job", "release", "beat").stderr == ""
 
 
