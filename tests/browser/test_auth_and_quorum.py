@@ -73,7 +73,7 @@ def test_token_is_requested_once_and_stored_until_sign_out(dashboard: Screen) ->
 
 
 def test_long_log_download_sends_the_token(dashboard: Screen, tmp_path: Path) -> None:
-    output = b"a line of the log\n" * 57_000  # More than the page shows, less than a node keeps.
+    output = b"\x1b[31ma line\x1b[m\r\n" * 57_000  # Nearly as much as a node keeps.
 
     dashboard.driver.execute_cdp_cmd(
         "Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)}
@@ -84,8 +84,8 @@ def test_long_log_download_sends_the_token(dashboard: Screen, tmp_path: Path) ->
         dashboard.driver.get(f"{dashboard.url}/ui/runs/{run_id}")
         dashboard.see("Authentication required", "dialog")
         dashboard.driver.switch_to.active_element.send_keys(token, Keys.ENTER)
-        dashboard.press("Download the last attempt's log")
-        file = tmp_path / f"{run_id}.log"
+        dashboard.press("Download")
+        file = tmp_path / f"{run_id}-attempt-1.log"
         WebDriverWait(dashboard.driver, TIMEOUT_S, POLL_EVERY_S).until(lambda _: file.exists() and file.stat().st_size)
         assert file.read_bytes() == output
         dashboard.driver.get("about:blank")

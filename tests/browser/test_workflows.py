@@ -155,44 +155,6 @@ def test_cancel_run(screen: Screen, node: NodeProcess) -> None:
     node.wait_for_state(run_id, "cancelled")
 
 
-def test_redrive_single_and_selected_dead_runs(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
-    repaired = shlex.quote(str(tmp_path / "repaired"))
-    target = {"type": "command", "argv": ["sh", "-c", f"test -e {repaired}"]}
-    job_id = node.create("dies", team="morgue", target=target, max_retries=0)
-    runs = [node.run(job_id) for _ in range(4)]
-    for run_id in runs:
-        node.wait_for_state(run_id, "dead")
-    screen.open("/ui/dead")
-    screen.see("exit code 1", "tbody")
-    screen.find("input[type=search]").send_keys("morgue", Keys.ENTER)
-    screen.see("4 dead runs")
-    (tmp_path / "repaired").touch()
-    screen.click("tbody button")
-    screen.see("3 dead runs")
-    screen.driver.execute_script("[...document.querySelectorAll('tbody input')].slice(0, 2).forEach(e => e.click())")  # type: ignore[no-untyped-call]
-    screen.press("Redrive 2 selected runs")
-    screen.see("1 dead run")
-    screen.click("tbody tr td a")
-    screen.see("Run of dies", "h1")
-    screen.press("Redrive")
-    screen.see("succeeded", "dl .badge")
-    for run_id in runs:
-        node.wait_for_state(run_id, "succeeded")
-
-
-def test_redrive_all_dead_runs_of_a_team(screen: Screen, node: NodeProcess) -> None:
-    job_id = node.create("dies-again", team="tomb", target={"type": "command", "argv": ["false"]}, max_retries=0)
-    for run_id in [node.run(job_id) for _ in range(2)]:
-        node.wait_for_state(run_id, "dead")
-    screen.open("/ui/dead")
-    screen.find("input[type=search]").send_keys("tomb", Keys.ENTER)
-    screen.see("2 dead runs")
-    screen.press("Redrive all for team tomb")
-    screen.press("Redrive all", "dialog")
-    screen.see("2 runs redriven", ".toast")
-    node.call("DELETE", f"/v1/jobs/{job_id}")
-
-
 def test_pause_filter_by_state_and_resume(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("pausable")
     screen.open(f"/ui/jobs/{job_id}")

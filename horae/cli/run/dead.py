@@ -14,6 +14,7 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, fields, fitted_table, output_option, plural, show
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, with_page_hint
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
+from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
@@ -199,7 +200,14 @@ def _group_table(groups: list[Json]) -> str:
         return str(group["job_id"] if group["job_deleted"] else group["job_name"])
 
     rows = [
-        (job(group), group["team"], group["cause"], group["count"], group["last_at"], group["sample_error"])
+        (
+            job(group),
+            group["team"],
+            group["cause"],
+            group["count"],
+            format_relative(group["last_at"]),
+            group["sample_error"],
+        )
         for group in groups
     ]
     return fitted_table(("JOB", "TEAM", "CAUSE", "RUNS", "LAST", "ERROR"), rows)

@@ -1,192 +1,243 @@
-// The Dead runs page: list dead runs, and redrive them individually or by job or team.
+// The Dead runs page: the dead list, grouped by job and cause, with redrive and dismiss.
 
 import { element, keepFocus } from "../lib/dom.js";
-import { jobUrl, runUrl } from "../lib/urls.js";
-import { newIdempotencyKey, jobPath, read, readLocal, runPath, write } from "../lib/api.js";
+import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
+import { LIST_LIMIT_MAX, read, runPath, write } from "../lib/api.js";
 import { coalesce } from "../lib/clock.js";
-import { withAction, confirmAction, toast } from "../components/dialogs.js";
+import { may } from "../lib/identity.js";
 import { liveRuns } from "../lib/live.js";
+import { count, formatTime, localizeTimes, timeElement } from "../lib/format.js";
+import { confirmAction, toast, withAction } from "../components/dialogs.js";
+import { teamFilterBar } from "../components/team_filter.js";
 import { reasonOf } from "../components/run_table.js";
 import { row, table } from "../components/table.js";
 import { empty, failed, loading, staleNotice } from "../components/view.js";
-import { count, timeElement } from "../lib/format.js";
 
-const PAGE = 50;
-const COALESCE_MS = 1000;
-const ROUNDS_MAX = 1000;
+const GROUPS_PAGE = 50;
+const RUNS_PAGE = 10;
+const COALESCE_MS = 2000;
 const COLUMNS = [
   { title: "Job", class: "column-name" },
-  { title: "Failed at", class: "column-time" },
-  { title: "Attempts", class: "column-number" },
-  { title: "Last error" },
-  { title: "Select", class: "column-narrow" },
-  { title: "Redrive", hidden: true, class: "column-narrow" },
+  { title: "Cause", class: "column-name column-cause" },
+  { title: "Runs", class: "column-time" },
+  { title: "Last failure", class: "column-name column-time" },
+  { title: "Actions", hidden: true, class: "column-narrow column-actions" },
 ];
+const REDRIVE_WARNING =
+  "Each run starts again with the job's current definition and all of its retries. A lost run may already have done its work.";
+const DISMISS_WARNING =
+  "They leave this list but stay in the history, where you can still redrive them one by one. Runs that die from now on are not dismissed.";
 
 export function showDead(page) {
   page.title("Dead runs");
-  const dead = new DeadRuns(page.signal);
+  const list = new DeadList(page);
   page.show(
-    element("div", { class: "head" }, page.heading, dead.selectedButton, dead.allButton),
-    element("p", { class: "soft" }, "These runs failed permanently. A redrive starts a run again with all of its retries. A lost run may already have done its work: check its target first."),
-    element("search", { class: "filters" }, element("div", { class: "filter" }, element("label", { for: "team", class: "sr-only" }, "Team"), dead.team), dead.total),
-    dead.list,
-    dead.more,
+    element("div", { class: "head" }, page.heading, list.actions),
+    element("p", { class: "soft" }, "These runs failed permanently. Fix the cause and redrive them, or dismiss them."),
+    list.filters.root,
+    list.root,
   );
-  const scheduleLoad = coalesce(() => dead.load(), COALESCE_MS, page.signal);
-  liveRuns({ signal: page.signal, onRun: (run) => (run.state === "dead" || dead.runs.has(run.run_id)) && scheduleLoad(), onGap: scheduleLoad });
+  // Rows must not move while the mouse is about to click one of their buttons.
+  const isPointedAt = () => matchMedia("(hover: hover)").matches && list.root.querySelector("button:hover");
+  const reload = coalesce(() => (isPointedAt() ? setTimeout(reload, COALESCE_MS) : list.load()), COALESCE_MS, page.signal);
+  const onRun = (run) => (run.state === "dead" || list.jobIds.has(run.job_id)) && reload();
+  liveRuns({ signal: page.signal, onRun, onGap: reload });
 }
 
-class DeadRuns {
-  constructor(signal) {
-    this.signal = signal;
-    this.runs = new Map();
-    this.selected = new Set();
-    this.names = new Map();
-    this.cursor = null;
-    this.latestRequest = 0;
-    this.team = element("input", { type: "search", id: "team", placeholder: "Filter by team   /", autocomplete: "off" });
-    this.team.addEventListener("change", () => this.load());
-    this.total = element("p", { class: "soft", role: "status" });
-    this.list = element("div", { class: "place" }, loading("dead runs"));
-    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.load({ cursor: this.cursor }) } }, "Show older dead runs");
-    this.selectedButton = withAction(element("button", { type: "button", hidden: true }), () => this.#redriveSelected());
-    this.allButton = element("button", { type: "button", hidden: true, on: { click: () => this.#confirmRedriveAll() } });
-    this.table = table("Dead runs, newest first", COLUMNS);
+class DeadList {
+  root = element("div", { class: "place" }, loading("dead runs"));
+  actions = element("div", { class: "head-side" });
+  jobIds = new Set();
+  #total = element("p", { class: "soft", role: "status" });
+  #expanded = new Map(); // GroupRuns by group
+  #limit = GROUPS_PAGE;
+  #latestRequest = 0;
+  #response = null;
+  #signal;
+
+  constructor(page) {
+    this.#signal = page.signal;
+    this.filters = teamFilterBar(page, [{ name: "job_id", label: "Job ID" }], () => {
+      this.root.replaceChildren(loading("dead runs"));
+      this.actions.replaceChildren();
+      this.#total.textContent = "";
+      this.load();
+    });
+    this.filters.root.append(this.#total);
     this.load();
   }
 
-  async load({ cursor = null } = {}) {
-    const requestId = ++this.latestRequest;
+  /** Read all groups that are shown in one request, so that one `as_of` describes them. */
+  async load() {
+    const [requestId, filter] = [++this.#latestRequest, this.filters.values()];
     try {
-      const query = { state: "dead", team: this.team.value.trim(), limit: PAGE, cursor };
-      const { body, staleSeconds } = await read("/v1/runs", { query, signal: this.signal });
-      await this.#loadJobNames(body.items);
-      if (requestId !== this.latestRequest || this.signal.aborted) return;
-      if (cursor === null) this.runs.clear();
-      for (const run of body.items) this.runs.set(run.run_id, run);
-      this.cursor = body.next_cursor;
-      this.#draw(staleSeconds);
+      const response = await read("/v1/dead-run-groups", { query: { ...filter, limit: this.#limit }, signal: this.#signal });
+      if (requestId !== this.#latestRequest) return;
+      this.#response = { ...response, filter };
+      this.#draw();
     } catch (problem) {
-      if (requestId === this.latestRequest && !this.signal.aborted) failed(this.list, problem, () => this.load());
+      if (requestId === this.#latestRequest && !this.#signal.aborted) failed(this.root, problem, () => this.load());
     }
   }
 
-  async #loadJobNames(runs) {
-    const missing = [...new Set(runs.map((run) => run.job_id))].filter((id) => !this.names.has(id));
-    for (const id of missing) {
-      const job = await readLocal(jobPath(id), { signal: this.signal }).catch(() => null);
-      this.names.set(id, job?.body.name ?? "a deleted job");
-    }
-  }
-
-  #draw(staleSeconds) {
-    for (const id of this.selected) this.runs.has(id) || this.selected.delete(id);
-    const all = [...this.runs.values()];
-    this.more.hidden = this.cursor === null;
-    this.total.textContent = `${count(all.length, "dead run")}${this.cursor === null ? "" : ", and more"}`;
-    if (all.length === 0) {
-      const team = this.team.value.trim();
-      if (this.cursor !== null) this.list.replaceChildren(empty("No dead runs found so far.", "Older runs have not been searched yet."));
-      else this.list.replaceChildren(team ? empty(`Team ${team} has no dead runs.`, "Clear the filter to see all teams.") : empty("No dead runs.", "Runs that fail permanently appear here."));
-    } else {
-      keepFocus(this.list, () => {
-        this.table.body.replaceChildren(...all.map((run) => this.#row(run)));
-        this.list.replaceChildren(...[staleNotice(staleSeconds), this.table.root].filter(Boolean));
-      });
-    }
-    this.#buttons();
-  }
-
-  #buttons() {
-    this.selectedButton.hidden = this.selected.size === 0;
-    this.selectedButton.textContent = `Redrive ${count(this.selected.size, "selected run")}`;
-    const scope = this.#scope();
-    this.allButton.hidden = scope === null || this.runs.size < 2;
-    if (scope !== null) this.allButton.textContent = `Redrive all for ${scope.label}`;
-  }
-
-  /** Return the team or job that "Redrive all" applies to, or null. The API requires one of the two. */
-  #scope() {
-    const team = this.team.value.trim();
-    if (team) return { body: { team }, label: `team ${team}` };
-    const all = [...this.runs.values()];
-    const jobs = new Set(all.map((run) => run.job_id));
-    const teams = new Set(all.map((run) => run.team));
-    if (jobs.size === 1 && this.cursor === null) return { body: { job_id: all[0].job_id }, label: this.names.get(all[0].job_id) };
-    return teams.size === 1 && this.cursor === null ? { body: { team: all[0].team }, label: `team ${all[0].team}` } : null;
-  }
-
-  #row(run) {
-    const name = this.names.get(run.job_id);
-    const checkbox = element("input", { type: "checkbox", checked: this.selected.has(run.run_id), "aria-label": `Select the run of ${name} due ${run.due_at}`, "data-key": `choose ${run.run_id}` });
-    checkbox.addEventListener("change", () => {
-      this.selected[checkbox.checked ? "add" : "delete"](run.run_id);
-      this.#buttons();
+  #draw() {
+    const { body, staleSeconds, filter } = this.#response;
+    const teams = [...new Set(body.items.map((group) => group.team))];
+    this.jobIds = new Set(body.items.map((group) => group.job_id));
+    this.#total.textContent = body.total_runs ? count(body.total_runs, "dead run") : "";
+    const groups = table("Dead runs by job and cause, latest failure first", COLUMNS, "dead-groups");
+    const content = [
+      staleNotice(staleSeconds),
+      body.complete ? null : element("p", { class: "notice" }, "Runs from before the upgrade are being indexed. Some may be missing."),
+      body.items.length ? groups.root : this.#empty(filter),
+      body.next_cursor && this.#more(),
+    ];
+    keepFocus(this.root.parentElement ?? this.root, () => {
+      groups.body.append(...body.items.flatMap((group) => this.#rows(group, body.as_of)));
+      this.root.replaceChildren(...content.filter(Boolean));
+      // The API changes one team at a time.
+      const isOneTeam = body.items.length > 1 && (filter.team || filter.job_id || (teams.length === 1 && !body.next_cursor));
+      const [scope, name] = filter.job_id ? [{ job_id: filter.job_id }, nameOf(body.items[0])] : [{ team: teams[0] }, `team ${teams[0]}`];
+      const all = { scope, name, runs: body.total_runs, asOf: body.as_of, suffix: " all" };
+      this.actions.replaceChildren(...(isOneTeam ? this.#buttons(all) : []));
     });
-    const redriveButton = element("button", { type: "button", class: "small", "data-key": `redrive ${run.run_id}`, "aria-label": `Redrive the run of ${name} due ${run.due_at}` }, "Redrive");
-    withAction(redriveButton, async () => {
-      await this.#redrive(run);
-      toast(`Redrove the run of ${name}.`);
-      await this.load();
+  }
+
+  #empty(filter) {
+    if (Object.keys(filter).length === 0) return empty("No dead runs.", "Runs that fail permanently appear here.");
+    const clear = element("button", { type: "button", on: { click: this.filters.clear } }, "Clear the filters");
+    return empty("No dead runs match the filters.", clear);
+  }
+
+  #more() {
+    if (this.#limit === LIST_LIMIT_MAX) return element("p", { class: "soft" }, "There are more groups. Filter by team or job to see them.");
+    const button = element("button", { type: "button", "data-key": "more" }, "Show more groups");
+    return withAction(button, () => {
+      this.#limit = LIST_LIMIT_MAX;
+      return this.load();
     });
-    return row(COLUMNS, [
-      [element("a", { href: jobUrl(run.job_id), class: "job-name" }, name), element("span", { class: "soft" }, run.team)],
-      element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.finished_at ?? run.due_at)),
-      String(run.attempt),
-      reasonOf(run) ?? "–",
-      element("label", { class: "press" }, checkbox),
-      redriveButton,
-    ]);
   }
 
-  #redrive(run) {
-    return write("POST", runPath(run.run_id, ":redrive"), {});
+  #rows(group, asOf) {
+    const [key, name] = [`${group.job_id} ${group.cause}`, nameOf(group)];
+    const runs = this.#expanded.get(key);
+    const click = () => {
+      if (!this.#expanded.delete(key)) this.#expanded.set(key, new GroupRuns(this.#signal, () => this.load()));
+      this.#draw();
+    };
+    const toggle = { type: "button", class: "small expand", "aria-expanded": String(Boolean(runs)), "data-key": key, on: { click } };
+    const sample = group.sample_run_id ? { href: runUrl(group.sample_run_id), "data-key": `sample ${key}` } : null;
+    const jobLink = { href: jobUrl(group.job_id), class: "job-name", "data-key": `job ${key}` };
+    const error = localizeTimes(group.sample_error);
+    const scope = { job_id: group.job_id, cause: group.cause };
+    const cells = [
+      [
+        group.job_deleted ? `${name} (deleted)` : element("a", jobLink, name),
+        element("a", { href: pageUrl("/ui/dead", { team: group.team }), class: "chip", "data-key": `team ${key}` }, group.team),
+      ],
+      [element(sample ? "a" : "span", sample ?? {}, group.cause), error !== group.cause && element("span", { class: "soft" }, error)],
+      element("button", toggle, count(group.count, "run")),
+      [timeElement(group.last_at), group.count > 1 && element("span", { class: "soft" }, "since ", timeElement(group.first_at))],
+      this.#buttons({ scope, name: `${name} (${group.cause})`, runs: group.count, asOf, isDeleted: group.job_deleted }),
+    ];
+    runs?.update(group, asOf);
+    const details = runs && element("th", { scope: "row", role: "rowheader", colspan: COLUMNS.length }, runs.root);
+    return [row(COLUMNS, cells), ...(runs ? [element("tr", { role: "row", class: "group-runs" }, details)] : [])];
   }
 
-  async #redriveSelected() {
-    let done = 0;
-    let refused = 0;
-    for (const run of [...this.selected].map((id) => this.runs.get(id)).filter(Boolean)) {
-      try {
-        await this.#redrive(run);
-        done += 1;
-      } catch (problem) {
-        if (problem.status !== 404 && problem.status !== 409) throw problem;
-        refused += 1;
-      }
-      this.selected.delete(run.run_id);
-    }
-    toast(redriveSummary(done, refused), refused ? "warn" : "good");
-    await this.load();
-  }
-
-  #confirmRedriveAll() {
-    const scope = this.#scope();
-    if (scope === null) return;
-    confirmAction({
-      title: `Redrive all dead runs of ${scope.label}?`,
-      message: "Each run starts again with all of its retries, even if it is not listed here. This includes lost at-most-once runs, which may already have done their work.",
-      verb: "Redrive all",
-      act: async () => {
-        let done = 0;
-        let refused = 0;
-        let cursor = null;
-        for (let round = 0; round < ROUNDS_MAX; round += 1) {
-          const response = await write("POST", "/v1/runs:redrive", cursor ? { ...scope.body, cursor } : scope.body, { key: newIdempotencyKey() });
-          done += response.redriven;
-          refused += response.refused;
-          cursor = response.next_cursor;
-          if (!response.remaining || cursor === null) break;
-        }
-        toast(redriveSummary(done, refused), refused ? "warn" : "good");
-        await this.load();
-      },
-    });
+  #buttons({ scope, name, runs, asOf, suffix = "", isDeleted = false }) {
+    const button = (verb, message, act) => {
+      const title = `${verb} ${count(runs, "dead run")} of ${name}?`;
+      const click = () => confirmAction({ title, message, verb, act: () => act().finally(() => this.load()) });
+      const attributes = { "aria-label": `${verb}${suffix}: ${name}`, "data-key": `${verb} ${JSON.stringify(scope)}`, on: { click } };
+      return element("button", { type: "button", class: !suffix && "small", ...attributes }, verb + suffix);
+    };
+    if (!may("operator")) return [];
+    const dismiss = button("Dismiss", DISMISS_WARNING, () => dismissAll({ ...scope, as_of: asOf }));
+    return isDeleted ? [dismiss] : [button("Redrive", REDRIVE_WARNING, () => redriveAll(scope)), dismiss];
   }
 }
 
-function redriveSummary(done, refused) {
-  const rest = refused ? ` ${count(refused, "run")} could not be redriven; open a run for details.` : "";
-  return `${count(done, "run")} redriven.${rest}`;
+/** The runs of an expanded group. */
+class GroupRuns {
+  root = element("div", { class: "place" }, loading("the runs"));
+  #limit = RUNS_PAGE;
+  #latestRequest = 0;
+  #version = null;
+
+  constructor(signal, onChange) {
+    Object.assign(this, { signal, onChange });
+  }
+
+  update(group, asOf) {
+    const version = `${group.count} ${group.last_at}`;
+    if (version !== this.#version) this.#load(group, asOf);
+    this.#version = version;
+  }
+
+  async #load(group, asOf) {
+    const [requestId, runs] = [++this.#latestRequest, []];
+    try {
+      let cursor = null;
+      do {
+        const query = { job_id: group.job_id, cause: group.cause, limit: this.#limit - runs.length, cursor };
+        const { body } = await read("/v1/dead-runs", { query, signal: this.signal });
+        if (requestId !== this.#latestRequest) return;
+        runs.push(...body.items);
+        cursor = body.next_cursor;
+      } while (cursor && runs.length < Math.min(this.#limit, group.count));
+      const more = withAction(element("button", { type: "button", class: "small" }, "Show more runs"), () => {
+        this.#limit = Math.min(this.#limit * 5, LIST_LIMIT_MAX);
+        return this.#load(group, asOf);
+      });
+      const hasMore = cursor && runs.length < group.count;
+      const footer = [`The latest ${runs.length} of ${count(group.count, "run")}. `, this.#limit < LIST_LIMIT_MAX && more];
+      const list = element("ul", {}, runs.map((run) => this.#item(run, group, asOf)));
+      keepFocus(this.root, () => this.root.replaceChildren(list, ...(hasMore ? [element("p", { class: "soft" }, footer)] : [])));
+    } catch (problem) {
+      if (requestId === this.#latestRequest && !this.signal.aborted) failed(this.root, problem, () => this.#load(group, asOf));
+    }
+  }
+
+  #item(run, group, asOf) {
+    const button = (verb, done, body) => {
+      const label = `${verb} the run due ${formatTime(run.due_at)}`;
+      const attributes = { type: "button", class: "small", "aria-label": label, "data-key": `${verb} ${run.run_id}` };
+      return withAction(element("button", attributes, verb), async () => {
+        await write("POST", runPath(run.run_id, `:${verb.toLowerCase()}`), body);
+        toast(done);
+        await this.onChange();
+      });
+    };
+    const buttons = [!group.job_deleted && button("Redrive", "Run redriven.", {}), button("Dismiss", "Run dismissed.", { as_of: asOf })];
+    return element(
+      "li",
+      {},
+      element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.finished_at ?? run.due_at)),
+      element("span", { class: "soft" }, run.kind === "node" && `on ${run.node}: `, reasonOf(run)),
+      may("operator") && element("span", { class: "actions" }, buttons),
+    );
+  }
+}
+
+function nameOf(group) {
+  return group?.job_name ?? "a deleted job";
+}
+
+/** Send a bulk request until it has no cursor, and return a function that sums a field of the responses. */
+async function writeAll(path, body) {
+  const responses = [await write("POST", path, body)];
+  while (responses.at(-1).next_cursor) responses.push(await write("POST", path, { ...body, cursor: responses.at(-1).next_cursor }));
+  return (name) => responses.reduce((sum, response) => sum + response[name], 0);
+}
+
+async function redriveAll(body) {
+  const sum = await writeAll("/v1/runs:redrive", body);
+  const rest = sum("refused") ? ` ${count(sum("refused"), "run")} could not be redriven; redrive one to see why.` : "";
+  toast(`${count(sum("redriven"), "run")} redriven.${rest}`, rest ? "warn" : "good");
+}
+
+async function dismissAll(body) {
+  const sum = await writeAll("/v1/runs:dismiss", body);
+  toast(`${count(sum("dismissed"), "run")} dismissed.`);
 }

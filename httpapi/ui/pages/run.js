@@ -2,11 +2,13 @@
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { jobPath, read, readLocal, runPath, write } from "../lib/api.js";
+import { read, runPath, write } from "../lib/api.js";
 import { everySecond, coalesce } from "../lib/clock.js";
 import { withAction, confirmAction, toast } from "../components/dialogs.js";
 import { liveRuns } from "../lib/live.js";
-import { logView } from "../components/log_view.js";
+import { may } from "../lib/identity.js";
+import { LogView } from "../logs/log_view.js";
+import { explanationOf, readExplanation } from "../components/explanation.js";
 import { reasonOf } from "../components/run_table.js";
 import { badge, FINAL } from "../components/states.js";
 import { row, table } from "../components/table.js";
@@ -36,9 +38,8 @@ export function showRun(page) {
   page.title("Run");
   const top = element("div", { class: "place" }, page.heading, loading("the run"));
   const bottom = element("div", { class: "place" });
-  let name = null;
+  const log = new LogView(page, () => load());
   let jobId = null;
-  let followed = null;
   let latestRequest = 0;
 
   async function load() {
@@ -46,43 +47,29 @@ export function showRun(page) {
     try {
       const { body: run, staleSeconds } = await read(runPath(page.id), { signal: page.signal });
       jobId = run.job_id;
-      name ??= await nameOf(run.job_id, page.signal);
-      const nodeRuns = run.nodes ? await nodeRunsOf(run, page.signal) : [];
-      if (requestId !== latestRequest) return;
-      page.title(`Run of ${name}`);
-      keepFocus(top, () => top.replaceChildren(...content(run, nodeRuns, staleSeconds)));
-      if (run.nodes) bottom.replaceChildren();
-      else followLog(run);
+      const [nodeRuns, explanation] = await Promise.all([run.nodes ? nodeRunsOf(run, page.signal) : [], explain(run, page.signal)]);
+      if (requestId !== latestRequest || page.signal.aborted) return;
+      page.title(`Run of ${nameOf(run)}`);
+      keepFocus(top, () => top.replaceChildren(...content(run, explanation, staleSeconds)));
+      keepFocus(bottom, () => bottom.replaceChildren(...[attemptsOf(run), nodesOf(nodeRuns)].filter(Boolean)));
+      log.update(run);
     } catch (problem) {
       if (requestId === latestRequest && !page.signal.aborted) failed(top, problem, load, page.heading);
     }
   }
 
-  function content(run, nodeRuns, staleSeconds) {
+  function content(run, explanation, staleSeconds) {
+    const job = element("a", { href: jobUrl(run.job_id), "data-key": "job" }, nameOf(run));
     return [
-      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", element("a", { href: jobUrl(run.job_id), "data-key": "job" }, name)),
-      element("div", { class: "head" }, page.heading, actions(run, load)),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", job),
+      element("div", { class: "head" }, page.heading, may("operator") && actions(run, load)),
       staleNotice(staleSeconds),
-      run.state === "dead" && run.reason === "lost" && element("p", {}, "This run lost its node and may have done all, some or none of its work. Check the target before you redrive it."),
+      explanation?.findings.length && explanationOf(explanation, { logs: Boolean(run.nodes), omitRun: run.run_id }),
       factsCard(run),
-      attemptsOf(run),
-      nodesOf(nodeRuns),
     ].filter(Boolean);
   }
 
-  /** Stream the log, at most once at a time. A redrive starts a new stream. */
-  function followLog(run) {
-    const isFinished = FINAL.has(run.state);
-    if (run.state === "skipped" || followed === "on" || (isFinished && followed === "over")) return;
-    followed = isFinished ? "over" : "on";
-    const onEnd = () => {
-      followed = "over";
-      load();
-    };
-    bottom.replaceChildren(logView(page.id, { signal: page.signal, onEnd }));
-  }
-
-  page.show(top, bottom);
+  page.show(top, log.root, bottom);
   const scheduleLoad = coalesce(load, COALESCE_MS, page.signal);
   const dueAndJob = page.id.split("-", 2).join("-"); // The ID of a node run starts like that of its parent.
   const changed = (change) => (change.run_id === page.id || (change.kind === "node" && change.run_id.startsWith(dueAndJob))) && scheduleLoad();
@@ -90,13 +77,13 @@ export function showRun(page) {
   everySecond(() => refreshCountdowns(top), page.signal);
 }
 
-async function nameOf(jobId, signal) {
-  try {
-    return (await readLocal(jobPath(jobId), { signal })).body.name;
-  } catch (problem) {
-    if (problem.status !== 404) throw problem;
-    return "a deleted job";
-  }
+function nameOf(run) {
+  return run.job_name ?? "a deleted job";
+}
+
+/** Read why the run failed, was late or still waits. The page is useful without it, so errors are ignored. */
+function explain(run, signal) {
+  return readExplanation(run.job_id, { run_id: run.run_id }, signal).catch(() => null);
 }
 
 async function nodeRunsOf(run, signal) {
@@ -132,7 +119,7 @@ function factsCard(run) {
   const lateness = startDelayOf(run);
   const took = durationOf(run);
   const facts = [
-    ["State", badge(run.state)],
+    ["State", [badge(run.state), run.dismissed && element("span", { class: "soft" }, " dismissed")]],
     ["Reason", reasonOf(run) ?? run.stop],
     ["Due", timeElement(run.due_at)],
     ["Starts", run.started_at === null && !FINAL.has(run.state) ? countdown(run.retry_at ?? run.release_at) : null],
@@ -176,16 +163,14 @@ function attemptsOf(run) {
 
 function actions(run, changed) {
   if (run.state === "dead") {
-    const redriveButton = element("button", { type: "button", class: "primary", "data-key": "redrive" }, "Redrive");
-    return element(
-      "div",
-      { class: "head-side" },
-      withAction(redriveButton, async () => {
-        await write("POST", runPath(run.run_id, ":redrive"), {});
-        toast("Run redriven.");
+    const button = (verb, done, style) =>
+      withAction(element("button", { type: "button", class: style, "data-key": verb }, verb), async () => {
+        await write("POST", runPath(run.run_id, `:${verb.toLowerCase()}`), {});
+        toast(done);
         await changed();
-      }),
-    );
+      });
+    const dismiss = !run.dismissed && button("Dismiss", "Run dismissed. It stays in the history.");
+    return element("div", { class: "head-side" }, dismiss, button("Redrive", "Run redriven.", "primary"));
   }
   if (FINAL.has(run.state)) return null;
   const cancel = element("button", { type: "button", class: "danger", "data-key": "cancel" }, "Cancel run");

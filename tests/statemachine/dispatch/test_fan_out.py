@@ -391,6 +391,14 @@ def test_parent_is_cancelled_if_all_its_node_runs_are(ticked: Cluster) -> None:
     assert ticked.result() == ("cancelled", "cancelled")
 
 
+def test_failure_is_counted_once_per_node_and_not_for_the_parent(ticked: Cluster) -> None:
+    ticked.finish("n1", "w1", outcome=FAILED)
+    ticked.finish("n2")
+    with ticked.driver.read_view() as view:
+        assert ticked.driver.run(TICK).state == "dead" and not view.dead_list.is_listed(ticked.driver.run(TICK))
+        assert (view.dead_list.count(), view.counters().runs_dead, view.counters().runs_succeeded) == (2, 2, 1)
+
+
 def test_redrive_repeats_only_the_dead_node_runs(ticked: Cluster) -> None:
     ticked.finish("n1", outcome=FAILED)
     assert claimed_by(ticked.apply(redrive(ticked.run("n1").run_id))) == ["n1"]

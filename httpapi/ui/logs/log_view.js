@@ -1,0 +1,174 @@
+// The log card of the run page: one attempt at a time, live, with search and download.
+
+import { element } from "../lib/dom.js";
+import { request, runPath } from "../lib/api.js";
+import { count, localizeTimes } from "../lib/format.js";
+import { follow } from "../lib/stream.js";
+import { withAction } from "../components/dialogs.js";
+import { FINAL } from "../components/states.js";
+import { LogBox } from "./log_box.js";
+import { Terminal } from "./terminal.js";
+
+const DRAW_EVERY_MS = 100;
+const WRAP_KEY = "horae-log-wrap";
+const LABELS = {
+  connecting: "Connecting…",
+  live: "Following live",
+  lost: "Reconnecting…",
+  paused: "Paused while the tab is hidden",
+  ended: "Complete",
+  missing: "Output is missing",
+};
+
+/** Shows the attempt in the URL's `attempt` parameter, or else the latest one. `onEnd` is called when its log ends. */
+export class LogView {
+  #page;
+  #onEnd;
+  #run = null;
+  #shown = null; // {attempt, box, controller, hasEnded}
+  #attempts = element("select", { "aria-label": "Attempt", on: { change: () => this.#choose() } });
+  #search = element("input", { type: "search", "aria-label": "Search the log", placeholder: "Search the log", autocomplete: "off" });
+  #matches = element("span", { class: "soft", role: "status" });
+  #steps = [this.#stepButton("Previous match", "↑", -1), this.#stepButton("Next match", "↓", 1)];
+  #wrap = element("input", { type: "checkbox", checked: localStorage.getItem(WRAP_KEY) !== "off" });
+  #indicator = element("span", { class: "live", role: "status" });
+  #error = element("p", { class: "notice failure", hidden: true });
+  #cut = element("p", { class: "soft", hidden: true }, "Earlier output is not shown. The download has the start and the end.");
+  #place = element("div", { class: "place" });
+
+  constructor(page, onEnd) {
+    [this.#page, this.#onEnd] = [page, onEnd];
+    const download = withAction(element("button", { type: "button" }, "Download"), () => this.#download());
+    this.root = element(
+      "section",
+      { class: "card log-card", "aria-label": "Run log", hidden: true },
+      element("div", { class: "card-head" }, element("h2", {}, "Log"), this.#indicator),
+      element(
+        "div",
+        { class: "log-tools" },
+        this.#attempts,
+        element("div", { class: "log-search" }, this.#search, this.#steps, this.#matches),
+        element("label", {}, this.#wrap, "Wrap lines"),
+        download,
+      ),
+      this.#error,
+      this.#cut,
+      this.#place,
+    );
+    this.#search.addEventListener("input", () => this.#find((box) => box.search(this.#search.value)));
+    this.#search.addEventListener("keydown", (event) => event.key === "Enter" && this.#find((box) => box.step(event.shiftKey ? -1 : 1)));
+    this.#wrap.addEventListener("change", () => {
+      localStorage.setItem(WRAP_KEY, this.#wrap.checked ? "on" : "off");
+      this.#shown.box.root.classList.toggle("wrapped", this.#wrap.checked);
+    });
+    page.signal.addEventListener("abort", () => this.#shown?.controller.abort());
+  }
+
+  /** Show the log of a run, which has just been read. */
+  update(run) {
+    this.#run = run;
+    this.root.hidden = Boolean(run.nodes) || (run.state === "skipped" && run.attempts.length === 0);
+    if (this.root.hidden) return;
+    const outcomes = new Map(run.attempts.map((attempt) => [attempt.attempt, attempt.outcome.replace("_", " ")]));
+    if (!outcomes.has(run.attempt) && (outcomes.size === 0 || ["claimed", "running"].includes(run.state))) {
+      outcomes.set(run.attempt, run.state);
+    }
+    const wanted = Number(this.#page.query.get("attempt"));
+    const attempt = outcomes.has(wanted) ? wanted : Math.max(...outcomes.keys());
+    const options = [...outcomes].map(([value, outcome]) => element("option", { value }, `Attempt ${value}: ${outcome}`));
+    this.#attempts.replaceChildren(...options.reverse());
+    this.#attempts.value = attempt;
+    const finished = run.attempts.find((item) => item.attempt === attempt);
+    this.#error.hidden = !finished?.detail || finished.outcome === "succeeded";
+    this.#error.textContent = localizeTimes(finished?.detail ?? "");
+    // A redrive reuses the number of an attempt that never started.
+    const isReopened = this.#shown?.hasEnded && !finished && !FINAL.has(run.state);
+    if (attempt !== this.#shown?.attempt || isReopened) this.#follow(attempt);
+  }
+
+  #choose() {
+    this.#page.query.set("attempt", this.#attempts.value);
+    history.replaceState(null, "", `${location.pathname}?${this.#page.query}`);
+    this.update(this.#run);
+  }
+
+  #stepButton(label, symbol, direction) {
+    const click = () => this.#find((box) => box.step(direction));
+    return element("button", { type: "button", "aria-label": label, title: label, on: { click } }, symbol);
+  }
+
+  /** Change the search, if `change` is given, and show the number of matches. */
+  #find(change = null) {
+    change?.(this.#shown.box);
+    const { number, total } = this.#shown.box.matches();
+    const text = number ? `${number} of ${total}` : count(total, "match", "matches");
+    this.#matches.textContent = this.#search.value ? text : "";
+    for (const button of this.#steps) button.disabled = total === 0;
+  }
+
+  #follow(attempt) {
+    this.#shown?.controller.abort();
+    const controller = new AbortController();
+    const [{ signal }, terminal, box] = [controller, new Terminal(), new LogBox(controller.signal)];
+    const shown = (this.#shown = { attempt, box, controller, hasEnded: false });
+    let [timer, lastNote, hasOutput] = [null, null, false];
+    const draw = () => {
+      clearTimeout(timer);
+      timer = null;
+      if (signal.aborted) return;
+      box.add(terminal.take());
+      this.#cut.hidden = !box.isCut;
+      this.#find();
+    };
+    const note = (text) => {
+      if (text !== lastNote) terminal.note(text);
+      lastNote = text;
+      draw();
+    };
+    const state = (name) => {
+      this.#indicator.dataset.state = name;
+      this.#indicator.textContent = LABELS[name];
+    };
+    const onState = (name, error) => {
+      state(error?.status === 404 ? "missing" : name);
+      if (error?.status === 404) note(`No log is available. ${error.message}`);
+      else if ([502, 503].includes(error?.status)) note(error.message);
+    };
+    const onEvent = ({ name, data }) => {
+      if (name === "log") {
+        if (data.cut_bytes) terminal.note(`${count(data.cut_bytes, "byte")} omitted`);
+        terminal.write(data.text ?? decodeBase64(data.base64));
+        hasOutput = true;
+        timer ??= setTimeout(draw, DRAW_EVERY_MS);
+      } else if (name === "notice") {
+        note(data.detail);
+      } else if (name === "end") {
+        if (!hasOutput && !data.incomplete_attempts) terminal.note("No output.");
+        draw();
+        state(data.incomplete_attempts ? "missing" : "ended");
+        shown.hasEnded = true;
+        this.#onEnd();
+      }
+      return name;
+    };
+    box.root.classList.toggle("wrapped", this.#wrap.checked);
+    this.#place.replaceChildren(box.root);
+    this.#cut.hidden = true;
+    this.#find(() => box.search(this.#search.value));
+    follow(runPath(this.#run.run_id, "/log"), { query: { follow: "1", attempt }, signal, onState, onEvent });
+  }
+
+  /** Download the raw log with fetch, because a plain link would not send the token. */
+  async #download() {
+    const [{ run_id: runId }, { attempt }, { signal }] = [this.#run, this.#shown, this.#page];
+    const response = await request("GET", runPath(runId, "/log"), { query: { attempt }, signal });
+    const url = URL.createObjectURL(await response.blob());
+    signal.addEventListener("abort", () => URL.revokeObjectURL(url));
+    element("a", { href: url, download: `${runId}-attempt-${attempt}.log` }).click();
+  }
+}
+
+/** Decode base64 output, replacing invalid UTF-8 with U+FFFD. */
+function decodeBase64(base64) {
+  return new TextDecoder().decode(Uint8Array.from(atob(base64), (character) => character.charCodeAt(0)));
+}
