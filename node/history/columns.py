@@ -98,7 +98,8 @@ def ended_ms_of(rows: pa.Table) -> pa.ChunkedArray:
 
 def nodes_of(rows: pa.Table) -> set[str]:
     """Return the nodes of the runs and of all their attempts."""
-    earlier = {item.node for text in rows["attempts"].drop_null().to_pylist() for item in _decode_attempts(text)}
+    attempts: Iterable[Any] = map(_decode_attempts, rows["attempts"].drop_null().to_pylist())
+    earlier = {attempt.node for of_run in attempts for attempt in of_run}
     return earlier.union(pc.unique(rows["node"]).drop_null().to_pylist())
 
 
