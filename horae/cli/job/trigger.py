@@ -13,7 +13,7 @@ from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import POSITIVE_DURATION, team_option
-from horae.cli.support.output import Json, output_option, sanitize, show
+from horae.cli.support.output import Json, output_option, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -93,7 +93,7 @@ def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> J
     """Return the finished run. If the wait ends before the run does, say how to follow it, and exit."""
     import asyncio
 
-    from horae.cli.job.wait import describe_attempt, wait_for_run
+    from horae.cli.job.wait import wait_for_run
 
     async def work(client: Client) -> Json:
         async with asyncio.timeout(timeout_s):
@@ -103,7 +103,7 @@ def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> J
     continues = f"The run continues.\n  Follow it: horae run logs -f {run_id}\n  Cancel it: horae run cancel {run_id}"
     click.echo(f"--- run {run_id}", err=True)
     try:
-        finished = call(server, work)
+        return call(server, work)
     except KeyboardInterrupt:
         click.echo(f"\nStopped waiting. {continues}", err=True)
         raise SystemExit(EXIT_INTERRUPTED) from None
@@ -113,6 +113,3 @@ def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> J
     except click.ClickException as error:
         error.message += f"\nThe run was not cancelled. For its result, use `horae run show {run_id}`."
         raise
-    causes = () if finished["state"] == "succeeded" else (finished["reason"], describe_attempt(finished))
-    click.echo(sanitize("; ".join([f"--- {finished['state']}", *filter(None, causes)])), err=True)
-    return finished

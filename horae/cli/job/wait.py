@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import click
-
 from horae.cli.run.logs import LogPrinter
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, sanitize
@@ -24,10 +22,6 @@ async def wait_for_run(client: Client, run: Json, *, all_nodes: bool, log_to_std
 
     The result comes from the run, never from the log, which a node failure can make unavailable.
     """
-    while all_nodes and not run.get("nodes", {}).get("total") and run["state"] not in FINAL_STATES:
-        run = await _next_state(client, run)
-    if run["state"] == "skipped":
-        return run
     printer = LogPrinter(
         client,
         follow=True,
@@ -36,10 +30,19 @@ async def wait_for_run(client: Client, run: Json, *, all_nodes: bool, log_to_std
         to_stderr=log_to_stderr,
         shows_end=all_nodes,
     )
+    while all_nodes and not run.get("nodes", {}).get("total") and run["state"] not in FINAL_STATES:
+        run = await _next_state(printer, run)
+    if run["state"] != "skipped":
+        run = await _follow(printer, run)
+    printer.note(f"--- {_result(run)}")
+    return run
+
+
+async def _follow(printer: LogPrinter, run: Json) -> Json:
     log = asyncio.create_task(_print_log(printer, run["run_id"]))
     try:
         while run["state"] not in FINAL_STATES:
-            run = await _next_state(client, run, log)
+            run = await _next_state(printer, run, log)
         seen = None
         while not log.done() and seen != printer.events:
             seen = printer.events
@@ -47,7 +50,7 @@ async def wait_for_run(client: Client, run: Json, *, all_nodes: bool, log_to_std
         if log.done():
             log.result()
         else:
-            click.echo("--- The rest of the log is not available.", err=True)
+            printer.note("--- The rest of the log is not available.")
     finally:
         log.cancel()
     return run
@@ -57,10 +60,10 @@ async def _print_log(printer: LogPrinter, run_id: str) -> None:
     try:
         await printer.print_run(run_id)
     except (ClientError, CommandFailed) as error:
-        click.echo(f"--- {sanitize(str(error))}", err=True)
+        printer.note(f"--- {sanitize(str(error))}")
 
 
-async def _next_state(client: Client, run: Json, log: asyncio.Task[None] | None = None) -> Json:
+async def _next_state(printer: LogPrinter, run: Json, log: asyncio.Task[None] | None = None) -> Json:
     """Return the run after POLL_S, or as soon as its log ends. Report why it waits. Outlast a short outage."""
     if log is None or log.done():
         await asyncio.sleep(POLL_S)
@@ -70,26 +73,33 @@ async def _next_state(client: Client, run: Json, log: asyncio.Task[None] | None 
     deadline = loop.time() + OUTAGE_S_MAX
     while True:
         try:
-            latest = await client.run(run["run_id"])
+            latest = await printer.client.run(run["run_id"])
             break
         except (NoQuorum, Unreachable):
             if loop.time() > deadline:
                 raise
             await asyncio.sleep(POLL_S)
     if (reason := _waiting_reason(latest)) not in (None, _waiting_reason(run)):
-        click.echo(f"--- {reason}", err=True)
+        printer.note(f"--- {reason}")
     return latest
 
 
 def _waiting_reason(run: Json) -> str | None:
     if run["state"] == "retrying":
-        return f"{describe_attempt(run)}; next attempt at {run.get('retry_at')}"
+        return f"{_last_attempt(run)}; next attempt at {run.get('retry_at')}"
     if run["state"] == "queued" and run["reason"]:
         return sanitize(run["reason"])
     return None
 
 
-def describe_attempt(run: Json) -> str:
+def _result(run: Json) -> str:
+    """Describe a finished run. The reason is omitted if it only repeats the outcome of the last attempt."""
+    is_repeated = any(run["reason"] == attempt["outcome"] for attempt in run["attempts"][-1:])
+    causes = "; ".join(filter(None, (None if is_repeated else run["reason"], _last_attempt(run))))
+    return sanitize(f"{run['state']}: {causes}" if causes and run["state"] != "succeeded" else run["state"])
+
+
+def _last_attempt(run: Json) -> str:
     """Describe the run's last finished attempt, or return an empty string."""
     if not run["attempts"]:
         return ""

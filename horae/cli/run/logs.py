@@ -68,6 +68,17 @@ class LogPrinter:
     resumes_max: int | None = None
     events: int = 0
     """Number of events received so far."""
+    _is_line_open: bool = False
+
+    def note(self, text: str) -> None:
+        """Print a message on stderr, on a line of its own even if the log's last line is unfinished."""
+        click.echo("\n" * self._is_line_open + text, err=True)
+        self._is_line_open = False
+
+    def _write(self, output: bytes) -> None:
+        if output:
+            click.echo(output, nl=False, err=self.to_stderr)
+            self._is_line_open = not output.endswith(b"\n")
 
     async def print_run(self, run_id: str) -> None:
         """Print a run's log, or that of each of its node runs. Raises CommandFailed if output is missing."""
@@ -83,7 +94,7 @@ class LogPrinter:
         for item in node_runs:
             if self.only_failed_nodes and not has_failed(item):
                 continue
-            click.echo(f"==> {cell(item['node'])} <==", err=self.to_stderr)
+            self._write(b"\n" * self._is_line_open + f"==> {cell(item['node'])} <==\n".encode())
             try:
                 if self.follow or item["attempts"] or item["started_at"]:
                     await self._print_log(item["run_id"])
@@ -97,7 +108,7 @@ class LogPrinter:
             await self._follow(run_id)
             return
         log = await self.client.run_log(run_id, attempt=self.attempt)
-        click.echo(log[self._tail_start(log) :], nl=False, err=self.to_stderr)
+        self._write(log[self._tail_start(log) :])
 
     def _tail_start(self, log: bytes) -> int:
         """Return the offset of the first line to print."""
@@ -128,8 +139,8 @@ class LogPrinter:
             self.events += 1
             if event.piece is not None:
                 if event.cut_bytes and not skip:
-                    click.echo(f"[{event.cut_bytes} bytes truncated]", err=True)
-                click.echo(event.piece.data[skip:], nl=False, err=self.to_stderr)
+                    self.note(f"[{event.cut_bytes} bytes truncated]")
+                self._write(event.piece.data[skip:])
                 skip = max(skip - len(event.piece.data), 0)
                 continue
             if event.name == "attempt":
@@ -138,7 +149,7 @@ class LogPrinter:
                 skip = 0 if attempts else skip
                 attempts.add(event.data.get("attempt"))
             if event.name != "end" or self.shows_end:
-                click.echo(_format_event(event.name, event.data), err=True)
+                self.note(_format_event(event.name, event.data))
             if event.name == "end" and (incomplete := event.data.get("incomplete_attempts")):
                 raise CommandFailed(f"The log is incomplete: output of attempt {cell(incomplete)} is not available.")
 

@@ -368,7 +368,8 @@ def _parse_words(flag: str, text: str) -> list[str]:
 def _parse_pair(flag: str, text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not equals or not name:
-        raise click.UsageError(f"{flag} {text!r}: expected NAME=VALUE.")
+        hint = f" To remove an entry, use --unset {flag[2:]}.{text[:-1]}." if text.endswith("-") else ""
+        raise click.UsageError(f"{flag} {text!r}: expected NAME=VALUE.{hint}")
     return name, value
 
 

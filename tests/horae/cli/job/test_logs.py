@@ -78,7 +78,7 @@ def test_wait_prints_every_attempt_and_exits_with_the_result(horae: Horae, serve
     structured = horae("job", "run", "beat", "--wait", "-o", "json")
     assert json.loads(structured.stdout)["state"] == "succeeded" and "second\n" in structured.stderr
     on_start(backend.exhaust)
-    assert "attempt 2 failed: status 500" in horae("job", "run", "beat", "--wait", exit_code=4).stderr
+    assert "--- dead: attempt 2 failed: status 500" in horae("job", "run", "beat", "--wait", exit_code=4).stderr
     on_start(lambda run: backend.apply(CancelRun(now_ms=backend.clock.now_ms, run_id=run)))
     horae("job", "run", "beat", "--wait", exit_code=5)
 

@@ -77,6 +77,7 @@ def test_misuse_is_reported(horae: Horae) -> None:
         ("", 2, "horae job edit"),
         ("--unset timeuot", 2, "Did you mean timeout?"),
         ("--unset timeout.x", 2, "no such"),
+        ("--label env-", 2, "--unset label.env"),
         ("--env A=b", 2, "not to http targets"),
         ("--max-retries 101", 1, "max_retries"),
         ("--unset url", 1, "target.url"),

@@ -53,7 +53,7 @@ def test_follow_prints_output_on_stdout_and_events_on_stderr(horae: Horae, serve
     run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), b"gr\xc3\xbc\xc3\x9fe\n\xff")
     followed = horae("run", "logs", "-f", run_id)
     assert followed.stdout_bytes == b"gr\xc3\xbc\xc3\x9fe\n\xff"
-    assert followed.stderr.splitlines() == ["--- attempt 1 on n1", "--- succeeded"]
+    assert followed.stderr.splitlines() == ["--- attempt 1 on n1", "", "--- succeeded"]
     assert "attempt 7" in horae("run", "logs", "-f", run_id, "--attempt", "7", exit_code=1).stderr
 
 
