@@ -92,7 +92,8 @@ class EditSession:
     def _body(self) -> bytes:
         """Return the file without the comments at its top."""
         lines = self._path.read_bytes().splitlines(keepends=True) if self._path.exists() else []
-        return b"".join(dropwhile(lambda line: line.startswith(b"#"), lines))
+        body = dropwhile(lambda line: line.startswith(b"#"), lines)
+        return b"".join(body)
 
     def _write(self, body: bytes, notes: Sequence[str]) -> None:
         lines = [*HEADER, "", *notes, ""] if notes else [*HEADER, ""]

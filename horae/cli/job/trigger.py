@@ -110,6 +110,6 @@ def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> J
     except TimeoutError:
         click.echo(f"Stopped waiting after {timeout_s:g} s. {continues}", err=True)
         raise SystemExit(EXIT_WAIT_TIMEOUT) from None
-    except click.ClickException as error:
-        error.message += f"\nThe run was not cancelled. For its result, use `horae run show {run_id}`."
+    except click.ClickException:
+        click.echo(f"Stopped waiting. For the run's result, use `horae run show {run_id}`.", err=True)
         raise

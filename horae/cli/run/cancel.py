@@ -8,7 +8,7 @@ from horae.cli.run.show import format_state
 from horae.cli.support.api import call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.output import Json, output_option, sanitize, show
 
 
 @click.command()
@@ -32,4 +32,4 @@ def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> 
 def _cancelled(run: Json) -> str:
     if run["effective"]:
         return format_state(run)
-    return f"run {run['run_id']} is being cancelled. {run['detail']}"
+    return f"run {run['run_id']} is being cancelled. {sanitize(run['detail'])}"

@@ -132,7 +132,8 @@ class LogPrinter:
     async def _follow(self, run_id: str) -> None:
         from httpapi.client.client import RESUMES_MAX
 
-        skip, attempts = await self._bytes_before_tail(run_id), set()
+        skip = await self._bytes_before_tail(run_id)
+        attempts: set[int | None] = set()
         async for event in self.client.follow_log(
             run_id, attempt=self.attempt, from_attempt=self.from_attempt, resumes_max=self.resumes_max or RESUMES_MAX
         ):

@@ -223,7 +223,8 @@ class JobCommand(click.Command):
         params = self.get_params(ctx)
         assert self._sections is not None
         generated = {option for options in self._sections.values() for option in options}
-        sections = {"Options": [param for param in params if param not in generated], **self._sections}
+        own = [param for param in params if isinstance(param, click.Option) and param not in generated]
+        sections = {"Options": own, **self._sections}
         for title, options in sections.items():
             with formatter.section(title):
                 formatter.write_dl([record for option in options if (record := option.get_help_record(ctx))])
