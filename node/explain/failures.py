@@ -110,7 +110,9 @@ def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCo
     if attempt.outcome is AttemptOutcome.CANCELLED:
         return "cancelled", None, []
     if attempt.outcome is AttemptOutcome.TIMED_OUT:
-        command = evidence.command("update", f"--timeout {_doubled(max(job.timeout_s, evidence.job.timeout_s))}")
+        if evidence.job.timeout_s > job.timeout_s:
+            return "timeout", f"The timeout has since been raised to {duration(evidence.job.timeout_s * 1000)}.", []
+        command = evidence.command("update", f"--timeout {_doubled(job.timeout_s)}")
         return "timeout", "Find out why the target is slow, or raise the timeout.", [command]
     if attempt.status is not None and job.target_type == "http" and attempt.token is None:
         return "http_status", _http_remedy(attempt.status), []

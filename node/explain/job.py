@@ -57,7 +57,9 @@ def explain_job(evidence: Evidence, runs: Iterable[Run], error: JobError | None)
     stopped, unmet = current_interruptions(evidence), list(_unmet_requirements(evidence))
     explained = {run.run_id: (run, explain_run(evidence, run)) for run in runs}
     of_runs = [one for _, found in explained.values() for one in found.findings]
-    findings = [*stopped, *(one for one in of_runs if one.severity != "info" or one.code == "running"), *unmet]
+    blocking = {one.run_id for one in of_runs if one.code == "overlap"}
+    shown = (one for one in of_runs if one.severity != "info" or (one.code == "running" and one.run_id not in blocking))
+    findings = [*stopped, *shown, *unmet]
     if error is not None and error.run_id not in explained:
         message = (
             f"The last error, at {instant(error.at_ms)}, was: {error.detail or error.reason}. Its run has expired."

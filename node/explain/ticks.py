@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, schedule_of, worst
-from node.explain.interruptions import current_interruptions
+from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.runs import calendar_finding, deleted_finding, explain_run
 from node.explain.waits import jitter
 from node.interface import Explanation, Finding
@@ -20,14 +20,12 @@ OVERDUE_MS = 2 * LATE_MS
 
 
 def tick_before(view: ReadView, job: Job, at_ms: int) -> int | None:
-    """Return the last tick up to `at_ms` of the job version that was current then, or of the oldest one kept."""
-    unrecorded_ms = view.first_unrecorded_ms(job.job_id)
-    if unrecorded_ms is None or at_ms < unrecorded_ms:
-        while job.updated_ms > at_ms and (earlier := view.job_version(job.job_id, job.version - 1)) is not None:
-            job = earlier
-    if job.run_at_ms is not None:
-        return job.run_at_ms if job.run_at_ms <= at_ms else None
-    return schedule_of(job).last_between(job.created_ms, at_ms)
+    """Return the last tick up to `at_ms`. Each version counts while it was current, and the oldest kept one before."""
+    while (earlier := view.job_version(job.job_id, job.version - 1)) is not None:
+        if (tick_ms := schedule_of(job).last_between(job.updated_ms, at_ms)) is not None:
+            return tick_ms
+        job, at_ms = earlier, min(at_ms, job.updated_ms)
+    return schedule_of(job).last_between(job.created_ms if job.run_at_ms is None else job.run_at_ms - 1, at_ms)
 
 
 def record_of(runs: Sequence[Run], tick_ms: int | None) -> Run | None:
@@ -41,30 +39,24 @@ def explain_time(
     evidence: Evidence, at_ms: int, tick_ms: int | None, record: Run | None, keep: RetentionRule
 ) -> Explanation:
     """Explain a time, given the results of `tick_before` and `record_of`, and the job's retention."""
-    job = evidence.job
     if record is not None and (tick_ms is None or (record.until_ms or record.due_ms) >= tick_ms):
         found = explain_run(evidence, record, max(record.due_ms, tick_ms or 0))
     elif tick_ms is None:
         found = Explanation(summary=f"The job has no tick at or before {instant(at_ms)}.", severity="info")
-    elif record is not None and tick_ms < job.updated_ms and not _is_pending(evidence, tick_ms) and job.version > 1:
-        found = explain_run(evidence, record)  # The tick belongs to a schedule that was not in effect yet.
     else:
         found = _without_record(evidence, tick_ms, record, keep)
     notes = list(_about_the_schedule(evidence, at_ms, found.tick_ms))
     return replace(found, findings=ranked([*notes, *found.findings]), severity=worst(notes, found.severity))
 
 
-def _is_pending(evidence: Evidence, tick_ms: int) -> bool:
-    """Return whether the scheduler has yet to run or skip a tick."""
-    first_ms = evidence.view.first_unrecorded_ms(evidence.job.job_id)
-    return first_ms is not None and first_ms <= tick_ms
-
-
 def _without_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: RetentionRule) -> Explanation:
     job, is_past = evidence.job, tick_ms + evidence.jitter_ms <= evidence.now_ms
-    if _is_pending(evidence, tick_ms):
+    pending_ms = evidence.view.first_unrecorded_ms(job.job_id)
+    if pending_ms is not None and pending_ms <= tick_ms:
         findings = current_interruptions(evidence) or list(overdue(evidence, tick_ms))
-        predicate = "has not run" if is_past else "will not run unless something changes" if findings else "is to come"
+        predicate = (
+            "has not run" if is_past else "will not run unless something changes" if findings else "is scheduled"
+        )
         if evidence.calendars_excluding(tick_ms):
             predicate, findings = "is skipped", [calendar_finding(evidence, tick_ms)]
         elif not findings:
@@ -74,7 +66,8 @@ def _without_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: 
     elif before is not None and (ended := [one for one in why_no_next_tick(evidence) if one.code == "max_runs"]):
         predicate, findings = "has no run", ended
     else:
-        predicate, findings = "has no record", [_no_record(evidence, tick_ms, before, keep)]
+        stopped = interruptions_between(evidence, tick_ms, tick_ms)
+        predicate, findings = "has no record", [*stopped, _no_record(evidence, tick_ms, before, keep)]
     summary = f"The tick at {instant(tick_ms)} {predicate}."
     return Explanation(summary=summary, severity=worst(findings), tick_ms=tick_ms, findings=findings)
 
@@ -86,7 +79,9 @@ def _no_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: Reten
     elif keep.runs is not None and before is None:
         kept, option = f"for its last {keep.runs:,} runs", f"--keep-runs {2 * keep.runs}"
     else:
-        message = f"The job was last changed at {instant(evidence.job.updated_ms)}, so its schedule may have differed."
+        message = "Neither a run nor a skip is stored for it."
+        if tick_ms < evidence.job.updated_ms:
+            message += f" The job was changed at {instant(evidence.job.updated_ms)}, so its schedule may have differed."
         return Finding(code="no_record", severity="info", message=message)
     return Finding(
         code="history_expired",

@@ -7,18 +7,20 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, sentence
-from node.explain.interruptions import interruptions_between
+from node.explain.interruptions import current_interruptions, interruptions_between
 from node.interface import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
+from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait
 
 _STATUS = "horae cluster status"
+_STOP_EVERY_RUN = ("cluster_paused", "quarantined")
+"""Unlike these, a job's pause stops only ticks that have not started."""
 
 
 def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a due run that is scheduled, queued or claimed."""
-    stopped = interruptions_between(evidence, evidence.now_ms, evidence.now_ms)
-    found = [one for one in stopped if one.remedy and (one.code == "cluster_paused" or one.code == "quarantined")]
+    found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN]
     if (wait := current_wait(evidence.view, run)) is not None:
         found.append(wait_finding(evidence, wait))
     elif run.fan_out is not None:
@@ -49,8 +51,8 @@ def why_late(evidence: Evidence, run: Run, until_ms: int) -> list[Finding]:
     if until_ms - ready_ms < LATE_MS:
         return found
     causes = interruptions_between(evidence, ready_ms, until_ms)
-    if run.kind is not RunKind.SCHEDULED:  # A job's pause does not stop these.
-        causes = [one for one in causes if one.code in ("cluster_paused", "quarantined")]
+    if run.kind is not RunKind.SCHEDULED:
+        causes = [one for one in causes if one.code in _STOP_EVERY_RUN]
     causes += [wait_finding(evidence, wait, is_past=True) for wait in run.waits]
     causes += _other_delays(evidence, run, ready_ms, until_ms)
     if not causes and run.state is not RunState.SKIPPED and not run.attempts[1:] and first_start_ms(run) is not None:
@@ -116,7 +118,7 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
     match wait.cause:
         case "no_matching_node" if wait.about:
             tags = " ".join(f"--tag {shlex.quote(f'{name}={value}')}" for name, value in sorted(job.run_on.items()))
-            remedy = f"Start a node or worker with `{tags or '--tag'}`, or let the job run on any node."
+            remedy = f"Start a node or worker with `{tags or '--tag'}`. Or, if any node will do, remove run_on."
             return remedy, [evidence.command("update", "--unset run_on")]
         case "target_type_disabled":
             return f"Start a node or worker that runs {wait.target_type} targets.", [_STATUS]
@@ -138,13 +140,14 @@ def overlap_finding(evidence: Evidence, blocker_id: str, *, is_skipped: bool = F
     job, blocker = evidence.job, evidence.run(blocker_id)
     subject = "another run of the job" if not blocker_id else f"run {blocker_id}"
     message = f"It overlapped with {subject}{'' if blocker is None else f', which {_activity(evidence, blocker)}'}."
-    message += f" The job's overlap_policy is {job.overlap_policy}."
+    if has_concurrency_limit(job):
+        message += f" The job's overlap_policy is {job.overlap_policy}."
     if blocker is not None and blocker.state not in FINAL_STATES:
         remedy, commands = "Wait for that run, or cancel it if it is stuck.", [f"horae run cancel {blocker_id}"]
     elif is_skipped and job.overlap_policy == "skip":
         remedy = "To run such a tick afterwards instead of skipping it, change the policy."
         commands = [evidence.command("update", "--overlap-policy queue_one")]
-    elif job.overlap_policy == "allow" and job.max_concurrent is None:
+    elif not has_concurrency_limit(job):
         remedy, commands = None, []
     else:
         remedy = "If the job's runs may overlap, allow more of them at once."

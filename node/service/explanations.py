@@ -49,7 +49,7 @@ class Explanations(BaseService):
             runs = notable_runs(view.runs_of_job(job_id, to_ms=now_ms + 1, limit=RECENT_RUNS_MAX).items, now_ms)
         # The run of the error may be older than those, or archived.
         if error is not None and all(run.run_id != error.run_id for run in runs):
-            runs += await self._runs([error.run_id])
+            runs = await self._runs([error.run_id]) + runs
         return await self._with_evidence(job_id, runs, lambda evidence: explain_job(evidence, runs, error))
 
     async def _of_time(self, job_id: str, at_ms: int) -> Explanation:

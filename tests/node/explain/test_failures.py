@@ -1,0 +1,45 @@
+"""Explanations of attempts that fail in the real executors."""
+
+from __future__ import annotations
+
+import ssl
+from pathlib import Path
+from typing import Any
+
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from node.interface import HttpTarget, RunState
+from tests.support.certificates import Authority
+from tests.support.node.explanations import codes
+from tests.support.node.fixtures import LiveNode
+from tests.support.node.http_sink import Sink
+from tests.support.node.jobs import job_request
+from tests.support.ports import free_port
+
+
+async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sink, tmp_path: Path) -> None:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(*Authority(tmp_path).issue("target"))
+    untrusted = TestServer(web.Application())
+    await untrusted.start_server(ssl=context)
+    sink.status = 503
+    cases: list[tuple[str, dict[str, Any]]] = [
+        ("dns_error", {"url": "http://nowhere.invalid/"}),
+        ("connection_refused", {"url": f"http://127.0.0.1:{free_port()}/"}),
+        ("connection_error", {"url": "http://224.0.0.1/"}),
+        ("tls_error", {"url": str(untrusted.make_url("/"))}),
+        ("tls_error", {"url": sink.url.replace("http", "https")}),
+        ("http_status", {"url": sink.url}),
+        ("missing_secret", {"url": sink.url, "headers": {"X-Key": "${secret:key}"}}),
+    ]
+    await live.wait_for_session()
+    for number, (code, target) in enumerate(cases):
+        job = await live.service.jobs.create(job_request(f"job {number}", target=HttpTarget(**target), max_retries=0))
+        run = await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
+        found, _ = await live.service.explanations.explain(job.job_id)
+        assert (found.severity, found.run_id, codes(found)) == ("error", run.run_id, [code]), found
+        (only,) = found.findings
+        assert run.attempts[0].detail in only.message and only.commands[-1] == f"horae run redrive {run.run_id}"
+        assert only.attempt == (1 if code == "http_status" else None)
+    await untrusted.close()
