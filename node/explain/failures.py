@@ -42,6 +42,8 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
     code, _, detail = (run.reason or "").partition(": ")
     found = [] if not run.attempts else [attempt_finding(evidence, run, run.attempts[-1])]
     if code == "run_timeout":
+        # The run timeout also cuts the last attempt short, so a higher attempt timeout would not help.
+        found = [replace(one, remedy=None, commands=()) if one.code == "timeout" else one for one in found]
         found.append(_run_timeout(evidence, run))
     elif code == "quarantined":
         at_ms = run.finished_ms or run.due_ms

@@ -83,7 +83,9 @@ def _checks(kind: type[msgspec.Struct]) -> tuple[list[_Field], list[_Field], Cal
                 added = [value for item in annotations if isinstance(item, since) for value in item.values]
                 check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra, added)
                 checks.append((position, field.name, defaults[-1], check))
-            elif any(hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)):
+            elif get_origin(inner) is not tuple and any(
+                hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)
+            ):
                 checks.append((position, field.name, defaults[-1], _check_struct))
     required = [field for field in checks if defaults[field[0]] is NODEFAULT]
     optional = [field[0] for field in checks if field not in required]

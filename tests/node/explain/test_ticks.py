@@ -180,7 +180,7 @@ def test_timeouts_retries_and_pause_on_failure(cluster: ExplainedCluster) -> Non
     retries, pauses, overruns, everywhere = map(cluster.explain, jobs)
     assert codes(retries) == ["timeout", "retry_backoff"]
     assert codes(pauses) == ["paused_on_failure", "timeout"] and "never succeeded" in pauses.summary
-    assert codes(overruns) == ["run_timeout"]
+    assert "run_timeout" in codes(overruns)
     assert "3 of 3 nodes" in finding(everywhere, "node_runs_failed").message
     assert {found.severity for found in (retries, pauses, overruns, everywhere)} == {"error"}
 

@@ -23,7 +23,10 @@ def test_pauses_are_recorded_from_version_4(version: int) -> None:
         driver.apply(*map(by_alice, pauses))
         with driver.read_view() as view:
             assert view.job("A").paused_by == view.scheduling().pause.by == ("alice" if version == 4 else None)
-        driver.apply(c.ResumeJob(now_ms=NOW_MS + 1, job_id="A", expected_version=2), c.ResumeCluster(now_ms=NOW_MS + 1))
+        driver.apply(
+            c.ResumeJob(now_ms=NOW_MS + 1, job_id="A", expected_version=2, first_due_ms=None),
+            c.ResumeCluster(now_ms=NOW_MS + 1),
+        )
         assert driver.apply(put_job("A", expected_version=3, first_due_ms=None)).reply.code == "ok"
         with driver.read_view() as view:
             assert view.job("A").paused_by is None

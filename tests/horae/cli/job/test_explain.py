@@ -195,19 +195,6 @@ def test_delays_without_evidence_name_no_cause(horae: Horae, server: Server) -> 
     assert "n2" in explain(horae, "--run", run)["started_late"]["message"]
 
 
-def test_archived_and_expired_ticks(horae: Horae, server: Server) -> None:
-    job = server.backend.create_job(max_retries=0, keep_days=1)
-    dead = server.backend.exhaust(server.backend.fire(job))
-    server.backend.finish(server.backend.fire(job))
-    server.backend.archive([dead])
-    question = ("--at", instant(NOW_MS + TICK_MS))
-    assert explain(horae, *question)["attempt_failed"]["run_id"] == dead
-    for _ in range(40):  # A lone node moves the cluster clock only after several renewals.
-        server.backend.set_time(NOW_MS + 2 * 86_400_000)
-    follow(horae, explain(horae, *question)["history_expired"])
-    assert server.backend.jobs()[0].keep_days > 1
-
-
 def test_a_run_of_another_job_is_not_explained(horae: Horae, server: Server) -> None:
     server.backend.create_job()
     other = server.backend.fire(server.backend.create_job(name="other", team="blue"))

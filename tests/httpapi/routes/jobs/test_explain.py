@@ -1,0 +1,45 @@
+"""GET /v1/jobs/{job_id}/explain."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from aiohttp.test_utils import TestClient
+
+from node.explain.evidence import instant
+from tests.support.httpapi.backend import NOW_MS, TICK_MS, Backend
+
+
+async def explain(api: TestClient, job_id: str, **query: str) -> dict[str, Any]:
+    response = await api.get(f"/v1/jobs/{job_id}/explain", params=query)
+    assert response.status == 200, await response.text()
+    return await response.json()
+
+
+async def test_archived_and_expired_ticks(api: TestClient, backend: Backend) -> None:
+    job = await backend.create_job(max_retries=0, keep_days=1)
+    dead = backend.exhaust(backend.fire(job))
+    backend.finish(backend.fire(job))
+    backend.archive([dead])
+    archived = await explain(api, job, at=instant(NOW_MS + TICK_MS))
+    assert (archived["run_id"], archived["findings"][0]["code"]) == (dead, "attempt_failed")
+    for _ in range(40):  # A lone node moves the cluster clock only after several renewals.
+        backend.set_time(NOW_MS + 2 * 86_400_000)
+    expired = await explain(api, job, at=instant(NOW_MS + TICK_MS))
+    assert (expired["run_id"], expired["findings"][0]["code"]) == (None, "history_expired")
+
+
+async def test_local_read_works_without_a_quorum(api: TestClient, backend: Backend) -> None:
+    job = await backend.create_job()
+    run = backend.fire(job)
+    backend.lose_quorum()
+    assert (await api.get(f"/v1/jobs/{job}/explain")).status == 503
+    for question in ({}, {"run_id": run}, {"at": instant(NOW_MS + TICK_MS)}):
+        assert (await explain(api, job, consistency="local", **question))["run_id"] == run
+
+
+async def test_team_token_cannot_ask_about_another_teams_run(api: TestClient, backend: Backend) -> None:
+    own, other = await backend.create_job(team="red"), backend.fire(await backend.create_job(team="blue"))
+    headers = await backend.auth("viewer", "red")
+    for query, status in (({}, 200), ({"run_id": other}, 404), ({"run_id": other, "at": instant(NOW_MS)}, 422)):
+        assert (await api.get(f"/v1/jobs/{own}/explain", params=query, headers=headers)).status == status
