@@ -64,6 +64,7 @@ from node.interface import (
     JobRequest,
     JobSort,
     JobState,
+    Malformed,
     OverlapPolicy,
     PreconditionFailed,
     ResumeFrom,
@@ -251,7 +252,7 @@ async def explain(
     """
     await scopes.check_job_history(api, job_id, consistency)
     if at_ms is not None and run_id is not None:
-        raise Invalid.of_field("run_id", "cannot be combined with at; send only one of them")
+        raise Malformed.of_field("run_id", "cannot be combined with at; send only one of them")
     found, read = await api.explanations.explain(job_id, at_ms=at_ms, run_id=run_id, consistency=consistency)
     return json_response(render.explanation(found), headers=read_headers(read))
 

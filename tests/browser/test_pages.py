@@ -19,6 +19,7 @@ class Sample:
 
     job: str
     paused: str
+    failing: str
     dead_run: str
 
 
@@ -38,7 +39,7 @@ def sample(node: NodeProcess) -> Sample:
     node.call("POST", "/v1/tokens", {"name": LONG[:100], "role": "viewer", "expires_at": "2100-01-01T00:00:00Z"})
     node.call("PUT", "/v1/secrets/warehouse-password", {"team": "warehouse", "value": "hunter2"})
     node.call("PUT", "/v1/calendars/holidays", {"days": ["2026-12-25", "2099-12-24/2100-01-01"]})
-    return Sample(job=job, paused=paused, dead_run=run_id)
+    return Sample(job=job, paused=paused, failing=flaky, dead_run=run_id)
 
 
 PAGES = {
@@ -48,6 +49,7 @@ PAGES = {
     "none": "/ui?q=there+is+no+such+job",
     "job": "/ui/jobs/{job}",
     "paused": "/ui/jobs/{paused}",
+    "failing": "/ui/jobs/{failing}?run_id={dead_run}",
     "gone": "/ui/jobs/01ARZ3NDEKTSV4RRFFQ69G5FAV",
     "runs": "/ui/runs",
     "run": "/ui/runs/{dead_run}",
@@ -73,7 +75,7 @@ def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sampl
     violations = []
     with screen.emulate(motion="reduce"):  # Disable transitions, so that colours are final.
         for name, path in PAGES.items():
-            screen.open(path.format(job=sample.job, paused=sample.paused, dead_run=sample.dead_run))
+            screen.open(path.format(**vars(sample)))
             for (size, theme), checks in CHECKS.items():
                 with screen.emulate(size=size, theme=theme, motion="reduce"):
                     found = [(check, error) for check in checks for error in screen.check(check)]

@@ -185,6 +185,35 @@ def test_timeouts_retries_and_pause_on_failure(cluster: ExplainedCluster) -> Non
     assert {found.severity for found in (retries, pauses, overruns, everywhere)} == {"error"}
 
 
+def test_all_nodes_job_without_its_nodes(cluster: ExplainedCluster) -> None:
+    nowhere = cluster.create("nowhere", all_nodes=True, run_on={"host": "mars"})
+    job = cluster.create(all_nodes=True, misfire_grace_s=15)
+    cluster.crash("n3", 1000)
+    cluster.run(25)
+    assert "no_matching_node" in codes(cluster.explain(nowhere))
+    on_n3 = [run for run in cluster.runs(job) if run.node == "n3"]
+    for run in (on_n3[0], on_n3[-1]):
+        assert "n3 is down" in finding(cluster.explain(job, run_id=run.run_id), "node_unavailable").message
+    assert on_n3[0].state is RunState.DEAD
+
+
+def test_run_that_was_reassigned_before_it_started(cluster: ExplainedCluster) -> None:
+    job = cluster.create(schedule=None, run_at=instant(EPOCH_MS + 6000), delivery="at_most_once", misfire_grace_s=600)
+    cluster.run(2.5)
+    (claimed,) = cluster.runs(job)
+    cluster.crash(claimed.node, 1000)
+    cluster.run(25)
+    found = cluster.explain(job, run_id=claimed.run_id)
+    assert codes(found) == ["node_lost"] and "late and succeeded" in found.summary
+
+
+def test_cancelled_run(cluster: ExplainedCluster) -> None:
+    job = cluster.create(takes_s=2, schedule="@every 1h")
+    run = cluster.ask(lambda api: api.jobs.run_now(job))
+    cluster.ask(lambda api: api.runs.cancel(run.run_id, reason="wrong input"))
+    assert "wrong input" in finding(cluster.explain(job, run_id=run.run_id), "cancelled").message
+
+
 def test_durations_have_at_most_two_units() -> None:
     texts = [duration(ms) for ms in (50, 1240, 59_600, 3_601_000, 90_061_000)]
     assert texts == ["0.05 s", "1.2 s", "1 min", "1 h", "1 d 1 h"]

@@ -27,7 +27,7 @@ def test_pauses_are_recorded_from_version_4(version: int) -> None:
             c.ResumeJob(now_ms=NOW_MS + 1, job_id="A", expected_version=2, first_due_ms=None),
             c.ResumeCluster(now_ms=NOW_MS + 1),
         )
-        assert driver.apply(put_job("A", expected_version=3, first_due_ms=None)).reply.code == "ok"
+        assert driver.apply(put_job("A", version=4, first_due_ms=None)).reply.code == "ok"
         with driver.read_view() as view:
             assert view.job("A").paused_by is None
             kept = (*view.job("A").interruptions, *view.cluster_pauses())

@@ -29,6 +29,13 @@ async def test_archived_and_expired_ticks(api: TestClient, backend: Backend) -> 
     assert (expired["run_id"], expired["findings"][0]["code"]) == (None, "history_expired")
 
 
+async def test_tick_beyond_keep_runs(api: TestClient, backend: Backend) -> None:
+    job = await backend.create_job(keep_runs=1)
+    backend.archive([backend.finish(backend.fire(job)) for _ in range(3)])
+    (finding,) = (await explain(api, job, at=instant(NOW_MS + TICK_MS)))["findings"]
+    assert finding["code"] == "history_expired" and finding["commands"][0].endswith("--keep-runs 2")
+
+
 async def test_local_read_works_without_a_quorum(api: TestClient, backend: Backend) -> None:
     job = await backend.create_job()
     run = backend.fire(job)
@@ -41,5 +48,5 @@ async def test_local_read_works_without_a_quorum(api: TestClient, backend: Backe
 async def test_team_token_cannot_ask_about_another_teams_run(api: TestClient, backend: Backend) -> None:
     own, other = await backend.create_job(team="red"), backend.fire(await backend.create_job(team="blue"))
     headers = await backend.auth("viewer", "red")
-    for query, status in (({}, 200), ({"run_id": other}, 404), ({"run_id": other, "at": instant(NOW_MS)}, 422)):
+    for query, status in (({}, 200), ({"run_id": other}, 404), ({"run_id": other, "at": instant(NOW_MS)}, 400)):
         assert (await api.get(f"/v1/jobs/{own}/explain", params=query, headers=headers)).status == status
