@@ -103,7 +103,8 @@ def duration(ms: float) -> str:
     """Format a duration with up to two units, such as "0.4 s" or "4 min 10 s"."""
     if ms < 10_000:
         return f"{round(max(ms, 0) / 1000, 1 if ms >= 100 else 3):g} s"
-    parts, left_s = [], round(ms / 1000)
+    parts: list[str] = []
+    left_s = round(ms / 1000)
     for name, unit_s in _UNITS_S:
         count, left_s = divmod(left_s, unit_s)
         if count or parts:

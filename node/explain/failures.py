@@ -15,7 +15,7 @@ from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.records import Attempt, AttemptOutcome, Run
+from statemachine.model.records import Attempt, AttemptOutcome, Run, Secret
 
 _GRANT_COMMAND = re.compile(r"; an admin can grant \w+ with `(horae team set [^`]+)`")
 _DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(
@@ -138,7 +138,8 @@ def _http_remedy(status: int) -> str:
 
 def missing_requirements(evidence: Evidence) -> Iterator[Finding]:
     """Explain the missing secrets and grants that would fail the job's next attempt."""
-    job, names = evidence.job, {}
+    job = evidence.job
+    names: dict[str, Secret | None] = {}
 
     def note(name: str) -> str:
         names[name] = evidence.view.secret(job.team, name)

@@ -38,7 +38,7 @@ function findingOf(finding, logs, omitRun) {
     { "data-code": finding.code },
     element("p", {}, marked(finding.message, omitRun)),
     logs && finding.attempt !== null ? logTail(finding.run_id, finding.attempt) : null,
-    finding.remedy ? element("p", { class: "soft" }, marked(finding.remedy, omitRun)) : null,
+    finding.remedy ? element("p", { class: "remedy" }, marked(finding.remedy, omitRun)) : null,
     finding.commands.map(commandOf),
   );
 }

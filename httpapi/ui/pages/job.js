@@ -161,7 +161,7 @@ function optionalFacts(job) {
 function describeTarget(target) {
   const images = target.job_template?.spec?.template?.spec?.containers?.map((container) => container.image).join(", ");
   const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, kubernetes: `${images} in ${target.namespace}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
-  return element("span", {}, `${target.type}: `, element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? "")));
+  return element("span", { class: "job-target" }, `${target.type}: `, element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? "")));
 }
 
 function hasPassed(card) {

@@ -39,6 +39,7 @@ async def test_tick_beyond_keep_runs(api: TestClient, backend: Backend) -> None:
 async def test_local_read_works_without_a_quorum(api: TestClient, backend: Backend) -> None:
     job = await backend.create_job()
     run = backend.fire(job)
+    await explain(api, job)  # A node serves local reads only after it has caught up once.
     backend.lose_quorum()
     assert (await api.get(f"/v1/jobs/{job}/explain")).status == 503
     for question in ({}, {"run_id": run}, {"at": instant(NOW_MS + TICK_MS)}):
