@@ -65,8 +65,11 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
 
     names = [job["name"] for job in await api.pages("/v1/jobs?sort=name")]
     assert names == sorted([*beats, *(f"step-{number}" for number in range(len(steps)))])
+    new = [job["name"] for job in await api.pages("/v1/jobs?health=new")]
+    assert sorted(new) == [f"step-{number}" for number in range(len(steps))]
     for policy, job_id in beats.items():
         await check_every_tick_ran_once(api, sink, job_id, may_skip=policy != "allow")
+    assert {job["job_id"] for job in await api.pages("/v1/jobs?health=paused")} == set(beats.values())
     assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
 
