@@ -14,12 +14,10 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.overview import ForecastResponse, OverviewResponse, render_forecast, render_interval
-from node.interface import JobFilter, JobView, Period, RunFilter, RunState, Scheduler
+from node.interface import OVERVIEW_LISTED_MAX, JobFilter, JobView, Period, Scheduler
 
 route = Routes(tag="overview")
 
-LISTED_MAX = 10
-RUNNING_COUNTED_MAX = 500
 PERIOD = parameters.choice("period", "How far back the time series go.", Period, default="1h")
 
 
@@ -44,21 +42,18 @@ async def overview(
     for health in ("failing", "late", "quarantined"):
         if view.jobs_by_health[health]:
             where = JobFilter(team=team, health=(health,))
-            page = await api.jobs.list(where=where, limit=LISTED_MAX, consistency="local")
+            page = await api.jobs.list(where=where, limit=OVERVIEW_LISTED_MAX, consistency="local")
             unhealthy |= {item.job.job_id: item for item in page.items}
-    running = await api.runs.search(
-        RunFilter(team=team, states=(RunState.RUNNING,)), limit=RUNNING_COUNTED_MAX, consistency="local"
-    )
-    longest = sorted(running.items, key=lambda run: run.started_ms or run.release_ms)[:LISTED_MAX]
-    names = api.runs.job_names(longest)
+    names = api.runs.job_names(view.longest_running)
     body = {
         "team": team,
         "jobs": {"total": view.jobs, **view.jobs_by_health},
         "unhealthy_jobs": [render.job(item) for item in unhealthy.values()],
-        "running": len(running.items),
-        "has_more_running": running.next_cursor is not None,
-        "running_runs": [render.run(run, names.get(run.job_id)) for run in longest],
+        "running": view.running,
+        "has_more_running": view.has_more_running,
+        "running_runs": [render.run(run, names.get(run.job_id)) for run in view.longest_running],
         "queued": view.queued,
+        "dead": view.dead,
         "step_s": view.step_ms // 1000,
         "intervals": [render_interval(interval) for interval in view.intervals],
         "total": render_interval(view.total),

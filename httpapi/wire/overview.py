@@ -47,11 +47,12 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     jobs: Annotated[JobCountsResponse, doc("Number of jobs by health.")]
     unhealthy_jobs: Annotated[list[JobResponse], doc("Up to 10 each of the failing, late and quarantined jobs.")]
     running: Annotated[Count, doc("Runs in the state `running`.")]
-    has_more_running: Annotated[bool, doc("True if counting stopped at `running`.")]
+    has_more_running: Annotated[bool, doc("True if there were too many runs to count them all.")]
     running_runs: Annotated[list[RunResponse], doc("Up to 10 of the counted runs, longest running first.")]
     queued: Annotated[
         Count | None, doc("Due runs that wait for a node. Null for a team while the cluster has more than 5,000.")
     ]
+    dead: Annotated[Count, doc("Dead runs that have been neither redriven nor dismissed.")]
     step_s: Annotated[Count, doc("Length of an interval: 60 for the last hour, 900 for the last 24 hours.")]
     intervals: Annotated[list[IntervalResponse], doc("The time series, oldest first. The last one is in progress.")]
     total: Annotated[IntervalResponse, doc("All intervals together.")]

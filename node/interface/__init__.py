@@ -72,7 +72,7 @@ from node.interface.jobs import (
     Upcoming,
     job_state,
 )
-from node.interface.overview import FORECAST_STEP_MS, Forecast, IntervalView, OverviewView, Period
+from node.interface.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX, Forecast, IntervalView, OverviewView, Period
 from node.interface.paging import (
     CURSOR_LENGTH_MAX,
     LIST_LIMIT_DEFAULT,

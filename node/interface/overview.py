@@ -7,9 +7,11 @@ from dataclasses import dataclass
 from typing import Literal
 
 from node.interface.paging import Read
+from statemachine.model.records import Run
 
 Period = Literal["1h", "24h"]
 FORECAST_STEP_MS = 60_000
+OVERVIEW_LISTED_MAX = 10
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -33,7 +35,11 @@ class OverviewView:
 
     jobs: int
     jobs_by_health: Mapping[str, int]
+    running: int
+    has_more_running: bool
+    longest_running: Sequence[Run]
     queued: int | None
+    dead: int
     step_ms: int
     intervals: Sequence[IntervalView]
     total: IntervalView

@@ -5,15 +5,23 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
+from heapq import nsmallest
 
+from node.history.selection import bound_at
 from node.interface import Consistency, Forecast, IntervalView, OverviewView, Period, Read
-from node.interface.overview import FORECAST_STEP_MS
+from node.interface.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.forecast import forecast_of
+from node.service.core.scans import in_turns
 from statemachine.history.activity import Interval
 from statemachine.model.activity import LAST_DAY, LAST_HOUR, combined, percentile_ms
+from statemachine.model.records import RunState
+from statemachine.queries.read_view import ReadView
 
 RESOLUTIONS = {"1h": LAST_HOUR, "24h": LAST_DAY}
+RUNNING_ROWS_MAX = 100_000
+RUNNING_LOADED_MAX = 20_000
+"""Claims and timers, and due runs among them, that are read to count the running runs."""
 FORECAST_MINUTES = 24 * 60
 FORECASTS_KEPT_MAX = 256
 REUSE_FACTOR = 50
@@ -42,13 +50,19 @@ class Overview(BaseService):
         self, *, team: str | None = None, period: Period = "1h", consistency: Consistency = "linearizable"
     ) -> OverviewView:
         resolution = RESOLUTIONS[period]
-        with await self._reads.open(consistency) as (view, read):
+        async with self._reads.scan_at(await self._reads.read_index(consistency)) as (view, read):
             now_ms = self._clock.wall_ms()
+            running, has_more_running = await _running(view, team, now_ms)
+            longest = nsmallest(OVERVIEW_LISTED_MAX, running, key=running.__getitem__)
             series = view.activity(resolution, team, now_ms)
             return OverviewView(
                 jobs=view.counters().jobs if team is None else view.team_use(team).jobs,
                 jobs_by_health=view.job_index().health_counts(team),
+                running=len(running),
+                has_more_running=has_more_running,
+                longest_running=[run for run_id in longest if (run := view.run(run_id))],
                 queued=view.queued_runs(team, now_ms),
+                dead=view.dead_list.count(team),
                 step_ms=resolution.step_ms,
                 intervals=[_view_of(interval) for interval in series],
                 total=_view_of(_total_of(series)),
@@ -69,6 +83,20 @@ class Overview(BaseService):
             forecast = cached.forecast
         passed = (start_ms - forecast.start_ms) // FORECAST_STEP_MS
         return replace(forecast, start_ms=start_ms, runs=forecast.runs[passed : passed + FORECAST_MINUTES]), read
+
+
+async def _running(view: ReadView, team: str | None, now_ms: int) -> tuple[dict[str, int], bool]:
+    """Return the start times of the running runs by ID, and whether a limit ended the search."""
+    started_ms: dict[str, int] = {}
+    loaded, future_id = 0, bound_at(now_ms + 1)
+    async for row, run_id in in_turns(enumerate(view.run_index().unfinished((RunState.RUNNING,)))):
+        if row == RUNNING_ROWS_MAX or loaded == RUNNING_LOADED_MAX:
+            return started_ms, True
+        if run_id is not None and run_id < future_id and run_id not in started_ms:
+            loaded += 1
+            if (run := view.run(run_id)) and run.state is RunState.RUNNING and team in (None, run.team):
+                started_ms[run_id] = run.started_ms or run.release_ms
+    return started_ms, False
 
 
 def _total_of(series: list[Interval]) -> Interval:

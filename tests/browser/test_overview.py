@@ -46,4 +46,5 @@ def test_the_overview_leads_from_a_number_to_its_jobs(driver: Chrome) -> None:
         screen.press("Refresh")
         screen.see("No quorum", ".tile")
         screen.see("Stale data")
+        screen.see("No job can start")
         screen.screenshot(SCREENSHOTS / "overview-no-quorum.png")

@@ -76,6 +76,7 @@ def _describe(view: Json, period: str) -> str:
             if view["queued"] is None
             else f"{view['queued']:,}",
         ),
+        ("Dead runs", f"{view['dead']:,} (see `horae run dead`)" if view["dead"] else 0),
         (f"Last {period}", _results(view)),
         ("Start delay", _delays(total)),
         ("Peak in 1h", _peak(view["forecast"], "peak_1h")),
@@ -89,6 +90,10 @@ def _unhealthy(view: Json) -> str:
     jobs, team = view["unhealthy_jobs"][:JOBS_SHOWN_MAX], view["team"]
     if not view["jobs"]["total"]:
         return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
+    if not jobs and (view["cluster"]["pause"] or not view["cluster"]["quorum"]):
+        return click.style("No job can start: see the cluster's state below.", fg="red")
+    if not jobs and sum(view["jobs"][health] for health in ("paused", "new", "healthy")) < view["jobs"]["total"]:
+        return "No failures were found so far. After an upgrade, the health of jobs is determined in batches."
     if not jobs:
         return click.style("Nothing is failing or late.", fg="green")
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]

@@ -114,7 +114,7 @@ function plotOptions(uPlot, { kind, series, formatDuration, current }) {
       { ...axis, size: labelsWidth, space: 22, incrs: valueSteps, values: (_, ticks) => ticks.map(valueLabel) },
     ],
     series: [{}, ...paints.map((paint) => ({ stroke: paint, ...shapeOf(paint) }))],
-    hooks: { drawClear: [(plot) => current() && shade(plot, current(), colour)] },
+    hooks: { draw: [(plot) => current() && shade(plot, current(), colour)] },
   };
 }
 
@@ -158,12 +158,15 @@ function shade(plot, { times, stepMs, marked, missing = [] }, colour) {
     ctx.fillRect(place(from), bbox.top, place(to) - place(from), bbox.height);
   };
   ctx.save();
-  times.forEach((time, index) => missing[index] && fill("calm-soft", time, time + stepMs));
+  ctx.globalAlpha = 0.14;
+  times.forEach((time, index) => missing[index] && fill("bar-calm", time, time + stepMs));
+  ctx.globalAlpha = 0.45;
+  if (marked) fill("bar-warn", ...marked);
+  ctx.globalAlpha = 1;
   const leading = missing.includes(false) ? missing.indexOf(false) : missing.length;
   if (leading > times.length / 4) {
     Object.assign(ctx, { font: FONT.replace("11", 11 * devicePixelRatio), fillStyle: colour("soft")(), textAlign: "center" });
     ctx.fillText("No data", place(times[0] + (leading * stepMs) / 2), bbox.top + bbox.height * 0.4);
   }
-  if (marked) fill("warn-soft", ...marked);
   ctx.restore();
 }

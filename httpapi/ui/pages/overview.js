@@ -115,16 +115,26 @@ function clusterTile({ quorum, pause, alarms, nodes }) {
   return tile("Cluster", status, `${live}/${nodes.length} nodes up`, "/ui/cluster", tone);
 }
 
-function attentionOf({ jobs, unhealthy_jobs: unhealthy }, team) {
+function attentionOf({ jobs, unhealthy_jobs: unhealthy, dead, cluster }, team) {
   const link = (health, text) => element("a", { href: pageUrl("/ui/jobs", { health, team }), "data-key": `jobs ${health}` }, text);
   const others = ["quarantined", "paused", "new", "healthy"].filter((health) => jobs[health]);
-  const counts = element("span", { class: "soft counts" }, others.map((health) => link(health, `${number(jobs[health])} ${health}`)));
+  const counts = element(
+    "span",
+    { class: "soft counts" },
+    dead ? element("a", { href: pageUrl("/ui/dead", { team }), "data-key": "dead" }, count(dead, "dead run")) : null,
+    others.map((health) => link(health, count(jobs[health], `${health} job`))),
+  );
   const total = UNHEALTHY.reduce((sum, health) => sum + jobs[health], 0);
   if (total === 0) {
     // After an upgrade, jobs get their health in batches.
     const unchecked = others.reduce((rest, health) => rest - jobs[health], jobs.total);
-    const status = unchecked > 0 ? badge("queued", `${count(unchecked, "job")} not checked yet`) : badge("succeeded", "OK");
-    return [element("div", { class: "card-head" }, element("h2", {}, "Nothing is failing or late ", status), counts)];
+    const [, title, status] = [
+      [!cluster.quorum, "No job can start without a quorum"],
+      [cluster.pause, "No job starts while the cluster is paused"],
+      [unchecked > 0, "No failures found so far", badge("queued", `${count(unchecked, "job")} not checked yet`)],
+      [true, "Nothing is failing or late", badge("succeeded", "OK")],
+    ].find(([applies]) => applies);
+    return [element("div", { class: "card-head" }, element("h2", {}, title, status), counts)];
   }
   const shown = unhealthy.slice(0, JOBS_SHOWN_MAX);
   const more = UNHEALTHY.map((health) => [health, jobs[health] - shown.filter((job) => job.health === health).length]);

@@ -1,6 +1,6 @@
 // The Upcoming page: a chart of the starts per minute, and the jobs that start in a range of time.
 
-import { element, redraw } from "../lib/dom.js";
+import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
 import { read, readLocal } from "../lib/api.js";
 import { everySecond, now } from "../lib/clock.js";
@@ -25,8 +25,7 @@ const COLUMNS = [
   { title: "Job", class: "column-name column-plain column-wide" },
   { title: "Team" },
   { title: "Starts", class: "column-number" },
-  { title: "First start", class: "column-time column-plain" },
-  { title: "Countdown", class: "column-next column-plain", hidden: true },
+  { title: "First start", class: "column-time column-plain column-wide" },
 ];
 
 export function showUpcoming(page) {
@@ -55,9 +54,9 @@ export function showUpcoming(page) {
     load.root.hidden = first >= forecast.runs.length;
     const showMore = () => {
       shownMax += JOBS_PER_PAGE;
-      redraw(list, listOf(result, shownMax, showMore));
+      draw(result);
     };
-    list.replaceChildren(...listOf(result, shownMax, showMore).filter(Boolean));
+    keepFocus(list, () => list.replaceChildren(...listOf(result, shownMax, showMore).filter(Boolean)));
     return [staleNotice(result.staleSeconds), load.root, list].filter(Boolean);
   }
 
@@ -102,8 +101,8 @@ function listOf({ starts, from, to, cursor, problem }, shownMax, showMore) {
 
 function jobRow(starts) {
   const [first] = starts;
-  const name = element("a", { href: jobUrl(first.job_id), class: "job-name" }, first.name);
+  const name = element("a", { href: jobUrl(first.job_id), class: "job-name", "data-key": first.job_id }, first.name);
   const retry = first.state === "retrying" ? badge("retrying", `attempt ${first.attempt}`) : null;
   const time = first.run_id === null ? timeElement(first.at) : element("a", { href: runUrl(first.run_id) }, timeElement(first.at));
-  return row(COLUMNS, [[name, retry], first.team, String(starts.length), time, countdown(first.at)]);
+  return row(COLUMNS, [[name, retry], first.team, String(starts.length), [time, element("span", { class: "soft" }, countdown(first.at))]]);
 }

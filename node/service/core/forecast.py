@@ -40,7 +40,8 @@ class _Group(NamedTuple):
 async def forecast_of(view: ReadView, team: str | None, start_ms: int, minutes: int) -> Forecast:
     """Count the starts in each of the `minutes` from `start_ms`, which is a whole minute."""
     jobs = view.counters().jobs if team is None else view.team_use(team).jobs
-    sample = await _sample(view, team, jobs)
+    due = await _due_jobs(view, team, start_ms + minutes * FORECAST_STEP_MS) if jobs > SAMPLE_JOBS else None
+    jobs, sample = (jobs, await _sample(view, team, jobs)) if due is None else (len(due), due)
     clock = asyncio.get_running_loop().time
     deadline_s = clock() + WORK_S_MAX
     starts: dict[_Group, list[tuple[int, int]]] = {}
@@ -61,6 +62,13 @@ async def forecast_of(view: ReadView, team: str | None, start_ms: int, minutes: 
             runs[minute] += count * size
     scale = jobs / max(examined, 1)
     return Forecast(start_ms=start_ms, runs=[round(count * scale) for count in runs], jobs=jobs, jobs_examined=examined)
+
+
+async def _due_jobs(view: ReadView, team: str | None, until_ms: int) -> list[str] | None:
+    """Return the IDs of the jobs with a tick by then, or None if there are many. A sample could miss a few."""
+    rows = [row async for row in in_turns(view.due_until(until_ms, SAMPLE_JOBS + 1))]
+    job_ids = [job_id for _, _, job_id, entry in rows if team in (None, entry.team)]
+    return None if len(rows) > SAMPLE_JOBS else sorted(job_ids, key=lambda job_id: crc32(job_id.encode()))
 
 
 async def _sample(view: ReadView, team: str | None, jobs: int) -> list[str]:

@@ -9,7 +9,7 @@ from aiohttp.test_utils import TestClient
 
 from horae import Client
 from httpapi.middleware.authorization import Access
-from httpapi.routes import overview
+from node.service import overview
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.overview import add_activity
@@ -22,12 +22,14 @@ async def test_the_overview_covers_all_teams_or_one(client: Client, backend: Bac
     assert [(job["name"], job["last_error"]["detail"]) for job in found["unhealthy_jobs"]] == [("broken", "HTTP 503")]
     assert [run["job_name"] for run in found["running_runs"]] == ["slow"]
     assert (found["total"]["succeeded"], found["total"]["dead"], found["cluster"]["quorum"]) == (1, 1, True)
+    assert found["dead"] == 1
     assert found["total"]["start_delay_p50_ms"] == 4
     assert (len(found["intervals"]), found["intervals"][0]["succeeded"]) == (61, None)
 
     blue = await client.overview(team="blue", period="24h")
     assert (blue["jobs"]["total"], blue["unhealthy_jobs"], blue["running"], blue["queued"]) == (1, [], 0, 0)
     assert (blue["total"]["succeeded"], blue["total"]["dead"], blue["step_s"]) == (1, 0, 900)
+    assert blue["dead"] == 0
 
 
 @pytest.mark.parametrize("path", ["/v1/overview", "/v1/forecast"])
@@ -44,7 +46,7 @@ async def test_a_team_token_gets_only_its_team(backend: Backend, path: str) -> N
 async def test_running_runs_are_counted_up_to_a_limit(
     client: Client, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(overview, "RUNNING_COUNTED_MAX", 2)
+    monkeypatch.setattr(overview, "RUNNING_LOADED_MAX", 2)
     job_id = await backend.create_job(overlap_policy="allow")
     for _ in range(3):
         backend.start(backend.fire(job_id))

@@ -27,7 +27,7 @@ async def forecast_of(idle: LiveNode, team: str | None = None) -> Forecast:
 
 @pytest.mark.parametrize("team", [None, "red"])
 async def test_the_forecast_agrees_with_the_upcoming_runs(idle: LiveNode, team: str | None) -> None:
-    today = datetime.fromtimestamp((await forecast_of(idle)).start_ms / 1000, UTC).date()
+    today = datetime.fromtimestamp((await forecast_of(idle, "nobody")).start_ms / 1000, UTC).date()
     await idle.service.calendars.put("today", CalendarRequest(days=[today.isoformat()]))
     await make(idle, "excluded", exclude_calendars=("today",), team="red")
     await make(idle, "several", ["@every 45s", "*/7 * * * *"], team="red")
@@ -58,10 +58,23 @@ async def test_a_sample_is_extrapolated(
     assert Counter(found.runs) == {60: 24, 0: 1416}
 
 
+async def test_a_few_active_jobs_among_many_are_counted_exactly(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for number in range(20):
+        await idle.service.jobs.pause(await make(idle, f"paused-{number}", team="red"))
+    await make(idle, "active", team="red")
+    await make(idle, "other")
+    monkeypatch.setattr(forecasting, "SAMPLE_JOBS", 2)
+    for team, jobs in ((None, 2), ("red", 1)):
+        found = await forecast_of(idle, team)
+        assert (max(found.runs), found.jobs, found.jobs_examined) == (jobs, jobs, jobs)
+
+
 async def test_an_expensive_forecast_is_reused_for_a_while(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     await make(idle, "first")
     service: Any = idle.service.overview
-    now_ms = [(await forecast_of(idle)).start_ms + 5 * MINUTE_MS]
+    now_ms = [(await forecast_of(idle, "nobody")).start_ms + 5 * MINUTE_MS]
 
     async def slow(*arguments: Any) -> Forecast:
         now_ms[0] += 4000
