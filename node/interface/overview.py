@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from node.interface.paging import Read
+from statemachine.model.health import Health
 from statemachine.model.records import Run
 
 Period = Literal["1h", "24h"]
@@ -34,7 +35,7 @@ class OverviewView:
     """Current counts and recent activity. See OverviewResponse for the fields."""
 
     jobs: int
-    jobs_by_health: Mapping[str, int]
+    jobs_by_health: Mapping[Health, int]
     running: int
     has_more_running: bool
     longest_running: Sequence[Run]
