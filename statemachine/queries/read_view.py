@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
-from statemachine.dead.index import DeadList
 from statemachine.history.activity import NO_TEAM, Interval, count_queued, read_series
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_failures, read_outbox
@@ -88,7 +87,6 @@ from statemachine.queries.run_index import RunIndex
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
-from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.idempotency import read_idempotency_entry
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import read_error, read_health, read_stats
@@ -348,18 +346,6 @@ class ReadView:
         return next(
             (key[len(prefix) :].decode() for key, _ in self._scan_prefix(self._tables.active_by_job, prefix)), None
         )
-
-    def dead_runs(
-        self, team: str | None = None, job_id: str | None = None, before_key: str | None = None, limit: int = 50
-    ) -> RunsPage:
-        """Return a page of dead runs, newest first, before the run id `before_key`, optionally of one team or job."""
-        run_ids = list(islice(dead_run_ids(self._transaction, self._tables, team, job_id, before_key), limit + 1))
-        items = [self._existing_run(run_id) for run_id in run_ids[:limit]]
-        return RunsPage(items, items[-1].run_id if len(run_ids) > limit else None)
-
-    @property
-    def dead_list(self) -> DeadList:
-        return DeadList(self._transaction, self._tables)
 
     def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims, in order of due time."""
@@ -708,8 +694,3 @@ class ReadView:
         end = prefix + min(ends) if ends else None
         for key, _ in rows_before(self._transaction, self._tables, prefix, end):
             yield row_run_id(job_id, key)
-
-    def _existing_run(self, run_id: str) -> Run:
-        value = self._get(self._tables.runs, run_id.encode())
-        assert value is not None, "a row must have its run"
-        return decode_run(value)

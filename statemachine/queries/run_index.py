@@ -64,7 +64,7 @@ class RunIndex:
 
     def dead(self, team: str | None, before_id: str) -> Iterator[str]:
         """Yield the ids of the dead runs before `before_id`, newest first."""
-        return dead_run_ids(self._transaction, self._tables, team, None, before_id)
+        return dead_run_ids(self._transaction, self._tables, team, before_id)
 
     def unfinished(self, states: Collection[RunState]) -> Iterator[str | None]:
         """Yield, in any order and with repeats, ids that include those of all unfinished runs in these states."""

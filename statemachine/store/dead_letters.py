@@ -10,20 +10,13 @@ from statemachine.model.limits import TEAM_LENGTH_MAX
 from statemachine.store.keys import AFTER_SEPARATOR, SEPARATOR, team_prefix
 from statemachine.store.tables import Tables
 
-_AFTER_ALL = b"g"
-"""Sorts after every run id, because run ids start with hex digits."""
 
-
-def dead_run_ids(
-    transaction: Any, tables: Tables, team: str | None, job_id: str | None, before: str | None
-) -> Iterator[str]:
-    """Yield dead run ids below `before`, newest first, optionally of one team or job."""
+def dead_run_ids(transaction: Any, tables: Tables, team: str | None, before_id: str) -> Iterator[str]:
+    """Yield dead run ids below `before_id`, newest first, optionally of one team."""
     if team is not None and len(team) > TEAM_LENGTH_MAX:
         return iter(())
     teams = _teams(transaction, tables) if team is None else [team]
-    end = _AFTER_ALL if before is None else before.encode()
-    found = merge(*(_of_team(transaction, tables, name, end) for name in teams), reverse=True)
-    return (run_id for run_id in found if job_id is None or run_id[13:].partition("-")[0] == job_id)
+    return merge(*(_of_team(transaction, tables, name, before_id.encode()) for name in teams), reverse=True)
 
 
 def _teams(transaction: Any, tables: Tables) -> list[str]:

@@ -152,7 +152,7 @@ def show_deadlines(view: ReadView) -> Iterator[str]:
 
 
 def show_dead(view: ReadView) -> Iterator[str]:
-    yield " ".join(format_value(run.run_id) for run in view.dead_runs().items) or "none"
+    yield " ".join(map(format_value, view.run_index().dead(None, "g"))) or "none"
 
 
 def show_stuck(view: ReadView) -> Iterator[str]:

@@ -27,22 +27,20 @@ def dead(owned: Driver) -> list[str]:
     return [die(owned, job_id, "x", NOW_MS + number) for number, job_id in enumerate("ABA")]
 
 
-def listed(driver: Driver, **which: str | int | None) -> tuple[list[str], str | None]:
+def listed(driver: Driver, team: str | None = None, before_id: str = "f" * 12 + "-0") -> list[str]:
     with driver.read_view() as view:
-        page = view.dead_runs(**which)  # type: ignore[arg-type]
-    return [run.run_id for run in page.items], page.next_key
+        return list(view.run_index().dead(team, before_id))
 
 
-def test_dead_runs_of_all_teams_are_paged_newest_first(owned: Driver, dead: list[str]) -> None:
-    assert listed(owned) == (dead[::-1], None)
-    assert listed(owned, limit=2) == ([dead[2], dead[1]], dead[1])
-    assert listed(owned, limit=2, before_key=dead[1]) == ([dead[0]], None)
+def test_dead_runs_of_all_teams_are_listed_newest_first(owned: Driver, dead: list[str]) -> None:
+    assert listed(owned) == dead[::-1]
+    assert listed(owned, before_id=dead[1]) == [dead[0]]
 
 
-def test_dead_runs_are_filtered_by_team_and_job(owned: Driver, dead: list[str]) -> None:
-    assert listed(owned, team="t") == ([dead[2], dead[0]], None)
-    assert listed(owned, team="u", job_id="B") == ([dead[1]], None)
-    assert listed(owned, team="t", job_id="B") == listed(owned, team="x" * 500) == ([], None)
+def test_dead_runs_are_filtered_by_team(owned: Driver, dead: list[str]) -> None:
+    assert listed(owned, "t") == [dead[2], dead[0]]
+    assert listed(owned, "u") == [dead[1]]
+    assert listed(owned, "x" * 500) == []
 
 
 def test_a_redrive_is_rejected_if_too_many_runs_are_parked(

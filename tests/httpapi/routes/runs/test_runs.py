@@ -53,7 +53,7 @@ async def test_run_response_has_the_documented_fields(backend: Backend, api: Tes
         "log_url": f"/v1/runs/{run_id}/log",
     }
     assert list(await response.json()) == [
-        *("run_id", "job_id", "team", "kind", "state", "due_at", "release_at", "started_at", "finished_at"),
+        *("run_id", "job_id", "job_name", "team", "kind", "state", "due_at", "release_at", "started_at", "finished_at"),
         *("attempt", "node", "fence_token", "reason", "job_version", "attempts", "log_url"),
     ]
 
