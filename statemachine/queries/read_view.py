@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.cluster.alarms import read_alarms
 from statemachine.cluster.digests import own_report
+from statemachine.dead.index import DeadList
 from statemachine.history.activity import NO_TEAM, Interval, count_queued, read_series
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.outbox import read_failures, read_outbox
@@ -346,6 +347,10 @@ class ReadView:
         return next(
             (key[len(prefix) :].decode() for key, _ in self._scan_prefix(self._tables.active_by_job, prefix)), None
         )
+
+    @property
+    def dead_list(self) -> DeadList:
+        return DeadList(self._transaction, self._tables)
 
     def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims, in order of due time."""
