@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, sentence, worst
 from node.explain.failures import attempt_finding, why_dead
-from node.explain.interruptions import interruptions_between
+from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.waits import first_start_ms, jitter, overlap_finding, ready_at_ms, why_late, why_waiting
 from node.interface import Explanation, Finding, Severity
 from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState, SkipReason
@@ -57,6 +57,8 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
         findings += why_late(evidence, run, evidence.now_ms)
         return f"has been waiting for {duration(evidence.now_ms - ready_ms)}", "info", findings
     if run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED):
+        if stopped := current_interruptions(evidence):  # The run was created ahead of time, before the pause.
+            return "will not run unless something changes", "info", stopped
         return f"starts at {instant(run.release_ms)}", "ok", list(jitter(evidence, run.release_ms - run.due_ms))
     findings = [] if start_ms is None else why_late(evidence, run, start_ms)
     late = (

@@ -75,6 +75,14 @@ def test_cluster_pause_explains_misfires_and_late_runs(cluster: ExplainedCluster
     assert {"cluster_paused", "fired_late"} <= set(codes(late)) and "late and succeeded" in late.summary
 
 
+def test_tick_created_before_a_pause_is_not_promised(cluster: ExplainedCluster) -> None:
+    job = cluster.create()
+    cluster.run(1)
+    assert "starts at" in cluster.explain(job, at_ms=EPOCH_MS + 5000).summary
+    cluster.ask(lambda api: api.pause.pause())
+    assert codes(cluster.explain(job, at_ms=EPOCH_MS + 5000)) == ["cluster_paused"]
+
+
 def test_outage_is_a_misfire_without_a_guessed_cause(cluster: ExplainedCluster) -> None:
     job = cluster.create(misfire_grace_s=2)
     for node in cluster.nodes:

@@ -169,6 +169,8 @@ def test_capacity_causes(horae: Horae, server: Server) -> None:
     run_now(horae)
     waiting = run_now(horae)
     assert "(1 for http" in explain(horae)["no_free_slot"]["message"]
+    server.backend.apply(c.SuspectSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=0))
+    assert "n2" in explain(horae, "--run", waiting)["nodes_unavailable"]["message"]
     renew(server, draining=True)
     assert explain(horae, "--run", waiting)["nodes_draining"]["commands"] == ["horae cluster drain n2 --undo"]
 
@@ -183,6 +185,13 @@ def test_slot_reserve_and_slow_target_limit(horae: Horae, server: Server) -> Non
     server.backend.expire_session()  # The limit is a share of the slots of all nodes.
     _, throttled = run_now(horae), run_now(horae)
     assert explain(horae, "--run", throttled).keys() == {"slow_target"}
+
+
+def test_limit_on_node_runs(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.dispatch.fan_out.TEAM_NODE_RUNS_MAX", 1)
+    server.backend.create_job(all_nodes=True)
+    _, waiting = run_now(horae), run_now(horae)
+    assert explain(horae, "--run", waiting).keys() == {"node_run_limit"}
 
 
 def test_delays_without_evidence_name_no_cause(horae: Horae, server: Server) -> None:
