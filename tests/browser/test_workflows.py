@@ -161,7 +161,7 @@ def test_pause_filter_by_state_and_resume(screen: Screen, node: NodeProcess) -> 
     screen.press("Pause")
     screen.field("Reason (optional, visible to other users)").send_keys("database migration", Keys.ENTER)
     screen.see("paused", "dl .badge")
-    screen.see("database migration", "dl")
+    screen.see("database migration", ".explanation")
     screen.open("/ui?state=paused&q=pausable")
     screen.see("pausable", "tbody")
     screen.press("pausable")
