@@ -34,9 +34,7 @@ COMMANDS = {
     "demo": LazyCommand("horae.cli.tools.demo", "Run a local three-node cluster with sample jobs."),
     "serve": LazyCommand("horae.cli.commands.serve", "Run a cluster node."),
     "worker": LazyCommand("horae.cli.commands.worker", "Run a stateless worker that executes jobs for a cluster."),
-    "status": LazyCommand(
-        "horae.cli.commands.status", "Show what is failing, what is running and the cluster's health."
-    ),
+    "status": LazyCommand("horae.cli.doctor.status", "Show what is failing, what is running and the cluster's health."),
     "job": LazyCommand("horae.cli.job.group", "Manage jobs."),
     "run": LazyCommand("horae.cli.run.group", "Inspect and manage runs (to start one, use `horae job run`)."),
     "backfill": LazyCommand("horae.cli.commands.backfill", "List and cancel backfills (runs for a past time range)."),

@@ -156,7 +156,7 @@ function unhealthyRow(job) {
     element("span", {}, healthBadge(job)),
     element("a", { href: jobUrl(job.job_id), class: "job-name", "data-key": job.job_id }, job.name),
     element("span", { class: "soft" }, job.team),
-    element("span", { class: "cause", title: cause }, cause),
+    element("span", { class: "unhealthy-cause", title: cause }, cause),
     element("span", { class: "soft" }, error ? ago(error.at) : ""),
   );
 }
