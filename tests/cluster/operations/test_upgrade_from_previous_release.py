@@ -9,6 +9,7 @@ from datetime import datetime
 from importlib.metadata import version
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -51,6 +52,9 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
     beats = {
         policy: (await create(api, policy, **often, overlap_policy=policy))["job_id"] for policy in OVERLAP_POLICIES
     }
+    failing = await create(
+        api, "failing", schedule="@every 1s", target=http_target("http://127.0.0.1:1/"), max_retries=0
+    )
 
     # The first node is also rolled back, which must work until the last one is upgraded.
     steps = [("n1", THIS_BUILD), ("n1", previous), ("n1", THIS_BUILD), ("n2", THIS_BUILD), ("n3", THIS_BUILD)]
@@ -64,13 +68,28 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
     await sink.wait_count(len(sink.requests) + 8 * len(beats), 60)  # past the runs that were claimed before the rise
 
     names = [job["name"] for job in await api.pages("/v1/jobs?sort=name")]
-    assert names == sorted([*beats, *(f"step-{number}" for number in range(len(steps)))])
+    assert names == sorted(["failing", *beats, *(f"step-{number}" for number in range(len(steps)))])
     new = [job["name"] for job in await api.pages("/v1/jobs?health=new")]
     assert sorted(new) == [f"step-{number}" for number in range(len(steps))]
     for policy, job_id in beats.items():
         await check_every_tick_ran_once(api, sink, job_id, may_skip=policy != "allow")
     assert {job["job_id"] for job in await api.pages("/v1/jobs?health=paused")} == set(beats.values())
+    await check_dead_runs_are_indexed(api, failing["job_id"])
     assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+
+async def check_dead_runs_are_indexed(api: Api, job_id: str) -> None:
+    """Dismissal works once the runs from before the upgrade are indexed, and covers each dead run once."""
+
+    async def complete_groups() -> Any:
+        groups = await api.call("GET", "/v1/dead-run-groups")
+        return groups["complete"] and groups
+
+    groups = await until("the dead runs are indexed", complete_groups, 60)
+    done = await api.call("POST", "/v1/runs:dismiss", json={"job_id": job_id, "as_of": groups["as_of"]})
+    dead = await api.pages(f"/v1/jobs/{job_id}/runs?state=dead")
+    assert dead[-1]["dismissed"]
+    assert done["dismissed"] == groups["total_runs"] == sum("dismissed" in run for run in dead)
 
 
 async def releases_of(api: Api) -> Counter[str]:

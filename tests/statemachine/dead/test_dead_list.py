@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.dead import dismiss as dismiss_module
 from statemachine.dead.causes import dead_run_of
-from statemachine.dead.index import NOT_INDEXED
+from statemachine.dead.index import NOT_INDEXED, GroupKey
 from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import STAMP_MAX
 from statemachine.model.records import AttemptOutcome, Run, RunState
 from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_audit_entry, encode_command
 from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver, set_version
 from tests.support.statemachine.history import a_file
 from tests.support.statemachine.runs import manual, run_now
@@ -124,9 +125,29 @@ def test_dismissal_selects_a_group_a_job_or_a_team(cluster: Cluster) -> None:
     for job_id, detail in (("A", "HTTP 503"), ("A", "HTTP 500"), ("B", "HTTP 503"), ("C", "HTTP 503")):
         cluster.die(job_id, detail)
     assert cluster.apply(c.DismissRuns, team="t", job_id="C", as_of=STAMP_MAX).dismissed == 0
+    assert cluster.apply(c.DismissRuns, team="t", as_of=0).dismissed == 0
     for scope in ({"job_id": "A", "cause": "HTTP 503"}, {"job_id": "A"}, {}):
         assert cluster.apply(c.DismissRuns, team="t", as_of=STAMP_MAX, **scope).dismissed == 1
     assert cluster.groups() == [("C", "HTTP 503", 1)]
+    with cluster.driver.read_view() as view:
+        assert view.dead_list.group(GroupKey("t", "A", "HTTP 503")) is None
+
+
+def test_audit_entry_names_what_was_dismissed(cluster: Cluster) -> None:
+    run = cluster.die()
+    common: Any = {"now_ms": NOW_MS, "team": "t", "as_of": 0}
+    for command in (
+        c.DismissRun(now_ms=NOW_MS, run=dead_run_of(run), sequence=0),
+        c.DismissRuns(**common, job_id="A", cause="HTTP 503"),
+        c.DismissRuns(**common),
+    ):
+        cluster.apply(c.Audited, caller_id="T1", caller="ci", address="", command=encode_command(command))
+    entries = map(decode_audit_entry, cluster.driver.table("audit").values())
+    assert [(entry.verb, entry.about, entry.name, entry.team) for entry in entries] == [
+        ("dismiss_run", run.run_id, None, "t"),
+        ("dismiss_runs", "A", "job A: HTTP 503", "t"),
+        ("dismiss_runs", "t", None, "t"),
+    ]
 
 
 def test_dismissal_is_bounded_and_continues(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

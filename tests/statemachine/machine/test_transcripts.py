@@ -155,6 +155,11 @@ def show_dead(view: ReadView) -> Iterator[str]:
     yield " ".join(map(format_value, view.run_index().dead(None, "g"))) or "none"
 
 
+def show_dead_groups(view: ReadView) -> Iterator[str]:
+    groups = view.dead_list.groups(None, None, None)
+    yield ", ".join(f"{group.job_id} {group.cause}: {group.runs}" for group in groups) or "none"
+
+
 def show_stuck(view: ReadView) -> Iterator[str]:
     found = list(find_stuck(view))
     yield from (f"{table}: {format_value(name)}" for table, name in found) if found else ["nothing"]
@@ -176,6 +181,7 @@ QUERIES: dict[str, Callable[..., Iterator[str]]] = {
     "parked": show_parked,
     "stuck": show_stuck,
     "dead": show_dead,
+    "dead_groups": show_dead_groups,
     "deadlines": show_deadlines,
     "teams": show_teams,
     "outbox": show_outbox,
