@@ -180,6 +180,7 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
             fields: dict[str, Any] = {name: known[name] for name in method.variables}
             fields |= {"job": JOB | {"team": "billing"}} if method.name in ("CreateJob", "ReplaceJob") else {}
             fields = fields or {"team": "billing"}
+            fields |= {"as_of": 1} if method.name == "DismissRuns" else {}
             assert await rpc.start(method.name, b"\xff").code() == Code.UNAUTHENTICATED
             hidden = Code.NOT_FOUND if method.variables else Code.PERMISSION_DENIED
             assert await rpc(method.name, stranger, **fields).code() == hidden, method.name
