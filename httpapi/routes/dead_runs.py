@@ -86,7 +86,7 @@ async def list_groups(api: Scheduler, team: TeamFilter, job_id: JobIdFilter, pag
     role="viewer",
     scope=scopes.in_handler,
     responses={200: Response("A page of runs.", RunPageResponse, headers=READ_HEADERS)},
-    errors=(404,),
+    errors=(404, 422),
 )
 async def list_dead(
     api: Scheduler, team: TeamFilter, job_id: JobIdFilter, cause: Annotated[str | None, CAUSE], page: Paging
