@@ -121,18 +121,25 @@ def create_jobs(node_url: str, target_url: str) -> list[str]:
     return [results[name]["job_id"] for name in CAUSES]
 
 
-def main() -> None:
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with tempfile.TemporaryDirectory() as root, serve_target() as target_url, suppress(KeyboardInterrupt):
-        node = NodeProcess(Path(root))
-        node.start()
+@contextmanager
+def running(root: Path) -> Iterator[NodeProcess]:
+    """Start a node with the jobs, and trigger the broken ones so that nobody has to wait for their first tick."""
+    node = NodeProcess(root)
+    with serve_target() as target_url:
         try:
+            node.start()
             for job_id in create_jobs(node.url, target_url):
                 node.run(job_id)
-            print(f"export HORAE_URL={node.url}", flush=True)
-            threading.Event().wait()
+            yield node
         finally:
             node.stop()
+
+
+def main() -> None:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory() as root, running(Path(root)) as node:
+        print(f"export HORAE_URL={node.url}", flush=True)
+        threading.Event().wait()
 
 
 if __name__ == "__main__":

@@ -1,0 +1,39 @@
+"""Among 500 jobs, the cause of each of five failures takes one click, or two commands."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from selenium.webdriver import Chrome
+
+from tests.support import scenario
+from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.screen import Screen
+from tests.support.browser.shell_session import ShellSession
+
+
+def test_each_cause_is_one_click_or_two_commands_away(driver: Chrome, tmp_path: Path) -> None:
+    with scenario.running(tmp_path) as node:
+        # With the default threshold, the job that no node can run would be late only after a minute.
+        node.call("PUT", "/v1/teams/data", {"notify": {"url": node.url, "on": ["recovered"], "late_s": 1}})
+        node.wait_until("five jobs need attention", lambda: len(unhealthy_jobs(node)) == len(scenario.CAUSES), 60)
+
+        screen = Screen(driver, node.url)
+        for name, cause in scenario.CAUSES.items():
+            screen.open("/ui")
+            screen.press(name, ".attention")
+            screen.see(cause, ".explanation")
+        driver.get("about:blank")
+
+        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        with ShellSession(tmp_path, {"PATH": path, "HORAE_URL": node.url, "COLUMNS": "200"}) as shell:
+            status = shell.run("horae status", timeout_s=30)
+            for name, cause in scenario.CAUSES.items():
+                assert name in status
+                assert cause in shell.run(f"horae job explain {name}", timeout_s=30)
+
+
+def unhealthy_jobs(node: NodeProcess) -> list[str]:
+    return [job["name"] for job in node.call("GET", "/v1/jobs?health=failing,late")["items"]]
