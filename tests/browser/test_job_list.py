@@ -84,7 +84,7 @@ def test_bulk_actions_cover_every_match_and_nothing_else(site: Guarded) -> None:
         site.backend.create_job(name=name, team="billing")
     site.backend.create_job(name="bystander", team="search")
     screen.open("/ui/jobs?team=billing")
-    screen.see("First 50 jobs")
+    screen.see("50 jobs so far")
     assert len([url for url in screen.requested_urls() if "/v1/jobs/" in url]) == 0  # No request for each row.
     screen.click(".selection input")
     screen.press("Select all that match")

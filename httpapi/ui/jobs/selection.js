@@ -72,7 +72,7 @@ export class Selection {
     this.actions.hidden = selected === 0;
     this.everything.hidden = !this.all.checked || !this.#hasMore || isEverything;
     this.root.classList.toggle("selected", selected > 0);
-    let text = `${this.#hasMore ? "First " : ""}${count(listed, "job")}`;
+    let text = `${count(listed, "job")}${this.#hasMore ? " so far" : ""}`;
     if (selected > 0) text = isEverything ? "All matching jobs selected" : `${count(selected, "job")} selected`;
     if (this.summary.textContent !== text) this.summary.textContent = text; // A screen reader would repeat it.
   }

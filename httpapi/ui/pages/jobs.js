@@ -133,7 +133,7 @@ async function readJobs(query, pages, from, signal) {
 }
 
 function emptyList(hasMore, isFiltered) {
-  if (hasMore) return empty("No matches so far.", "Not all jobs have been searched. Continue the search, or add a team or label filter.");
+  if (hasMore) return empty("No matches so far.", "Not all jobs have been searched. Continue, search for the start of the name, or add a filter.");
   if (isFiltered) return empty("No matching jobs.", element("a", { href: "/ui/jobs" }, "Show all jobs"));
   if (!may("editor")) return empty("There are no jobs yet.");
   return empty(
