@@ -59,10 +59,8 @@ def test_token_is_requested_once_and_stored_until_sign_out(dashboard: Screen) ->
         dashboard.see("No dead runs.")
         dashboard.press("Jobs", "nav")
         dashboard.press("guarded")
-        dashboard.press("Pause")
-        dashboard.press("Pause job", "dialog")
-        dashboard.see("operator", "dialog [role=alert]")
-        dashboard.press("Go back", "dialog")
+        dashboard.see("Next run", "dl")
+        assert not any(action in dashboard.text() for action in ("Run now", "Pause", "Delete"))
         assert token not in dashboard.driver.page_source
         dashboard.click("#menu summary")
         dashboard.press("Sign out")

@@ -1,11 +1,12 @@
 // Job action buttons: run, pause, resume, edit, release and delete.
 
 import { element } from "../lib/dom.js";
+import { may } from "../lib/identity.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
 import { newIdempotencyKey, jobPath, write } from "../lib/api.js";
 import { withAction, confirmAction, toast } from "../components/dialogs.js";
 
-/** Return the action buttons for a job. `changed` is called after each change. */
+/** Return the action buttons that the user's role permits. `changed` is called after each change. */
 export function jobActions(job, { changed, go }) {
   const button = (message, attributes = {}) => element("button", { type: "button", "data-key": message, ...attributes }, message);
   const run = withAction(button("Run now"), async () => {
@@ -16,8 +17,9 @@ export function jobActions(job, { changed, go }) {
   const edit = element("a", { class: "button", href: jobUrl(job.job_id, "/edit"), "data-key": "Edit" }, "Edit");
   const remove = button("Delete", { class: "danger" });
   remove.addEventListener("click", () => confirmDelete());
-  if (job.state === "quarantined") return element("div", { class: "head-side" }, releaseButton(), remove);
-  return element("div", { class: "head-side" }, run, toggle, edit, remove);
+  const actions =
+    job.state === "quarantined" ? [may("admin") && releaseButton()] : [may("operator") && [run, toggle], may("editor") && edit];
+  return element("div", { class: "head-side" }, actions, may("editor") && remove);
 
   function pauseButton() {
     const pause = button("Pause");

@@ -133,7 +133,7 @@ class DeadList {
     const cells = [
       [
         group.job_deleted ? `${name} (deleted)` : element("a", jobLink, name),
-        element("a", { href: pageUrl("/ui/dead", { team: group.team }), class: "chip", "data-key": `team ${key}` }, group.team),
+        element("a", { href: pageUrl("/ui/dead", { team: group.team }), class: "chip chip-team", "data-key": `team ${key}` }, group.team),
       ],
       [element(sample ? "a" : "span", sample ?? {}, group.cause), error !== group.cause && element("span", { class: "soft" }, error)],
       element("button", toggle, count(group.count, "run")),

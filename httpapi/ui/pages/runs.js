@@ -51,7 +51,6 @@ export function showRuns(page) {
   const bar = filterBar(page, fields, () => list.restart());
   const list = new RunList(bar, page.signal);
   page.show(element("div", { class: "head" }, page.heading, list.updated), bar.root, list.status, list.root, list.more);
-  bar.root.classList.add("runs-filters");
   suggestTeamsAndLabels(bar, page.signal);
   list.poll();
 }
@@ -115,7 +114,7 @@ class RunList {
       this.table.body.replaceChildren(...[...this.rows.values()].map(({ node }) => node));
       this.root.replaceChildren(this.rows.size ? this.table.root : this.#empty());
     });
-    this.total.textContent = this.rows.size ? `${count(this.rows.size, "run")}${next_cursor === null ? "" : ", and more"}` : "";
+    this.total.textContent = this.rows.size ? `${count(this.rows.size, "run")}${next_cursor === null ? "" : " so far"}` : "";
     this.more.hidden = next_cursor === null;
     if (!append) this.newer.hidden = true;
   }
@@ -175,7 +174,7 @@ class RunList {
     const subject = `the run of ${name} due ${formatTime(run.due_at)}`;
     const jobLink = element("a", { href: jobUrl(run.job_id), class: "job-name", "data-key": `job ${run.run_id}` }, name);
     return row(COLUMNS, [
-      [jobLink, filterLink("team", { class: "chip" })],
+      [jobLink, filterLink("team", { class: "chip chip-team" })],
       element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at)),
       badge(run.state),
       delayMs === null ? "–" : duration(delayMs),

@@ -1,0 +1,104 @@
+"""Every time in the dashboard is in the one zone that the header names."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+from selenium.webdriver import Chrome
+from selenium.webdriver.common.keys import Keys
+
+from httpapi.routes.ui import PAGE_PATHS
+from tests.support.browser.guarded import Guarded, guarded_dashboard
+from tests.support.browser.screen import Screen
+
+DISPLAY_ZONE = ZoneInfo("Asia/Kathmandu")
+JOB_ZONE = ZoneInfo("America/New_York")
+BROWSER_ZONE = "Pacific/Honolulu"
+NEAR_MINUTES = 150
+"""Every sample time is this close to the current time of day. In any of the other zones, it would be further away."""
+CLOCK_TIME = re.compile(r"(?<![\d:+-])(\d\d):(\d\d)(:\d\d)?(?!\d)")
+SHOWN = """
+const main = document.querySelector("main").cloneNode(true);
+const times = [...main.querySelectorAll("time")].map((node) => [node.dateTime, `${node.textContent} ${node.title}`]);
+main.querySelectorAll("time, pre, textarea, .hint").forEach((node) => node.remove()); // Also raw JSON and examples.
+const walker = document.createTreeWalker(main, NodeFilter.SHOW_TEXT), texts = [];
+while (walker.nextNode()) texts.push(walker.currentNode.data);
+for (const node of main.querySelectorAll("*")) texts.push(node.title ?? "", node.ariaLabel ?? "");
+return [texts, times];
+"""
+
+
+@pytest.fixture
+def site(driver: Chrome) -> Iterator[Guarded]:
+    driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": BROWSER_ZONE})
+    try:
+        with guarded_dashboard(driver) as guarded:
+            guarded.backend.set_time(int(time.time() * 1000))
+            guarded.sign_in()
+            try:
+                yield guarded
+            finally:
+                driver.execute_script("localStorage.clear()")  # type: ignore[no-untyped-call]
+    finally:
+        driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": ""})
+
+
+def switch_zone(screen: Screen, typed: str, zone: str) -> None:
+    screen.click("#zone")
+    screen.field("Another time zone").send_keys(typed, Keys.ENTER)
+    screen.see(f"Times in {zone}", "header")
+
+
+def is_near(hour: str, minute: str, now: datetime) -> bool:
+    minutes = (int(hour) - now.hour) * 60 + int(minute) - now.minute
+    return min(minutes % 1440, -minutes % 1440) <= NEAR_MINUTES
+
+
+def test_every_page_shows_every_time_in_the_chosen_zone(site: Guarded) -> None:
+    screen, backend, now = site.screen, site.backend, datetime.now(DISPLAY_ZONE)
+    tick = (now + timedelta(minutes=20)).astimezone(JOB_ZONE)
+    job_id = backend.create_job(name="daily", schedule=f"{tick.minute} {tick.hour} * * *", tz=JOB_ZONE.key)
+    run_id = backend.exhaust(backend.fire(job_id))
+    backend.create_job(name="once", schedule=None, run_at=(tick + timedelta(minutes=30)).astimezone(UTC).isoformat())
+    backend.audit_put_job("01ARZ3NDEKTSV4RRFFQ69G5FAV")
+    screen.open("/ui/cluster")
+    screen.see(f"Times in {BROWSER_ZONE}", "header")
+    switch_zone(screen, "Asia/Kathmandu", "Asia/Kat")  # Chromium lists the zone as Asia/Katmandu.
+    wrong, checked = [], 0
+    for path in sorted({path.rstrip("/") for path in PAGE_PATHS}):
+        screen.open(path.format(job_id=job_id, run_id=run_id))
+        if path.endswith("/edit"):
+            screen.find("#preview time")
+        texts, elements = screen.driver.execute_script(SHOWN)  # type: ignore[no-untyped-call]
+        checked += len(elements)
+        for instant, text in elements:
+            if f"{datetime.fromisoformat(instant).astimezone(DISPLAY_ZONE):%H:%M}" not in text:
+                wrong.append(f"{path}: {instant} is shown as {text}")
+        for text in texts:
+            times = [found for found in CLOCK_TIME.finditer(text) if found[0] != f"{tick:%H:%M}"]  # "At 07:35"
+            if not all(is_near(found[1], found[2], now) for found in times):
+                wrong.append(f"{path}: {text}")
+    assert not wrong, "\n".join(wrong)
+    assert checked > 20
+
+
+def test_one_off_time_is_entered_in_the_chosen_zone_and_survives_a_switch(site: Guarded) -> None:
+    screen = site.screen
+    screen.open("/ui/new")
+    screen.fill("Name", "once")
+    screen.field("Type").send_keys("noop")
+    screen.click("fieldset label:last-child input")
+    switch_zone(screen, "new york", "America/New_York")
+    control = screen.find("[name=run_at]")
+    enter = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
+    screen.driver.execute_script(enter, control, "2035-03-11T03:30")  # type: ignore[no-untyped-call]  # Just after a clock change.
+    screen.click("#zone")
+    screen.press("UTC", "dialog")
+    assert control.get_attribute("value") == "2035-03-11T07:30"
+    screen.press("Create job")
+    screen.see("11 Mar 2035, 07:30:00", "main")
