@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -60,7 +61,7 @@ def test_token_is_requested_once_and_stored_until_sign_out(dashboard: Screen) ->
         dashboard.press("Jobs", "nav")
         dashboard.press("guarded")
         dashboard.see("Next run", "dl")
-        assert not any(action in dashboard.text() for action in ("Run now", "Pause", "Delete"))
+        assert re.findall(r".*(?:Run now|Pause|Delete).*", dashboard.text()) == []
         assert token not in dashboard.driver.page_source
         dashboard.click("#menu summary")
         dashboard.press("Sign out")

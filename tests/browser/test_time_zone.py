@@ -22,6 +22,8 @@ BROWSER_ZONE = "Pacific/Honolulu"
 NEAR_MINUTES = 150
 """Every sample time is this close to the current time of day. In any of the other zones, it would be further away."""
 CLOCK_TIME = re.compile(r"(?<![\d:+-])(\d\d):(\d\d)(:\d\d)?(?!\d)")
+NAVIGATE = "history.pushState(null, '', arguments[0]); dispatchEvent(new Event('popstate'))"
+"""Faster than a reload of all scripts."""
 SHOWN = """
 const main = document.querySelector("main").cloneNode(true);
 const times = [...main.querySelectorAll("time")].map((node) => [node.dateTime, `${node.textContent} ${node.title}`]);
@@ -69,9 +71,11 @@ def test_every_page_shows_every_time_in_the_chosen_zone(site: Guarded) -> None:
     screen.open("/ui/cluster")
     screen.see(f"Times in {BROWSER_ZONE}", "header")
     switch_zone(screen, "Asia/Kathmandu", "Asia/Kat")  # Chromium lists the zone as Asia/Katmandu.
+    screen.open("/ui/cluster")  # The choice is remembered.
     wrong, checked = [], 0
     for path in sorted({path.rstrip("/") for path in PAGE_PATHS}):
-        screen.open(path.format(job_id=job_id, run_id=run_id))
+        screen.driver.execute_script(NAVIGATE, path.format(job_id=job_id, run_id=run_id))  # type: ignore[no-untyped-call]
+        screen.wait_until_loaded()
         if path.endswith("/edit"):
             screen.find("#preview time")
         texts, elements = screen.driver.execute_script(SHOWN)  # type: ignore[no-untyped-call]
