@@ -72,7 +72,7 @@ export class History {
     this.charts.update(runs);
     if (runs.length === 0) {
       if (this.cursor !== null) this.list.replaceChildren(empty("No runs found so far.", "Older runs have not been searched yet."));
-      else this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start. Click “Run now” to start one."));
+      else this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start."));
       return;
     }
     keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map((run) => runRow(run, this.explain))));
