@@ -1,10 +1,10 @@
-"""Findings for pauses and quarantines, whether they last or have ended."""
+"""Findings for pauses, quarantines and outages, whether they last or have ended."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.explain.evidence import Evidence, instant
+from node.explain.evidence import Evidence, duration, instant
 from node.interface import Finding, FindingCode
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.records import Interruption
@@ -16,8 +16,9 @@ def current_interruptions(evidence: Evidence) -> list[Finding]:
 
 
 def interruptions_between(evidence: Evidence, from_ms: int, until_ms: int) -> list[Finding]:
-    """Explain the pauses and quarantines that overlap a period, newest first."""
-    periods = (*evidence.job.interruptions, *evidence.view.cluster_pauses(), *_current(evidence))
+    """Explain the pauses, quarantines and outages that overlap a period, newest first."""
+    view = evidence.view
+    periods = (*evidence.job.interruptions, *view.cluster_pauses(), *view.outages(), *_current(evidence))
     return [
         _finding(evidence, period)
         for period in sorted(periods, key=lambda period: -period.since_ms)
@@ -37,7 +38,18 @@ def _current(evidence: Evidence) -> Iterator[Interruption]:
         yield Interruption(kind="cluster_paused", since_ms=pause.since_ms, by=pause.by, reason=pause.reason)
 
 
+def _outage(since_ms: int, until_ms: int) -> Finding:
+    message = (
+        f"The cluster was unavailable for {duration(until_ms - since_ms)}, from {instant(since_ms)} to "
+        f"{instant(until_ms)}: it was stopped or had no quorum, or its clocks jumped forward."
+    )
+    return Finding(code="outage", severity="warning", message=message, remedy="See the nodes' logs from that time.")
+
+
 def _finding(evidence: Evidence, period: Interruption) -> Finding:
+    if period.kind == "outage":
+        assert period.until_ms is not None, "an outage is recorded when it ends"
+        return _outage(period.since_ms, period.until_ms)
     code: FindingCode = period.kind
     by, reason = period.by, period.reason
     if period.kind == "quarantined":

@@ -14,7 +14,7 @@ from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait
 
 _STATUS = "horae cluster status"
-_STOP_EVERY_RUN = ("cluster_paused", "quarantined")
+_STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")
 """Unlike these, a job's pause stops only ticks that have not started."""
 
 
@@ -56,7 +56,7 @@ def why_late(evidence: Evidence, run: Run, until_ms: int) -> list[Finding]:
     causes += [wait_finding(evidence, wait, is_past=True) for wait in run.waits]
     causes += _other_delays(evidence, run, ready_ms, until_ms)
     if not causes and run.state is not RunState.SKIPPED and not run.attempts[1:] and first_start_ms(run) is not None:
-        message = "No pause, overlap, quota or lack of nodes was recorded while it waited."
+        message = "No pause, outage, overlap, quota or lack of nodes was recorded while it waited."
         causes.append(_check_cluster(Finding(code="started_late", severity="warning", message=message)))
     return causes + found
 

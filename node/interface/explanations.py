@@ -15,7 +15,7 @@ FindingCode = Literal[
     # The schedule
     "no_tick", "before_creation", "not_started", "schedule_ended", "max_runs", "calendar", "dst", "jitter",
     # Missed ticks
-    "tick_overdue", "fired_late", "misfire", "start_deadline", "superseded", "history_expired", "no_record",
+    "outage", "tick_overdue", "fired_late", "misfire", "start_deadline", "superseded", "history_expired", "no_record",
     # Waits
     WaitCause, "node_run_limit", "started_late", "waiting", "retry_backoff", "running",
     # Results

@@ -259,6 +259,9 @@ WAIT_NODES_MAX = 5
 INTERRUPTIONS_KEPT_MAX = 8
 """Ended pauses and quarantines that are kept per job, and for the cluster."""
 INTERRUPTION_REASON_LENGTH_MAX = 200
+OUTAGE_MIN_MS = 5_000
+"""A step of the cluster clock that counts as an outage. It is longer than an election or a missed renewal."""
+OUTAGES_KEPT_MAX = 32
 LATE_THRESHOLD_MS = 1000
 """A run that starts at least this late is reported to the rollup when it starts, instead of when it ends."""
 SCAN_SEEKS_MAX = 400

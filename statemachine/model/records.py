@@ -80,7 +80,7 @@ class Quarantine(Record, frozen=True, kw_only=True):
 class Interruption(Record, frozen=True, kw_only=True):
     """A period in which a job or the whole cluster fired no ticks. `until_ms` is None while it lasts."""
 
-    kind: Literal["job_paused", "quarantined", "cluster_paused"]
+    kind: Literal["job_paused", "quarantined", "cluster_paused", "outage"]
     since_ms: int
     until_ms: int | None = None
     by: str | None = None

@@ -90,6 +90,7 @@ from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_count
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
 from statemachine.store.idempotency import read_idempotency_entry
 from statemachine.store.interruptions import read_cluster_pauses
+from statemachine.store.outages import read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
     LANE_END,
@@ -493,6 +494,10 @@ class ReadView:
     def cluster_pauses(self) -> tuple[Interruption, ...]:
         """Return the cluster's recent pauses that have ended, oldest first."""
         return read_cluster_pauses(self._transaction, self._tables)
+
+    def outages(self) -> tuple[Interruption, ...]:
+        """Return the cluster's recent outages, oldest first."""
+        return read_outages(self._transaction, self._tables)
 
     def counters(self) -> Counters:
         dead = {key.decode(): U64.unpack(value)[0] for key, value in self._scan_prefix(self._tables.dead_counts, b"")}

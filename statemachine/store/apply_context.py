@@ -47,6 +47,7 @@ from statemachine.store.ready_queue import WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
+from statemachine.store.outages import note_clock_step
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
 from statemachine.store.usage import Usage
 from statemachine.store.workers import Workers
@@ -422,6 +423,8 @@ class ApplyContext:
         clock_ms = self.clock_ms
         if clock_ms is not None and clock_ms != self._stored_clock_ms:
             self.transaction.put(CLOCK_KEY, U64.pack(clock_ms), db=self.tables.meta)
+            if self.version >= 4 and self._stored_clock_ms is not None:
+                note_clock_step(self.transaction, self.tables, self._stored_clock_ms, clock_ms)
 
     def _flush_counters(self) -> None:
         if not (self._counts or self._repairs):

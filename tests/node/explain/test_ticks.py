@@ -83,12 +83,16 @@ def test_tick_created_before_a_pause_is_not_promised(cluster: ExplainedCluster) 
     assert codes(cluster.explain(job, at_ms=EPOCH_MS + 5000)) == ["cluster_paused"]
 
 
-def test_outage_is_a_misfire_without_a_guessed_cause(cluster: ExplainedCluster) -> None:
-    job = cluster.create(misfire_grace_s=2)
+def test_outage_explains_misfires_and_late_runs(cluster: ExplainedCluster) -> None:
+    policies = ("skip", "catch_up")
+    skips, catches_up = (cluster.create(policy, misfire_policy=policy, misfire_grace_s=2) for policy in policies)
     for node in cluster.nodes:
         cluster.crash(node, 40)
-    cluster.run(52)
-    assert codes(cluster.explain(job, at_ms=EPOCH_MS + 30_000)) == ["misfire"]
+    cluster.run(60)
+    assert codes(cluster.explain(skips, at_ms=EPOCH_MS + 30_000)) == ["misfire", "outage"]
+    late = cluster.explain(catches_up, at_ms=EPOCH_MS + 30_000)
+    assert "was unavailable for 4" in finding(late, "outage").message
+    assert codes(cluster.explain(skips, at_ms=EPOCH_MS + 60_000)) == []
 
 
 def test_overlap_names_the_blocking_run(cluster: ExplainedCluster) -> None:

@@ -1,10 +1,17 @@
-"""Who paused a job or the cluster, and the pauses that are kept after they end."""
+"""Who paused a job or the cluster, and the pauses and outages that are kept after they end."""
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 import pytest
 
-from statemachine.model.limits import INTERRUPTION_REASON_LENGTH_MAX, INTERRUPTIONS_KEPT_MAX
+from statemachine.model.limits import (
+    INTERRUPTION_REASON_LENGTH_MAX,
+    INTERRUPTIONS_KEPT_MAX,
+    OUTAGE_MIN_MS,
+    OUTAGES_KEPT_MAX,
+)
 from statemachine.model.records import Interruption
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
@@ -58,3 +65,15 @@ def test_only_the_last_pauses_are_kept(driver: Driver) -> None:
 def test_a_new_job_cannot_claim_a_pause(driver: Driver) -> None:
     assert driver.put("A", paused_by="alice").code == "malformed"
     assert driver.put("A", interruptions=(Interruption(kind="job_paused", since_ms=0),)).code == "malformed"
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_the_last_long_steps_of_the_clock_are_kept_as_outages(version: int) -> None:
+    times_ms = [NOW_MS + number * OUTAGE_MIN_MS for number in range(OUTAGES_KEPT_MAX + 2)]
+    with scratch_driver(version) as driver:
+        driver.open()
+        for renewal, now_ms in enumerate([*times_ms, times_ms[-1] + OUTAGE_MIN_MS - 1], 1):
+            driver.renew(renewal=renewal, now_ms=now_ms)
+        with driver.read_view() as view:
+            kept = [(outage.since_ms, outage.until_ms) for outage in view.outages()]
+    assert kept == (list(pairwise(times_ms[1:])) if version == 4 else [])
