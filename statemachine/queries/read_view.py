@@ -90,7 +90,6 @@ from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_count
 from statemachine.store.backup_status import may_claim_backup, read_backup_status
 from statemachine.store.idempotency import read_idempotency_entry
 from statemachine.store.interruptions import read_cluster_pauses
-from statemachine.store.outages import read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
     LANE_END,
@@ -119,6 +118,7 @@ from statemachine.store.keys import (
     team_prefix,
 )
 from statemachine.store.manifest import history_files, read_history_status
+from statemachine.store.outages import read_outages
 from statemachine.store.ready_queue import read_depth
 from statemachine.store.rollup_queue import backlog_of
 from statemachine.store.schedule_cursor import (

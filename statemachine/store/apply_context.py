@@ -43,11 +43,11 @@ from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
 from statemachine.store.node_state import NodeState
+from statemachine.store.outages import note_clock_step
 from statemachine.store.ready_queue import WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
-from statemachine.store.outages import note_clock_step
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
 from statemachine.store.usage import Usage
 from statemachine.store.workers import Workers
