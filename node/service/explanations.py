@@ -13,6 +13,7 @@ from node.history.selection import Selection, bound_at
 from node.interface import CALLER, Consistency, Explanation, NotFound, Read
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.history import RunHistory
+from statemachine.model.health import WAITING
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run
 from statemachine.queries.read_view import ReadView
@@ -49,7 +50,8 @@ class Explanations(BaseService):
             runs = notable_runs(view.runs_of_job(job_id, to_ms=now_ms + 1, limit=RECENT_RUNS_MAX).items, now_ms)
         # The run of the error may be older than those, or archived.
         if error is not None and all(run.run_id != error.run_id for run in runs):
-            runs = await self._runs([error.run_id]) + runs
+            found = await self._runs([error.run_id])
+            runs = runs + found if error.reason == WAITING else found + runs  # An older run may have waited longer.
         return await self._with_evidence(job_id, runs, lambda evidence: explain_job(evidence, runs, error))
 
     async def _of_time(self, job_id: str, at_ms: int) -> Explanation:

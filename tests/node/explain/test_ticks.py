@@ -229,3 +229,13 @@ def test_cancelled_run(cluster: ExplainedCluster) -> None:
 def test_durations_have_at_most_two_units() -> None:
     texts = [duration(ms) for ms in (50, 1240, 59_600, 3_601_000, 90_061_000)]
     assert texts == ["0.05 s", "1.2 s", "1 min", "1 h", "1 d 1 h"]
+
+
+def test_late_job_reports_its_longest_wait(cluster: ExplainedCluster) -> None:
+    job = cluster.create(run_on={"gpu": "yes"})
+    cluster.run(20)
+    cluster.ask(lambda api: api.pause.pause())
+    cluster.run(70)
+    cluster.ask(lambda api: api.pause.resume())
+    cluster.run(5)
+    assert cluster.explain(job).run_id == cluster.runs(job)[0].run_id
