@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call, find_job
+from horae.cli.support.api import call, find_job_id
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, team_option
@@ -52,7 +52,7 @@ def explain(server: str, output: str | None, team: str | None, job: str, at: str
         raise click.UsageError("--at and --run cannot be combined")
 
     async def work(client: Client) -> Json:
-        found = await client.explain_job((await find_job(client, job, team))["job_id"], at=at, run_id=run_id)
+        found = await client.explain_job(await find_job_id(client, job, team), at=at, run_id=run_id)
         for finding in found["findings"]:
             if finding["attempt"] is not None:
                 finding["log_tail"] = await _log_tail(client, finding["run_id"], finding["attempt"])

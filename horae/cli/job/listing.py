@@ -100,7 +100,7 @@ def _table(page: Json, *, wide: bool) -> str:
 def _row(job: Json, *, wide: bool) -> Sequence[Any]:
     next_run = job["state"] if job["state"] != "active" else job["next_run_at"] and format_relative(job["next_run_at"])
     more = (cell(_target(job["target"])), job["job_id"]) if wide else ()
-    return job["name"], job["team"], job["health"], next_run, cell(_schedule(job)), *more, _problem(job)
+    return job["name"], job["team"], job.get("health"), next_run, cell(_schedule(job)), *more, _problem(job)
 
 
 def _schedule(job: Json) -> str:
@@ -112,9 +112,9 @@ def _schedule(job: Json) -> str:
 
 def _problem(job: Json) -> str | None:
     """Describe what is wrong with a job now. An error that it has recovered from is left out."""
-    if job["health"] == "quarantined":
+    if job["state"] == "quarantined":
         return str(job["quarantine_reason"])
-    return None if job["last_error"] is None or _has_recovered(job) else _error(job["last_error"])
+    return None if job.get("last_error") is None or _has_recovered(job) else _error(job["last_error"])
 
 
 def _has_recovered(job: Json) -> bool:
@@ -144,8 +144,8 @@ def _job_fields(job: Json) -> str:
 
 
 def _summary(job: Json) -> Iterator[tuple[str, Any]]:
-    yield from ((key, job[key]) for key in ("name", "team", "health"))
-    if (error := job["last_error"]) is not None:
+    yield from ((key, job.get(key)) for key in ("name", "team", "health"))  # Release 0.3.0 reports no health.
+    if (error := job.get("last_error")) is not None:
         yield "last_error", _error(error) + (", succeeded since" if _has_recovered(job) else "")
         yield "last_error_run", error["run_id"]
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import sys
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, find_job, looks_like_an_id
+from horae.cli.support.api import CommandFailed, call, find_job_id
 from horae.cli.support.completers import complete_dead_runs, complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, fields, fitted_table, output_option, plural, show
@@ -160,15 +159,7 @@ def _check_selection(run_ids: tuple[str, ...], job: str | None, cause: str | Non
 
 async def _scope(client: Client, job: str | None, team: str | None) -> Json:
     """Return the API's filter for a job or else a team."""
-    from httpapi.client.client import Refused
-
-    if job is None:
-        return {"team": team}
-    if looks_like_an_id(job):  # A deleted job keeps its dead runs, but is found only by ID.
-        with suppress(Refused):
-            await client.dead_run_groups(job_id=job, team=team, limit=1)
-            return {"job_id": job}
-    return {"job_id": (await find_job(client, job, team))["job_id"]}
+    return {"team": team} if job is None else {"job_id": await find_job_id(client, job, team)}
 
 
 async def _selected_groups(client: Client, scope: Json, cause: str | None) -> Json:
@@ -199,6 +190,10 @@ def _group_table(groups: list[Json]) -> str:
     def job(group: Json) -> str:
         return str(group["job_id"] if group["job_deleted"] else group["job_name"])
 
+    def error(group: Json) -> str | None:
+        deleted = f"(deleted job {group['job_name']})" if group["job_deleted"] else None
+        return " ".join(filter(None, (deleted, group["sample_error"]))) or None
+
     rows = [
         (
             job(group),
@@ -206,7 +201,7 @@ def _group_table(groups: list[Json]) -> str:
             group["cause"],
             group["count"],
             format_relative(group["last_at"]),
-            group["sample_error"],
+            error(group),
         )
         for group in groups
     ]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -22,6 +23,7 @@ UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 SIMILAR_CANDIDATES_MAX, SIMILAR_NAMES_MAX = 200, 3
 RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
 LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
+NO_SUCH_PATH = "urn:horae:error:no-such-path"
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
 TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
 
@@ -82,16 +84,24 @@ def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
         return f"\nThe token from {origin} was rejected. It may have expired or been revoked.\n{TOKEN_HINT}"
     if error.status == FORBIDDEN and has_token and error.problem.get("type") != TARGET_NOT_GRANTED:
         return f"\nThe token from {origin} does not permit this operation."
+    if error.problem.get("type") == NO_SUCH_PATH or any(map(_is_unknown_parameter, error.errors)):
+        return (
+            "\nThe node may run an older release than this CLI. Compare `horae cluster status` with `horae --version`."
+        )
     if error.status == NOT_FOUND and _has_malformed_run_id():
         return "\nTo find run IDs, use `horae run list JOB`."
     return ""
+
+
+def _is_unknown_parameter(field: Mapping[str, Any]) -> bool:
+    return str(field.get("message")).startswith("unknown parameter")
 
 
 def _has_malformed_run_id() -> bool:
     """Return True if a RUN_ID argument does not look like a run ID, for example because it is a job name."""
     params = click.get_current_context().params
     run_ids = [params["run_id"]] if "run_id" in params else params.get("run_ids", ())
-    return not all(RUN_ID_PREFIX.match(run_id) for run_id in run_ids)
+    return not all(RUN_ID_PREFIX.match(run_id) for run_id in run_ids if run_id is not None)
 
 
 def _connection_hint() -> str:
@@ -141,6 +151,17 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
     similar = await _similar_names(client, text, team)
     hint = f" Did you mean {' or '.join(map(sanitize, similar))}?" if similar else ""
     raise CommandFailed(f"Job {sanitize(text)} not found{where}.{hint}")
+
+
+async def find_job_id(client: Client, text: str, team: str | None) -> str:
+    """Like `find_job`, but also accept the ID of a deleted job, whose history is kept."""
+    from httpapi.client.client import Refused
+
+    if looks_like_an_id(text):
+        with suppress(Refused):
+            await client.runs(text, limit=1)
+            return text
+    return str((await find_job(client, text, team))["job_id"])
 
 
 async def _similar_names(client: Client, text: str, team: str | None) -> list[str]:

@@ -211,6 +211,15 @@ def test_a_run_of_another_job_is_not_explained(horae: Horae, server: Server) -> 
     horae("job", "explain", "beat", "--run", other, "--at", "07:00", exit_code=2)
 
 
+def test_a_deleted_job_is_named_in_the_dead_list_and_explained_by_id(horae: Horae, server: Server) -> None:
+    job_id = server.backend.create_job()
+    server.backend.exhaust(server.backend.fire(job_id))
+    horae("job", "delete", job_id)
+    assert "(deleted job beat)" in horae("run", "dead", "-o", "table").stdout
+    assert "job_deleted" in explain(horae, job=job_id)
+    assert "not found" in horae("job", "explain", "0" * len(job_id), exit_code=1).stderr
+
+
 def test_every_finding_is_documented() -> None:
     guide = (ROOT / "docs" / "troubleshooting.md").read_text()
     assert [code for code in get_args(FindingCode) if f"`{code}`" not in guide] == []

@@ -6,7 +6,8 @@ import socket
 
 import pytest
 
-from node.interface import OutcomeUnknown, Unavailable
+from httpapi.wire.problem import NoSuchPath
+from node.interface import FieldError, Malformed, OutcomeUnknown, Unavailable
 from node.interface.errors import TargetNotGranted
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
@@ -49,6 +50,14 @@ def test_unknown_run_id_suggests_run_list(horae: Horae, verb: str) -> None:
     more = ("--fence-token", "1") if verb == "heartbeat" else ()
     stderr = horae("run", verb, "nightly-report", *more, exit_code=1).stderr
     assert "nightly-report" in stderr and "horae run list JOB" in stderr
+
+
+@pytest.mark.parametrize(
+    "error", [NoSuchPath(), Malformed("Invalid.", [FieldError(path="health", message="unknown parameter")])]
+)
+def test_unknown_request_suggests_an_older_release(horae: Horae, server: Server, error: Exception) -> None:
+    server.backend.fail_with(error)
+    assert "older release" in horae("job", "list", exit_code=1).stderr
 
 
 def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, server: Server) -> None:
