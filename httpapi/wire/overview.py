@@ -52,7 +52,7 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     queued: Annotated[
         Count | None, doc("Due runs that wait for a node. Null for a team while the cluster has more than 5,000.")
     ]
-    dead: Annotated[Count, doc("Dead runs that have been neither redriven nor dismissed.")]
+    dead: Annotated[Count | None, doc("Runs in the dead list. Null until an upgrade from 0.3.0 has indexed them.")]
     step_s: Annotated[Count, doc("Length of an interval: 60 for the last hour, 900 for the last 24 hours.")]
     intervals: Annotated[list[IntervalResponse], doc("The time series, oldest first. The last one is in progress.")]
     total: Annotated[IntervalResponse, doc("All intervals together.")]

@@ -40,7 +40,7 @@ class OverviewView:
     has_more_running: bool
     longest_running: Sequence[Run]
     queued: int | None
-    dead: int
+    dead: int | None
     step_ms: int
     intervals: Sequence[IntervalView]
     total: IntervalView

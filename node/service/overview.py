@@ -62,7 +62,7 @@ class Overview(BaseService):
                 has_more_running=has_more_running,
                 longest_running=[run for run_id in longest if (run := view.run(run_id))],
                 queued=view.queued_runs(team, now_ms),
-                dead=view.dead_list.count(team),
+                dead=None if view.dead_list.status().indexed_from else view.dead_list.count(team),
                 step_ms=resolution.step_ms,
                 intervals=[_view_of(interval) for interval in series],
                 total=_view_of(_total_of(series)),

@@ -76,7 +76,7 @@ def _describe(view: Json, period: str) -> str:
             if view["queued"] is None
             else f"{view['queued']:,}",
         ),
-        ("Dead runs", f"{view['dead']:,} (see `horae run dead`)" if view["dead"] else 0),
+        ("Dead runs", _dead(view["dead"])),
         (f"Last {period}", _results(view)),
         ("Start delay", _delays(total)),
         ("Peak in 1h", _peak(view["forecast"], "peak_1h")),
@@ -104,6 +104,12 @@ def _unhealthy(view: Json) -> str:
         )
     lines.append(sanitize(f"Details: horae job explain {shlex.quote(jobs[0]['name'])} --team {jobs[0]['team']}"))
     return "\n".join(lines)
+
+
+def _dead(count: int | None) -> str:
+    if count == 0:
+        return "0"
+    return f"{'not counted until the upgrade is complete' if count is None else f'{count:,}'} (see `horae run dead`)"
 
 
 def _cause(job: Json) -> str:

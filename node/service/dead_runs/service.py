@@ -55,8 +55,7 @@ class DeadRuns(BaseService):
             total = dead.count(where.team, where.job_id)
         if status.indexed_from:
             selection = Selection(job_id=where.job_id, team=where.team, states=DEAD, before_id=status.indexed_from)
-            (runs, _), _ = await self._history.newest(selection, UNINDEXED_MAX, index)
-            earlier = _groups_of(run for run in runs if run.death is None and not is_summary(run))
+            earlier = _groups_of(await self._unindexed(selection, index))
             total += sum(group.runs for group in earlier)
             with self._reads.open_at(index) as (view, _):
                 groups += filter(None, (view.dead_list.group(item.key) for item in earlier))
@@ -72,6 +71,13 @@ class DeadRuns(BaseService):
             as_of=status.stamp,
             complete=not status.indexed_from,
         )
+
+    async def _unindexed(self, selection: Selection, index: int) -> Sequence[Run]:
+        try:
+            (runs, _), _ = await self._history.newest(selection, UNINDEXED_MAX, index)
+        except Unavailable:  # A lost history file must not hide the runs that are indexed.
+            return ()
+        return [run for run in runs if run.death is None and not is_summary(run)]
 
     async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
         listing = "dead runs" if where.team is None else f"dead runs of {where.team}"
@@ -134,7 +140,10 @@ class DeadRuns(BaseService):
 
 def _check(reply: AnyReply) -> DismissReply:
     if reply.code == INDEXING:
-        raise Conflict("The dead runs from before the upgrade are still being indexed. Retry in a few minutes.")
+        raise Conflict(
+            "The dead runs from before the upgrade are still being indexed. Retry in a few minutes. "
+            "If this lasts, a history file may be lost: run `horae cluster forget-history` to check."
+        )
     if reply.code == "illegal_state":
         raise Conflict("The run was redriven in the meantime. Look at it again.")
     expect_ok(reply)

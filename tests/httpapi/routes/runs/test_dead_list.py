@@ -117,10 +117,25 @@ async def test_runs_from_before_the_upgrade_are_grouped_and_then_indexed(monkeyp
                 page = await get(api, "/v1/dead-run-groups")
                 assert ([group["count"] for group in page["items"]], await listed(api)) == ([5], runs[::-1])
                 response = await api.post("/v1/runs:dismiss", json={"job_id": job_id, "as_of": page["as_of"]})
+                assert (await get(api, "/v1/overview"))["dead"] == (0 if page["complete"] else None)
                 if page["complete"]:
                     break
                 assert response.status == 409 and await migration.step()
             assert ((await response.json())["dismissed"], await listed(api)) == (5, [])
+
+
+async def test_lost_history_file_leaves_new_groups_readable_and_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.support.node.direct_log.set_version", partial(set_version, version=3))
+    with open_backend() as backend:
+        job_id = await backend.create_job(max_retries=0)
+        backend.archive([die(backend, job_id)]).unlink()
+        set_version(backend.log.machine)
+        die(backend, job_id)
+        async with serve(backend) as api:
+            page = await get(api, "/v1/dead-run-groups")
+            assert (page["total_runs"], page["complete"]) == (1, False)
+            response = await api.post("/v1/runs:dismiss", json={"job_id": job_id, "as_of": page["as_of"]})
+            assert response.status == 409 and "forget-history" in await response.text()
 
 
 async def test_dismissing_a_parent_dismisses_its_node_runs(backend: Backend, api: TestClient) -> None:
