@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from statemachine.model.dead_list import ERROR_LENGTH_MAX, DeadRun
+from statemachine.model.dead_list import SAMPLE_LENGTH_MAX, DeadRun
 from statemachine.model.records import Run
 
 OTHER = "other error"
@@ -77,5 +77,5 @@ def is_summary(run: Run) -> bool:
 def dead_run_of(run: Run) -> DeadRun:
     """Return the dead list's view of a dead run. One that died before cluster version 4 is stamped with its end."""
     stamp = (run.finished_ms or 0) * 1000 if run.death is None else run.death.stamp
-    error = error_of(run)[:ERROR_LENGTH_MAX]
+    error = error_of(run)[:SAMPLE_LENGTH_MAX]
     return DeadRun(run_id=run.run_id, team=run.team, cause=cause_of(run), stamp=stamp, error=error)

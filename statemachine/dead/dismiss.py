@@ -56,15 +56,15 @@ def dismiss_runs(ctx: ApplyContext, command: DismissRuns) -> Reply:
 # Retention. Archived runs expire without a command of their own, so their rows here are deleted by age.
 
 
-def rows_before(transaction: Any, tables: Tables, job: Job, before_ms: int, limit: int = DISMISS_COST_MAX) -> int:
-    """Return the number of rows that `expire` would delete, up to `limit`."""
+def count_expired(transaction: Any, tables: Tables, job: Job, before_ms: int, limit: int = DISMISS_COST_MAX) -> int:
+    """Return the number of rows that `delete_expired` would delete, up to `limit`."""
     index, stamp = DeadList(transaction, tables), before_ms * 1000
     groups = index.group_keys(groups_prefix(job.team, job.job_id))
     slices = (item for group in groups for item in takewhile(lambda item: item.last < stamp, index.slices(group)))
     return sum(1 for _ in islice(chain(slices, _dismissals(index, tables, job, stamp)), limit))
 
 
-def expire(ctx: ApplyContext, job: Job, before_ms: int) -> None:
+def delete_expired(ctx: ApplyContext, job: Job, before_ms: int) -> None:
     """Delete a bounded number of the job's rows for runs that died before a time."""
     stamp = before_ms * 1000
     index, budget = dead_list(ctx), DISMISS_COST_MAX

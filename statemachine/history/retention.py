@@ -15,7 +15,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
 from statemachine.dead.changes import unlist_run
-from statemachine.dead.dismiss import expire, rows_before
+from statemachine.dead.dismiss import count_expired, delete_expired
 from statemachine.model.limits import (
     BACKFILLS_KEPT_MS,
     BACKFILLS_SCAN_MAX,
@@ -108,7 +108,7 @@ def find_expired(
     tombstone = _is_tombstone_expired(transaction, tables, job, min(keep.after_ms, latest_ms))
     # A run that died before the last kept one was due is older than it, and has expired too.
     dead_before_ms = min(max(keep.after_ms, 0 if last_kept is None else last_kept.due_ms), latest_ms)
-    dead_rows = rows_before(transaction, tables, job, dead_before_ms)
+    dead_rows = count_expired(transaction, tables, job, dead_before_ms)
     if not (found or versions or backfills or tombstone or dead_rows):
         return ExpiredRecords(None, scanned)
     item = PruneItem(
@@ -314,7 +314,7 @@ def _is_backfill_expired(transaction: Any, tables: Tables, backfill: Backfill, b
 
 def _is_tombstone_expired(transaction: Any, tables: Tables, job: Job, before_ms: int) -> bool:
     """Return whether a job was deleted before `before_ms` and has no runs or backfills left."""
-    if job.deleted_ms is None or job.deleted_ms >= before_ms or rows_before(transaction, tables, job, TIME_MS_MAX, 1):
+    if job.deleted_ms is None or job.deleted_ms >= before_ms or count_expired(transaction, tables, job, TIME_MS_MAX, 1):
         return False
     has_runs = _oldest_due_ms(transaction, tables, job.job_id) is not None
     return not has_runs and next(_backfills_of(transaction, tables, job.job_id), None) is None
@@ -341,7 +341,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
         return []
     pruned = _prune_runs(ctx, job, item)
     if item.dead_before_ms is not None:
-        expire(ctx, job, min(item.dead_before_ms, ctx.now_ms - PRUNE_AFTER_MS))
+        delete_expired(ctx, job, min(item.dead_before_ms, ctx.now_ms - PRUNE_AFTER_MS))
     if item.versions:
         for key in list(_old_versions(ctx.transaction, ctx.tables, job)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)

@@ -10,7 +10,7 @@ from statemachine.model.cluster_version import since
 from statemachine.model.limits import RUN_ID_LENGTH_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import Cause, Record, Stamp
 
-ERROR_LENGTH_MAX = 300
+SAMPLE_LENGTH_MAX = 300
 """Characters of a sample error."""
 SLICE_SPAN = 3_600_000_000
 """The stamps that one slice can cover: one hour of the clock."""
@@ -26,7 +26,7 @@ class DeadRun(Record, frozen=True, kw_only=True):
     team: TeamName
     cause: Cause
     stamp: Stamp
-    error: Annotated[str, Meta(max_length=ERROR_LENGTH_MAX)]
+    error: Annotated[str, Meta(max_length=SAMPLE_LENGTH_MAX)]
 
 
 @since(4)

@@ -20,7 +20,7 @@ LOST_TICK_DETAILS = {
     SkipReason.MISFIRE.value: "a tick was missed and skipped",
     REPLACED: "the run was stopped because the next one was due",
 }
-"""The reasons for which a run ends without a result although nobody asked for that."""
+"""The reasons for losing a tick that make its job late, with the detail to show."""
 
 
 def health_of(job: Job, stats: JobStats, *, is_late: bool) -> Health:

@@ -204,7 +204,9 @@ ROLLUP_BACKLOG_MAX = 100_000
 PRUNED_RUNS_MAX = 512
 """Runs deleted per PruneRuns: about 10 ms."""
 CAUSE_LENGTH_MAX = 40
+"""The cause of a group of dead runs, which is part of its keys."""
 STAMP_MAX = 2**62
+"""Above the stamp of any death (`records.Stamp`), and within a signed 64-bit integer."""
 DISMISS_COST_MAX = 2048
 """Slices of the dead list deleted per DismissRuns: about 10 ms."""
 DISMISS_GROUP_COST = 16

@@ -9,12 +9,20 @@ from itertools import islice
 from typing import Any
 
 from statemachine.model.health import HEALTHS, Health
-from statemachine.model.limits import JOB_ID_LENGTH_MAX, TEAM_LENGTH_MAX
+from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job
 from statemachine.store.apply_context import read_counters
 from statemachine.store.job_health import ALL_INDEXED, INDEXED_HEALTHS, indexed_until, read_health, read_health_counts
-from statemachine.store.keys import LABEL_DIGEST_BYTES, LANE_END, SEPARATOR, health_prefix, label_prefix, team_prefix
+from statemachine.store.keys import (
+    LABEL_DIGEST_BYTES,
+    LANE_END,
+    SEPARATOR,
+    bounded_team,
+    health_prefix,
+    label_prefix,
+    team_prefix,
+)
 from statemachine.store.tables import Tables
 from statemachine.store.usage import read_use
 
@@ -56,11 +64,6 @@ class JobFilters:
             healths = ((job.team, read_health(transaction, tables, job)) for job in jobs)
             self._recounted = Counter((scope, health) for own, health in healths for scope in (None, own))
         return {health: self._recounted[team, health] for health in HEALTHS}
-
-    def health_counts_by_team(self) -> Iterator[tuple[str, dict[Health, int]]]:
-        """Yield the `health_counts` of each team that has jobs or claims, in order of name."""
-        for key, _ in self._transaction.cursor(db=self._tables.team_use):
-            yield key.decode(), self.health_counts(key.decode())
 
     def matching(
         self, team: str | None, labels: Labels = (), healths: Collection[Health] = (), after_id: str | None = None
@@ -115,11 +118,8 @@ class JobFilters:
 
     def _groups(self, parent: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield each prefix in `label_jobs` that is one digest longer than `parent`, with the rest of its first key."""
-        cursor, position, size = (
-            self._transaction.cursor(db=self._tables.label_jobs),
-            parent,
-            len(parent) + LABEL_DIGEST_BYTES,
-        )
+        cursor = self._transaction.cursor(db=self._tables.label_jobs)
+        position, size = parent, len(parent) + LABEL_DIGEST_BYTES
         while cursor.set_range(position) and (key := cursor.key()).startswith(parent):
             yield key[:size], key[size:]
             position = key[:size] + LANE_END * (LABEL_DIGEST_BYTES + 1)
@@ -145,5 +145,4 @@ class _Union:
 
 
 def _bounded(team: str | None) -> str | None:
-    """Shorten an overlong name to one that fits in a key and still matches no team."""
-    return None if team is None else team[: TEAM_LENGTH_MAX + 1]
+    return team and bounded_team(team)

@@ -7,9 +7,9 @@ from itertools import takewhile
 from typing import Any
 
 from statemachine.jobs.indexes import decode_indexed_fields, has_unmigrated_jobs, job_id_by_name
-from statemachine.model.limits import JOB_ID_LENGTH_MAX, TEAM_LENGTH_MAX
+from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.queries.job_filters import JobFilters
-from statemachine.store.keys import SEPARATOR, name_key, pair_prefix, team_prefix
+from statemachine.store.keys import SEPARATOR, bounded_team, name_key, pair_prefix, team_prefix
 from statemachine.store.snapshot import KEY_BYTES_MAX
 
 NameEntry = tuple[bytes, str]
@@ -28,7 +28,7 @@ class JobIndex(JobFilters):
     def by_id(self, team: str | None, after_id: str | None = None) -> Iterator[str]:
         if team is None:
             return self._ids(self._tables.jobs, b"", after_id)
-        return self._ids(self._tables.team_jobs, _team_key(team), after_id)
+        return self._ids(self._tables.team_jobs, team_prefix(bounded_team(team)), after_id)
 
     def by_source(self, source: str, after_id: str | None = None) -> Iterator[str]:
         return self._ids(self._tables.source_jobs, pair_prefix(source), after_id)
@@ -45,7 +45,7 @@ class JobIndex(JobFilters):
     def named(self, team: str | None, name: str) -> list[str]:
         """Return the sorted ids of the jobs with exactly this name."""
         if team is not None:
-            job_id = job_id_by_name(self._transaction, self._tables, team[: TEAM_LENGTH_MAX + 1], name)
+            job_id = job_id_by_name(self._transaction, self._tables, bounded_team(team), name)
             return [] if job_id is None else [job_id.decode()]
         rows = (*self._rows(self._tables.names, name_key(name)), *self._rows(self._tables.job_names, pair_prefix(name)))
         return sorted(job_id.decode() for _, job_id in rows)
@@ -54,7 +54,9 @@ class JobIndex(JobFilters):
         self, team: str | None, prefix: bytes = b"", after: bytes | None = None, *, descending: bool = False
     ) -> Iterator[NameEntry]:
         """Yield the entries whose position starts with `prefix`, from the one that follows `after`."""
-        table, scope = (self._tables.names, b"") if team is None else (self._tables.team_names, _team_key(team))
+        table, scope = (
+            (self._tables.names, b"") if team is None else (self._tables.team_names, team_prefix(bounded_team(team)))
+        )
         if descending:
             rows = self._rows_before(table, scope + prefix, _AFTER_ALL if after is None else scope + after)
         else:
@@ -84,8 +86,3 @@ class JobIndex(JobFilters):
         while found and cursor.key().startswith(prefix):
             yield cursor.item()
             found = cursor.prev()
-
-
-def _team_key(team: str) -> bytes:
-    """Return a team's key prefix. An overlong name is shortened to one that still matches no team."""
-    return team_prefix(team[: TEAM_LENGTH_MAX + 1])

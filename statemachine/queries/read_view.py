@@ -99,6 +99,7 @@ from statemachine.store.keys import (
     U64,
     UNMATCHED_START,
     archive_key,
+    bounded_team,
     due_key,
     job_backfill_key,
     need_of,
@@ -606,7 +607,7 @@ class ReadView:
 
     def activity(self, resolution: Resolution, team: str | None, now_ms: int) -> list[Interval]:
         """Return the time series of one team or of all teams, oldest first."""
-        name = NO_TEAM if team is None else team[: TEAM_LENGTH_MAX + 1]
+        name = NO_TEAM if team is None else bounded_team(team)
         return read_series(self._transaction, self._tables, resolution, name, now_ms)
 
     def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:

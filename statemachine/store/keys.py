@@ -10,7 +10,13 @@ from struct import Struct
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from statemachine.model.limits import JOB_ID_PATTERN, NAME_SORTED_BYTES_MAX, NONCE_LENGTH_MAX, TIME_MS_MAX
+from statemachine.model.limits import (
+    JOB_ID_PATTERN,
+    NAME_SORTED_BYTES_MAX,
+    NONCE_LENGTH_MAX,
+    TEAM_LENGTH_MAX,
+    TIME_MS_MAX,
+)
 from statemachine.model.records import BUCKETS, Run, RunKind
 from statemachine.model.targets import TARGET_TYPES
 
@@ -310,6 +316,11 @@ def dead_key(team: str, run_id: str) -> bytes:
 def secret_key(team: str, name: str) -> bytes:
     """Return a key of `secrets`, which sorts by team and name."""
     return team_prefix(team) + name.encode()
+
+
+def bounded_team(team: str) -> str:
+    """Shorten an overlong name in a query to one that fits in a key and still matches no team."""
+    return team[: TEAM_LENGTH_MAX + 1]
 
 
 def team_prefix(team: str) -> bytes:

@@ -82,10 +82,6 @@ def compare_with_recount(view: ReadView, after_id: str | None) -> None:
         if index.covers_all_jobs():
             used = {(name, value) for name in index.label_names(team) for value in index.label_values(team, name)}
             assert used == {label for job in jobs for label in job.labels.items()}
-    assert (
-        dict(index.health_counts_by_team()).items()
-        >= {job.team: index.health_counts(job.team) for job in view.jobs()}.items()
-    )
 
 
 @pytest.mark.parametrize("seed", range(4))
