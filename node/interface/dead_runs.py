@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Protocol, Unpack
 
-from node.interface.paging import Page, PageOptions
+from node.interface.paging import Page
 from statemachine.dead.index import DeadGroup
-from statemachine.model.records import Run
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,22 +38,3 @@ class Dismissed:
 
     dismissed: int
     next_cursor: str | None
-
-
-class DeadRunService(Protocol):
-    """The dead list. Methods raise NotFound for an unknown job. Bulk redrive is in RunService."""
-
-    async def groups(self, where: DeadFilter, **page: Unpack[PageOptions]) -> DeadGroups:
-        """List the groups by job and cause, last failure first."""
-
-    async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
-        """List the runs, newest first."""
-
-    def is_dismissed(self, run: Run) -> bool:
-        """Return whether a dead run has left the dead list, according to this node's replica."""
-
-    async def dismiss(self, run_id: str, *, as_of: int | None = None) -> Run:
-        """Dismiss a run, or the node runs of a parent. Idempotent. Raise Conflict unless it was dead at `as_of`."""
-
-    async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> Dismissed:
-        """Dismiss runs of a team or a job that were dead at `as_of`, for a second or so. Idempotent."""

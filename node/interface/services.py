@@ -16,7 +16,7 @@ from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated,
 from node.interface.backfills import BackfillPlan, BackfillView
 from node.interface.calendars import CalendarRequest
 from node.interface.cluster import ClusterView, NodeView, ResumePreview, UnrunnableJobs
-from node.interface.dead_runs import DeadRunService
+from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
 from node.interface.errors import HoraeError
 from node.interface.explanations import Explanation
 from node.interface.jobs import (
@@ -185,6 +185,25 @@ class RunService(Protocol):
 
         Raise Fenced if the attempt has ended.
         """
+
+
+class DeadRunService(Protocol):
+    """The dead list. Methods raise NotFound for an unknown job. Bulk redrive is in RunService."""
+
+    async def groups(self, where: DeadFilter, **page: Unpack[PageOptions]) -> DeadGroups:
+        """List the groups by job and cause, last failure first."""
+
+    async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the runs, newest first."""
+
+    def is_dismissed(self, run: Run) -> bool:
+        """Return whether a dead run has left the dead list, according to this node's replica."""
+
+    async def dismiss(self, run_id: str, *, as_of: int | None = None) -> Run:
+        """Dismiss a run, or the node runs of a parent. Idempotent. Raise Conflict unless it was dead at `as_of`."""
+
+    async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> Dismissed:
+        """Dismiss runs of a team or a job that were dead at `as_of`, for a second or so. Idempotent."""
 
 
 class ExplanationService(Protocol):

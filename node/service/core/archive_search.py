@@ -15,15 +15,13 @@ from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.history.selection import Newest, Selection
 from node.interface import Unavailable
-from node.service.core.scans import PAGE_BYTES_MAX
+from node.service.core.scans import PAGE_BYTES_MAX, SEARCH_S
 from statemachine.model.history_files import HistoryFile
 
 SEARCHES_MAX = 4
 """Concurrent searches on one node. One team gets up to half."""
-SEARCH_S = 1.0
-"""Time after which a search returns a short page, which the client continues with the cursor."""
 EMPTY_SEARCH_S = 5.0
-"""The same for a search that has found nothing yet."""
+"""SEARCH_S for a search that has found nothing yet."""
 
 _THREADS = ThreadPoolExecutor(SEARCHES_MAX, thread_name_prefix="history")
 """Separate from the loop's default threads, which reads from a stalled object store would otherwise use up."""

@@ -8,7 +8,7 @@ from node.history.selection import FIRST, Newest, Selection, bound_at
 from node.interface import DeadFilter, FieldError, Invalid, NotFound, Read
 from node.service.core.base import Dependencies
 from node.service.core.history import RunHistory
-from node.service.core.scans import in_turns, take_page
+from node.service.core.scans import SEARCH_S, in_turns, take_page
 from statemachine.dead.causes import cause_of
 from statemachine.dead.index import groups_prefix
 from statemachine.model.records import Run, RunState
@@ -17,8 +17,6 @@ from statemachine.queries.read_view import ReadView
 DEAD = frozenset({RunState.DEAD})
 RANGES_MAX = 2_000
 """Slices read to narrow a search: about 5 ms. With more, listed runs are frequent enough to search without."""
-SEARCH_S = 1.0
-"""Time after which a search returns a short page."""
 
 
 def with_team(view: ReadView, where: DeadFilter) -> DeadFilter:

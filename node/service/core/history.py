@@ -17,8 +17,8 @@ from node.policy.pending_reasons import with_pending_reason
 from node.service.core.archive_search import SEARCHES_MAX, search
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.cursors import invalid_cursor
-from node.service.core.run_search import LONG_SEARCHES_MAX, SEARCH_S, find_runs, label_test, labelled_jobs
-from node.service.core.scans import in_turns, take_page
+from node.service.core.run_search import LONG_SEARCHES_MAX, find_runs, label_test, labelled_jobs
+from node.service.core.scans import SEARCH_S, in_turns, take_page
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import DAY_S

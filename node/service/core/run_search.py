@@ -19,16 +19,14 @@ from operator import attrgetter
 from node.base.clock import Clock
 from node.history.selection import Newest, Selection
 from node.interface import JobFilter, SharedLimit
-from node.service.core.scans import in_turns
+from node.service.core.scans import SEARCH_S, in_turns
 from statemachine.model.records import FINAL_STATES, Run, RunState
 from statemachine.protocol.codec import decode_run
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import job_id_of
 
-SEARCH_S = 1.0
-"""Time after which a search returns a short page, which the client continues with the cursor."""
 EMPTY_SEARCH_S = 3.0
-"""The same for a search that has found nothing yet."""
+"""SEARCH_S for a search that has found nothing yet."""
 QUICK_STEPS = 2_000
 """Steps after which a search counts against LONG_SEARCHES_MAX. A step takes about 20 µs."""
 LONG_SEARCHES_MAX = 4

@@ -13,6 +13,8 @@ T = TypeVar("T")
 TURN = 500
 TURN_S = 0.005
 """A scan yields to the event loop after TURN items or this time, whichever comes first."""
+SEARCH_S = 1.0
+"""Time after which a search for runs returns a short page, which the client continues with the cursor."""
 PAGE_BYTES_MAX = 512 * 1024
 """Stored size at which a page ends, even if it has fewer items than requested."""
 
