@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from statemachine.model.cluster_version import since
-from statemachine.model.limits import MIGRATED_JOBS_MAX
+from statemachine.model.limits import MIGRATED_JOBS_MAX, MIGRATED_LABELS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job, decoder_of
 from statemachine.store.apply_context import ApplyContext
@@ -128,9 +128,12 @@ def _migrate_labels_and_health(ctx: ApplyContext) -> None:
     if (until := indexed_until(transaction, tables)) == ALL_INDEXED:
         return
     cursor = transaction.cursor(db=tables.jobs)
-    rows = list(islice(cursor, MIGRATED_JOBS_MAX)) if cursor.set_range(until + SEPARATOR) else []
-    transaction.put(INDEXED_UNTIL_KEY, rows[-1][0] if len(rows) == MIGRATED_JOBS_MAX else ALL_INDEXED, db=tables.meta)
-    jobs = [decode_job(value) for _, value in rows]
+    jobs: list[Job] = []
+    labels, found = 0, cursor.set_range(until + SEPARATOR)
+    while found and len(jobs) < MIGRATED_JOBS_MAX and labels < MIGRATED_LABELS_MAX:
+        jobs.append(decode_job(cursor.value()))
+        labels, found = labels + len(jobs[-1].labels), cursor.next()
+    transaction.put(INDEXED_UNTIL_KEY, jobs[-1].job_id.encode() if found else ALL_INDEXED, db=tables.meta)
     _add_labels(ctx, jobs)
     index_health(ctx, [(job, "new", read_health(transaction, tables, job)) for job in jobs])
 

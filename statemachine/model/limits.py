@@ -197,6 +197,8 @@ ROLLUP_MAX = 2048
 """Results rolled up per renewal: about 40 ms. A three-node cluster renews six times a second."""
 MIGRATED_JOBS_MAX = 256
 """Jobs added to the indexes of a newer cluster version per renewal: about 5 ms."""
+MIGRATED_LABELS_MAX = 1024
+"""Labels after which such a step ends early: about 10 ms."""
 NAME_SORTED_BYTES_MAX = 200
 """Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
 ROLLUP_BACKLOG_MAX = 100_000

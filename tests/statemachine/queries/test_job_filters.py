@@ -120,6 +120,18 @@ def test_a_large_cluster_counts_the_jobs_that_the_upgrade_has_indexed(monkeypatc
                 assert +Counter(view.job_index().health_counts()) == {"failing": failing}
 
 
+def test_a_step_of_the_upgrade_indexes_a_bounded_number_of_labels(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(indexes, "MIGRATED_LABELS_MAX", 4)
+    with scratch_driver(3) as driver:
+        start(driver)
+        for job_id in "ABC":
+            driver.put(job_id, labels={"env": "prod", "tier": "gold"})
+        driver.apply(UPGRADE)
+        for renewal, labels in ((1, 4), (2, 6)):
+            driver.renew(renewal=renewal)
+            assert len(driver.table("label_jobs")) == 2 * labels
+
+
 def test_a_failure_before_the_upgrade_is_read_from_its_run() -> None:
     with scratch_driver(3) as driver:
         start(driver)
