@@ -42,7 +42,7 @@ class Finding:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Explanation:
-    """What happened in a sentence or two, and the findings that say why, most severe first."""
+    """A summary of one or two sentences, and the findings that support it, most severe first."""
 
     summary: str
     severity: Severity

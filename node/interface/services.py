@@ -207,7 +207,7 @@ class DeadRunService(Protocol):
 
 
 class ExplanationService(Protocol):
-    """Says why a job does or did not run as scheduled, and what to do."""
+    """Explanations of late, skipped and failed runs, with remedies."""
 
     async def explain(
         self,

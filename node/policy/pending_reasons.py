@@ -1,4 +1,4 @@
-"""Say why a run has not started. For display only; statemachine/dispatch/dispatcher.py makes the decisions."""
+"""Explain why a run has not started. For display only; statemachine/dispatch/dispatcher.py makes the decisions."""
 
 from __future__ import annotations
 

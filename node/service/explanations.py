@@ -1,4 +1,4 @@
-"""The explanation service. It reads the runs concerned from both tiers of the history, and node/explain words them."""
+"""The explanation service. It reads runs from both tiers of the history, and node/explain builds the findings."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ RESOLUTIONS = (LAST_HOUR, LAST_DAY)
 
 @since(4)
 class Activity(Record, frozen=True, kw_only=True):
-    """What happened in one interval, in one team or in all."""
+    """The results, start delays and queue depth of one interval, for one team or for all."""
 
     succeeded: int = 0
     dead: int = 0

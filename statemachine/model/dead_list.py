@@ -20,7 +20,7 @@ TeamName = Annotated[str, Meta(max_length=TEAM_LENGTH_MAX, pattern=r"\A[!-~]+\Z"
 
 @since(4)
 class DeadRun(Record, frozen=True, kw_only=True):
-    """What the dead list needs to know about a dead run."""
+    """The fields of a dead run that the dead list uses."""
 
     run_id: Annotated[str, Meta(max_length=RUN_ID_LENGTH_MAX)]
     team: TeamName

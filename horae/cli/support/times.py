@@ -1,4 +1,4 @@
-"""Parse the durations and times that users type."""
+"""Parse and format durations and times."""
 
 from __future__ import annotations
 

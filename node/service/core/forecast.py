@@ -30,7 +30,7 @@ WORK_S_MAX = 5.0
 
 
 class _Group(NamedTuple):
-    """What determines the minutes in which a job starts."""
+    """The settings that determine the minutes in which a job starts."""
 
     schedule: Schedule
     excluded: ExcludedDays | None
