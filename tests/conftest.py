@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -33,6 +34,8 @@ settings.load_profile("ci")
 def pytest_configure() -> None:
     """Prepare the environment that the tests' subprocesses inherit."""
     os.environ["PYTHONPATH"] = str(ROOT)  # some of them import tests.support
+    os.environ["TZ"] = "UTC"  # The CLI prints local times.
+    time.tzset()
     # A shell ignores SIGINT in background jobs.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 

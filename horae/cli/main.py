@@ -17,6 +17,7 @@ from typing import NamedTuple
 import click
 
 from horae.cli.support.connection import choose_context
+from horae.cli.support.suggestions import job_commands_for
 
 
 class LazyCommand(NamedTuple):
@@ -87,7 +88,8 @@ class LazyGroup(click.Group):
         name = arguments[0] if arguments else ""
         if not name.startswith("-") and name not in COMMANDS:
             near = get_close_matches(name, COMMANDS, n=1)
-            hint = f" Did you mean {near[0]!r}?" if near else ""
+            meant = job_commands_for(name) or (near and repr(near[0]))
+            hint = f" Did you mean {meant}?" if meant else ""
             raise click.UsageError(f"Unknown command {name!r}.{hint}", context)
         return super().resolve_command(context, arguments)
 
@@ -118,6 +120,8 @@ def main() -> None:
     Client commands take the server addresses from the first of: --server, --context, HORAE_URL, HORAE_CONTEXT, the
     current context. Comma-separated addresses are tried in order. Set HORAE_TOKEN to authenticate.
 
+    On a terminal, output is a table with local times. In a pipe it is JSON; for grep, add -o table.
+
     \b
     Exit codes:
       0  success
@@ -131,6 +135,8 @@ def main() -> None:
       horae dev
       horae job create --name hello --schedule '@every 5s' --noop
       horae run list hello
+      horae status
+      horae job explain hello
     """
     if os.environ.get("NO_COLOR"):
         click.get_current_context().color = False

@@ -22,7 +22,7 @@ from statemachine.queries.read_view import ReadView
 LATE_MS = 5_000
 """A shorter delay needs no explanation."""
 _SEVERITIES = get_args(Severity)
-_UNITS_S = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
+_UNITS_S = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 _PLAIN_NAME = re.compile(r"\w[\w .:/@+-]*", re.ASCII)
 
 
@@ -100,16 +100,16 @@ def instant(time_ms: int) -> str:
 
 
 def duration(ms: float) -> str:
-    """Format a duration with up to two units, such as "0.4 s" or "4 min 10 s"."""
+    """Format a duration with up to two units, such as "0.4s" or "4m10s", the form that options accept."""
     if ms < 10_000:
-        return f"{round(max(ms, 0) / 1000, 1 if ms >= 100 else 3):g} s"
+        return f"{round(max(ms, 0) / 1000, 1 if ms >= 100 else 3):g}s"
     parts: list[str] = []
     left_s = round(ms / 1000)
     for name, unit_s in _UNITS_S:
         count, left_s = divmod(left_s, unit_s)
         if count or parts:
-            parts.append(f"{count} {name}")
-    return " ".join(part for part in parts[:2] if not part.startswith("0"))
+            parts.append(f"{count}{name}")
+    return "".join(part for part in parts[:2] if not part.startswith("0"))
 
 
 def sentence(clause: str) -> str:

@@ -8,7 +8,8 @@ import msgspec
 
 from statemachine.dispatch.capacity import spare_fraction
 from statemachine.dispatch.obstacles import Obstacles
-from statemachine.model.records import Run, RunKind, RunState, Wait
+from statemachine.model.health import WAITING
+from statemachine.model.records import JobError, Run, RunKind, RunState, Wait
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, kind_of_lane
@@ -30,19 +31,27 @@ _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 def with_pending_reason(view: ReadView, run: Run) -> Run:
     """Return the run, with a `reason` added if it is due but blocked, for example by a quota or a missing node tag."""
-    clock_ms = view.clock_ms()
-    is_early = clock_ms is not None and run.release_ms > clock_ms
-    if run.reason is not None or is_early:
-        return run
-    reason: str | None
-    if run.state is RunState.QUEUED and view.scheduling().pause is not None:
-        reason = "the cluster is paused"
-    elif run.state is RunState.QUEUED and run.fan_out is not None:
-        reason = f"team {run.team} has reached its limit on node runs"
-    else:
-        wait = current_wait(view, run)
-        reason = None if wait is None else describe_wait(wait, run.team)
+    reason = _pending_reason(view, run) if run.reason is None else None
     return run if reason is None else msgspec.structs.replace(run, reason=f"waiting: {reason}")
+
+
+def with_waiting_cause(view: ReadView, error: JobError | None) -> JobError | None:
+    """Return a job's last error. If it is a waiting run, the detail is the obstacle that the run has now."""
+    run = view.run(error.run_id) if error is not None and error.reason == WAITING else None
+    reason = None if run is None else _pending_reason(view, run)
+    return error if error is None or reason is None else msgspec.structs.replace(error, detail=reason)
+
+
+def _pending_reason(view: ReadView, run: Run) -> str | None:
+    clock_ms = view.clock_ms()
+    if clock_ms is not None and run.release_ms > clock_ms:
+        return None
+    if run.state is RunState.QUEUED and view.scheduling().pause is not None:
+        return "the cluster is paused"
+    if run.state is RunState.QUEUED and run.fan_out is not None:
+        return f"team {run.team} has reached its limit on node runs"
+    wait = current_wait(view, run)
+    return None if wait is None else describe_wait(wait, run.team)
 
 
 def current_wait(view: ReadView, run: Run) -> Wait | None:

@@ -45,6 +45,7 @@ from node.interface import (
 )
 from node.policy import previews
 from node.policy.misfire import next_allowed
+from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of
 from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
@@ -460,7 +461,7 @@ def _job_view(view: ReadView, job: Job) -> JobView:
         next_run_ms=next_ms,
         stats=stats,
         health=health,
-        last_error=view.last_error(job.job_id, health, stats),
+        last_error=with_waiting_cause(view, view.last_error(job.job_id, health, stats)),
         notification_failures=failures_of(view, job),
     )
 

@@ -13,7 +13,7 @@ import click
 from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import fields, output_option, plural, sanitize, show
+from horae.cli.support.output import fields, format_time, output_option, plural, sanitize, show
 
 if TYPE_CHECKING:
     from node.interface import HistoryFile
@@ -236,7 +236,7 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
     with_keys = f", with encryption key {sanitize(', '.join(keys))}" if keys else ""
     text = (
-        f"Restored {data_dir} as of {header.created_at}. Next:\n"
+        f"Restored {data_dir} as of {format_time(header.created_at)}. Next:\n"
         f"  1. Check that the node's data_dir setting is {data_dir.resolve()}.\n"
         f"  2. Before the node first starts, give it the backup's cluster secret file{with_keys}.\n"
         "  3. Repeat for the other members, start them all, and run `horae cluster resume --dry-run`."

@@ -6,7 +6,7 @@ import click
 
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, plural, sanitize, show, table
+from horae.cli.support.output import Json, format_time, output_option, plural, sanitize, show, table
 
 
 @click.command()
@@ -63,7 +63,7 @@ def resume(server: str, output: str | None, dry_run: bool, skip_missed: bool, li
 def describe_pause(pause: Json) -> str:
     """Return one line with the time and reason of a cluster pause."""
     reason = f" ({pause['reason']})" if pause["reason"] else ""
-    return sanitize(f"The cluster has been paused since {pause['since_at']}{reason}.")
+    return sanitize(f"The cluster has been paused since {format_time(pause['since_at'])}{reason}.")
 
 
 def _preview(preview: Json) -> str:

@@ -15,7 +15,7 @@ from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.workers import describe_workers
 from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, fields, output_option, sanitize, table
+from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, table
 from horae.cli.support.watch import show_or_watch, watch_option
 from statemachine.model.cluster_version import format_range
 
@@ -86,8 +86,12 @@ def _archive(archive: Json) -> str:
 def _backups(backups: Json) -> str:
     text = "none yet" if backups["interval_s"] else "not scheduled on this node"
     if backups["last_success_at"]:
-        text = f"last at {backups['last_success_at']} by {backups['last_node']}: {backups['last_location']}"
-    return f"{text}; FAILED at {backups['last_error_at']}: {backups['last_error']}" if backups["last_error"] else text
+        text = (
+            f"last at {format_time(backups['last_success_at'])} by {backups['last_node']}: {backups['last_location']}"
+        )
+    if backups["last_error"]:
+        return f"{text}; FAILED at {format_time(backups['last_error_at'])}: {backups['last_error']}"
+    return text
 
 
 def _cluster(view: Json) -> str:

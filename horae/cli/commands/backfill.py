@@ -11,7 +11,7 @@ from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import TIME, team_option
-from horae.cli.support.output import Json, cell, output_option, show, table
+from horae.cli.support.output import Json, cell, format_time, output_option, show, table
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.progress import progress
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -185,7 +185,7 @@ def cancel(server: str, output: str | None, backfill_id: str, reason: str | None
 
 
 def _planned(plan: Json) -> str:
-    span = f", from {plan['first_at']} to {plan['last_at']}" if plan["count"] else ""
+    span = f", from {format_time(plan['first_at'])} to {format_time(plan['last_at'])}" if plan["count"] else ""
     return f"{plan['count']} ticks{span}"
 
 

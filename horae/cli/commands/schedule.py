@@ -10,7 +10,7 @@ import click
 import msgspec
 from click.core import ParameterSource
 
-from horae.cli.support.output import output_option, show, table
+from horae.cli.support.output import aligned, output_option, show
 from node.base.clock import SystemClock
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import (
@@ -182,5 +182,5 @@ _REQUEST = msgspec.json.Decoder(PreviewRequest)
 
 def _as_text(compiled: Schedule, zone: Zone, ticks_ms: Sequence[int], changes: Sequence[str]) -> str:
     rows = [(zone.local_text(tick_ms // 1000), instant_text(tick_ms)) for tick_ms in ticks_ms]
-    ticks = table((zone.name, "UTC"), rows) if rows else "No upcoming ticks."
+    ticks = aligned((zone.name, "UTC"), rows) if rows else "No upcoming ticks."
     return "\n".join([compiled.describe(), "", ticks, *(["", *changes] if changes else [])])

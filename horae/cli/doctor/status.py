@@ -15,7 +15,7 @@ from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
 from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, fields, fitted_table, output_option, plural, sanitize
+from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, output_option, plural, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def _dead(count: int | None) -> str:
 
 def _cause(job: Json) -> str:
     error = job["last_error"]
-    text = cell(error and (error["detail"] or error["reason"]), truncate=False)
+    text = cell(error and format_error(error["reason"], error["detail"]), truncate=False)
     return text if len(text) <= CAUSE_LENGTH_MAX else text[: CAUSE_LENGTH_MAX - 1] + "…"
 
 
@@ -138,7 +138,7 @@ def _delays(total: Json) -> str | None:
     if total["start_delay_p50_ms"] is None:
         return None
     delays_ms = {name: total[f"start_delay_{name}_ms"] for name in ("p50", "p99")}
-    return ", ".join(f"{name} {ms} ms" if ms < 1000 else f"{name} {ms / 1000:,.1f} s" for name, ms in delays_ms.items())
+    return ", ".join(f"{name} {ms}ms" if ms < 1000 else f"{name} {ms / 1000:,.1f}s" for name, ms in delays_ms.items())
 
 
 def _peak(forecast: Json, name: str) -> str:

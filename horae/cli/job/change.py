@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from horae.cli.apply.diff import Change, changes_as_json, diff_job, format_diff, read_desired
 from horae.cli.apply.execute import update_job
 from horae.cli.job.bulk import warn_not_effective
-from horae.cli.support.output import Json, sanitize, show
+from horae.cli.support.output import Json, format_next_run, sanitize, show
 from httpapi.client.client import Client
 from node.interface import FieldError
 from node.interface.signing import SECRET_MASK
@@ -46,7 +46,7 @@ def show_outcome(outcome: Outcome, output: str | None) -> None:
     would = "would be " if outcome.is_dry_run and outcome.changes else ""
     lines = [f"{would}{result} {sanitize(job['team'])}/{sanitize(job['name'])}", *format_diff(outcome.changes)]
     if outcome.changes and not outcome.is_dry_run:
-        lines.append(f"next run {job['next_run_at'] or 'never'}")
+        lines.append(format_next_run(job))
     value = {
         "result": result,
         "dry_run": outcome.is_dry_run,

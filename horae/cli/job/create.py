@@ -10,7 +10,7 @@ from horae.cli.job.options import key_option
 from horae.cli.support.api import call
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import JobCommand, build_request
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.output import Json, format_next_run, output_option, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -49,4 +49,4 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
 
 
 def _created(job: Json) -> str:
-    return f"created job {job['job_id']}, next run {job['next_run_at'] or 'never'}"
+    return f"created job {job['job_id']}, {format_next_run(job)}"

@@ -6,7 +6,6 @@ import re
 import shutil
 import textwrap
 from collections.abc import Iterator
-from datetime import datetime
 from typing import TYPE_CHECKING
 
 import click
@@ -15,7 +14,7 @@ from horae.cli.support.api import call, find_job_id
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, team_option
-from horae.cli.support.output import Json, output_option, sanitize, show
+from horae.cli.support.output import INSTANT, Json, output_option, readable_time, sanitize, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -24,7 +23,6 @@ LOG_LINES = 10
 LOG_LINE_LENGTH_MAX = 500
 WIDTH_MAX = 120
 _COLORS = {"ok": "green", "info": "cyan", "warning": "yellow", "error": "red"}
-_INSTANT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
 _ANSI_ESCAPE = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
@@ -46,6 +44,7 @@ def explain(server: str, output: str | None, team: str | None, job: str, at: str
     Examples:
       horae job explain nightly-report
       horae job explain nightly-report --at 02:00
+      horae job explain nightly-report --at 'yesterday 23:00'
       horae job explain nightly-report --at '2026-11-30 02:00'
     """
     if at is not None and run_id is not None:
@@ -95,15 +94,8 @@ def _finding_lines(finding: Json) -> Iterator[str]:
 def _paragraph(text: str, indent: str) -> str:
     """Wrap text to the terminal, with its times in the local zone. Times and ids are not split."""
     width = min(shutil.get_terminal_size().columns, WIDTH_MAX)
-    text = _INSTANT.sub(_local_time, sanitize(text))
+    text = INSTANT.sub(lambda found: readable_time(found[0]).replace(" ", _NO_BREAK), sanitize(text))
     wrapped = textwrap.fill(
         text, width, initial_indent=indent, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
     )
     return wrapped.replace(_NO_BREAK, " ")
-
-
-def _local_time(found: re.Match[str]) -> str:
-    try:
-        return f"{datetime.fromisoformat(found[0]).astimezone():%Y-%m-%d %H:%M:%S %Z}".replace(" ", _NO_BREAK)
-    except (ValueError, OverflowError):  # text from a target that only looks like a time
-        return found[0]

@@ -16,9 +16,11 @@ from horae.cli.job.logs import logs
 from horae.cli.job.state import delete, pause, release, resume
 from horae.cli.job.trigger import run_job
 from horae.cli.job.update import update
+from horae.cli.support.suggestions import ResourceGroup
 
 
 @click.group(
+    cls=ResourceGroup,
     commands=[
         apply,
         backfill_job,
@@ -36,7 +38,7 @@ from horae.cli.job.update import update
         run_job,
         show_job,
         update,
-    ]
+    ],
 )
 def job() -> None:
     """Manage jobs.

@@ -12,7 +12,16 @@ from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import TargetTypeChoice
 from horae.cli.support.options import selector_option, team_option
-from horae.cli.support.output import Json, cell, fields, fitted_table, output_option
+from horae.cli.support.output import (
+    Json,
+    cell,
+    fields,
+    fitted_table,
+    format_error,
+    format_time,
+    output_option,
+    wide_output_option,
+)
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.times import format_duration, format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -44,11 +53,10 @@ def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Se
 @click.option("--source", help="Show the jobs imported from this source, such as prod or kubernetes:prod:default.")
 @click.option("--calendar", help="Show the jobs that exclude this calendar.")
 @click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
-@click.option("--wide", is_flag=True, help="Also show each job's target and ID.")
 @page_options()
 @watch_option
 @server_option
-@output_option
+@wide_output_option
 def list_jobs(
     server: str,
     output: str | None,
@@ -56,11 +64,12 @@ def list_jobs(
     cursor: str | None,
     every: bool,
     watch: bool,
-    wide: bool,
     selector: tuple[str, ...],
     **filters: Any,
 ) -> None:
     """List jobs with their health and last error.
+
+    -o wide adds each job's target and ID, and the schedule if the terminal is too narrow for it.
 
     \b
     Examples:
@@ -72,7 +81,7 @@ def list_jobs(
     work = page_fetcher(
         lambda client, **at: client.jobs(**at, label=selector, **filters), limit=limit, cursor=cursor, every=every
     )
-    show_or_watch(server, work, output, lambda page: _table(page, wide=wide), watch=watch)
+    show_or_watch(server, work, output, lambda page: _table(page, wide=output == "wide"), watch=watch)
 
 
 @click.command("show")
@@ -94,7 +103,8 @@ def show_job(server: str, output: str | None, team: str | None, job: str, watch:
 
 def _table(page: Json, *, wide: bool) -> str:
     columns = ("NAME", "TEAM", "HEALTH", "NEXT RUN", "SCHEDULE", *(("TARGET", "JOB ID") if wide else ()), "LAST ERROR")
-    return with_page_hint(fitted_table(columns, [_row(job, wide=wide) for job in page["items"]]), page)
+    rows = [_row(job, wide=wide) for job in page["items"]]
+    return with_page_hint(fitted_table(columns, rows, optional=() if wide else ("SCHEDULE",)), page)
 
 
 def _row(job: Json, *, wide: bool) -> Sequence[Any]:
@@ -105,7 +115,7 @@ def _row(job: Json, *, wide: bool) -> Sequence[Any]:
 
 def _schedule(job: Json) -> str:
     if job["schedule"] is None:
-        return f"once {job['run_at']}"
+        return f"once {format_time(job['run_at'])}"
     text = job["schedule"] if isinstance(job["schedule"], str) else "; ".join(job["schedule"])
     return text if job["tz"] == "UTC" else f"{text} {job['tz']}"
 
@@ -123,8 +133,7 @@ def _has_recovered(job: Json) -> bool:
 
 
 def _error(error: Json) -> str:
-    words = (None if error["reason"] == "failed" and error["detail"] else error["reason"], error["detail"])
-    return f"{': '.join(filter(None, words))} ({format_relative(error['at'])})"
+    return f"{format_error(error['reason'], error['detail'])} ({format_relative(error['at'])})"
 
 
 def _target(target: Json) -> str:
@@ -155,7 +164,7 @@ def _value(key: str, value: Any) -> Any:
 
 
 def _failure(failure: Json) -> str:
-    outlook = "dropped" if failure["retry_at"] is None else f"next try at {failure['retry_at']}"
+    outlook = "dropped" if failure["retry_at"] is None else f"next try at {format_time(failure['retry_at'])}"
     return f"{failure['destination']}: {failure['error']} ({outlook})"
 
 
@@ -164,7 +173,7 @@ def _history(stats: Json) -> Iterator[tuple[str, Any]]:
     yield "runs", ", ".join(f"{count} {outcome}" for outcome, count in stats["runs"].items() if count) or "none yet"
     for name in ("last_run", "last_success", "last_failure"):
         if stats[name] is not None:
-            yield name, f"{stats[name]['at']} {stats[name]['run_id']}"
+            yield name, f"{format_time(stats[name]['at'])} {stats[name]['run_id']}"
     for name in ("consecutive_failures", "attempts_retried", "ticks_skipped"):
         if stats[name]:
             yield name, stats[name]

@@ -11,7 +11,7 @@ from horae.cli.support.api import CommandFailed, call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import team_option
-from horae.cli.support.output import Json, sanitize
+from horae.cli.support.output import Json, format_time, sanitize
 from node.base.clock import SystemClock, rfc3339
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ def logs(
             raise CommandFailed(f"Job {name} {problem}. To see its runs, use `horae run list {name}`.")
         if "parent_run_id" in run:
             run = await client.run(run["parent_run_id"])
-        click.echo(f"--- run {run['run_id']}, due {run['due_at']}, {run['state']}", err=True)
+        click.echo(f"--- run {run['run_id']}, due {format_time(run['due_at'])}, {run['state']}", err=True)
         number = attempt or (last_failure(run) if failed and not follow else None)
         printer = LogPrinter(client, attempt=number, follow=follow, tail=tail, only_failed_nodes=failed)
         await printer.print_run(run["run_id"])

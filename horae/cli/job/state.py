@@ -13,7 +13,7 @@ from horae.cli.support.api import call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import team_option
-from horae.cli.support.output import Json, cell, output_option, show
+from horae.cli.support.output import Json, cell, format_next_run, output_option, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -169,8 +169,6 @@ def _change_state(
         return await operation.change(client, found)
 
     changed = call(server, work)
-    show(
-        changed, output, lambda job: f"{operation.result} {cell(job['name'])}, next run {job['next_run_at'] or 'never'}"
-    )
+    show(changed, output, lambda job: f"{operation.result} {cell(job['name'])}, {format_next_run(job)}")
     if not changed["effective"]:
         warn_not_effective()

@@ -14,6 +14,7 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import POSITIVE_DURATION, team_option
 from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.times import format_duration
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -108,7 +109,7 @@ def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> J
         click.echo(f"\nStopped waiting. {continues}", err=True)
         raise SystemExit(EXIT_INTERRUPTED) from None
     except TimeoutError:
-        click.echo(f"Stopped waiting after {timeout_s:g} s. {continues}", err=True)
+        click.echo(f"Stopped waiting after {format_duration(timeout_s or 0)}. {continues}", err=True)
         raise SystemExit(EXIT_WAIT_TIMEOUT) from None
     except click.ClickException:
         click.echo(f"Stopped waiting. For the run's result, use `horae run show {run_id}`.", err=True)

@@ -88,7 +88,12 @@ def update(
             current = await client.job(current["job_id"])
         raise CommandFailed("The job keeps being modified concurrently. Try again.")
 
-    show_outcome(call(server, work), output)
+    outcome = call(server, work)
+    show_outcome(outcome, output)
+    changed = {change.path: change.new for change in outcome.changes}
+    keeps_retries = outcome.job["max_retries"] and "max_retries" not in changed and "--max-retries" not in given
+    if changed.get("delivery") == "at_most_once" and keeps_retries:
+        click.echo("Failed attempts are still retried. To never repeat a run, also set --max-retries 0.", err=True)
 
 
 def _updated(job: Json, given: dict[str, Any], unset: Sequence[str], values: dict[str, Any]) -> dict[str, Any]:
@@ -96,9 +101,11 @@ def _updated(job: Json, given: dict[str, Any], unset: Sequence[str], values: dic
 
     `values` caches the parsed flags by path, because a file or standard input can be read only once.
     """
-    from horae.cli.job.manifest import definition_of
+    from horae.cli.job.manifest import definition_of, manifest_of
 
     definition = definition_of(job)
+    for name in {"max_retries", "misfire_policy"} - manifest_of(job).keys():
+        del definition[name]  # These defaults depend on other fields, and follow them as in `horae job edit`.
     kind = target_type(given, job["target"]["type"])
     if kind != job["target"]["type"]:
         definition["target"] = {"type": kind}

@@ -6,7 +6,7 @@ import asyncio
 
 from horae.cli.run.logs import LogPrinter
 from horae.cli.support.api import CommandFailed
-from horae.cli.support.output import Json, sanitize
+from horae.cli.support.output import Json, cell, sanitize
 from httpapi.client.client import RESUME_AFTER_S, Client, ClientError, NoQuorum, Unreachable
 from node.interface import FINAL_STATES
 
@@ -86,7 +86,7 @@ async def _next_state(printer: LogPrinter, run: Json, log: asyncio.Task[None] | 
 
 def _waiting_reason(run: Json) -> str | None:
     if run["state"] == "retrying":
-        return f"{_last_attempt(run)}; next attempt at {run.get('retry_at')}"
+        return f"{_last_attempt(run)}; next attempt at {cell(run.get('retry_at'))}"
     if run["state"] == "queued" and run["reason"]:
         return sanitize(run["reason"])
     return None

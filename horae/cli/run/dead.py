@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from horae.cli.run.options import job_argument
 from horae.cli.support.api import CommandFailed, call, find_job_id
 from horae.cli.support.completers import complete_dead_runs, complete_jobs
 from horae.cli.support.connection import server_option
@@ -24,7 +25,7 @@ _cause_option = click.option("--cause", help="With --job, only the runs with thi
 
 
 @click.command()
-@click.argument("job", metavar="[JOB]", required=False, shell_complete=complete_jobs)
+@job_argument
 @click.option("--team", help="Show only this team's dead runs. With JOB, selects the job's team.")
 @page_options(has_all=False)
 @watch_option
@@ -154,7 +155,7 @@ def _check_selection(run_ids: tuple[str, ...], job: str | None, cause: str | Non
     if cause is not None and job is None:
         raise click.UsageError("--cause requires --job.")
     if bool(run_ids) == (job is not None or team is not None):
-        raise click.UsageError("Specify either run IDs or a filter (--job, --team), but not both.")
+        raise click.UsageError(f"Specify either run IDs or a filter (--job, --team){', but not both' * bool(run_ids)}.")
 
 
 async def _scope(client: Client, job: str | None, team: str | None) -> Json:

@@ -10,9 +10,11 @@ from horae.cli.run.dead import dead, dismiss, redrive
 from horae.cli.run.listing import list_runs
 from horae.cli.run.logs import logs
 from horae.cli.run.show import show_run
+from horae.cli.support.suggestions import ResourceGroup
 
 
 @click.group(
+    cls=ResourceGroup,
     commands=[
         cancel,
         complete,
@@ -23,7 +25,7 @@ from horae.cli.run.show import show_run
         logs,
         redrive,
         show_run,
-    ]
+    ],
 )
 def run() -> None:
     """Inspect and manage runs (to start one, use `horae job run`).

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from horae.cli.run.options import job_argument
 from horae.cli.support.api import find_job, looks_like_an_id
-from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, selector_option
-from horae.cli.support.output import Json, fitted_table, output_option, terminal_width
+from horae.cli.support.output import (
+    Json,
+    fitted_table,
+    format_error,
+    format_time,
+    readable_time,
+    terminal_width,
+    wide_output_option,
+)
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.times import parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -24,13 +33,20 @@ EMPTY_PAGES_MAX = 10
 """Empty pages that are skipped before the user is asked to continue the search."""
 
 
+def _reject_failed(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
+    if {"failed", "failing"} & set(",".join(texts).lower().split(",")):
+        raise click.BadParameter("a failed run is 'retrying' or, without retries left, 'dead'. Use dead,retrying.")
+    return texts
+
+
 @click.command("list")
-@click.argument("job", metavar="[JOB]", required=False, shell_complete=complete_jobs)
+@job_argument
 @click.option(
     "--state",
     "states",
     multiple=True,
     metavar="STATE,…",
+    callback=_reject_failed,
     help="Filter by state: scheduled, queued, claimed, running, retrying, succeeded, dead, cancelled or skipped. "
     "Can be repeated.",
 )
@@ -42,7 +58,7 @@ EMPTY_PAGES_MAX = 10
 @page_options(limit=LIST_DEFAULT, has_all=False)
 @watch_option
 @server_option
-@output_option
+@wide_output_option
 def list_runs(
     server: str,
     output: str | None,
@@ -57,7 +73,8 @@ def list_runs(
     """List the runs of all jobs or of one job, newest first.
 
     JOB is a job name or ID. Skipped ticks are listed as runs. Without JOB, runs that are not due yet are listed only
-    with --until or --state scheduled,claimed. DELAY is the time from a run's release to its first attempt.
+    with --until or --state scheduled,claimed. DELAY is the time from a run's release to its first attempt. A narrow
+    terminal omits columns; -o wide shows them all.
 
     \b
     Examples:
@@ -90,18 +107,24 @@ def list_runs(
                     raise
         return await runs_of(client, (await find_job(client, job, team))["job_id"])
 
-    show_or_watch(server, work, output, lambda page: _run_table(page, with_job=job is None), watch=watch)
+    as_text = partial(_run_table, with_job=job is None, wide=output == "wide")
+    show_or_watch(server, work, output, as_text, watch=watch)
 
 
-def _run_table(page: Json, *, with_job: bool) -> str:
+def _run_table(page: Json, *, with_job: bool, wide: bool) -> str:
     rows = [_run_row(run) for run in page["items"]]
     if not rows:
         return with_page_hint("No runs found" + (" so far." if page["next_cursor"] else "."), page, has_all=False)
-    hidden = {"JOB": not with_job, "TEAM": len({row["TEAM"] for row in rows}) == 1}
+    hidden = {"JOB": not with_job, "TEAM": not wide and len({row["TEAM"] for row in rows}) == 1}
     columns = [name for name in rows[0] if not hidden.get(name)]
+    today = readable_time(parse_time("now")).split()[0] + " "
     if terminal_width() is None:  # Scripts take the ID from the last field.
         columns[-2:] = "REASON", "RUN ID"
-    return with_page_hint(fitted_table(columns, [[row[name] for name in columns] for row in rows]), page, has_all=False)
+    elif not wide and all(row["DUE"].startswith(today) for row in rows):
+        rows = [{**row, "DUE": row["DUE"].removeprefix(today)} for row in rows]
+    optional = () if wide else ("RUN ID", "DELAY", "TEAM")
+    text = fitted_table(columns, [[row[name] for name in columns] for row in rows], optional=optional)
+    return with_page_hint(text, page, has_all=False)
 
 
 def _run_row(run: Json) -> Json:
@@ -110,7 +133,7 @@ def _run_row(run: Json) -> Json:
     return {
         "JOB": run.get("job_name") or run["job_id"],
         "STATE": run["state"],
-        "DUE": run["due_at"][:19] + "Z",
+        "DUE": format_time(run["due_at"][:19] + "Z"),
         "DELAY": _time_between(run["release_at"], first["started_at"]),
         "DURATION": _time_between(run["started_at"], ended_at),
         "NODE": f"all ({run['nodes']['total']})" if "nodes" in run else run["node"],
@@ -126,8 +149,7 @@ def _reason(run: Json) -> str:
     error = None
     if last is not None and last["outcome"] != "succeeded":
         error = last.get("detail") or (last["outcome"] if last["status"] is None else f"status {last['status']}")
-    is_redundant = run["reason"] == error or (run["reason"] == "failed" and error)
-    text = ": ".join(filter(None, (None if is_redundant else run["reason"], error)))
+    text = format_error(run["reason"], error)
     notes = {
         run["kind"]: run["kind"] != "scheduled",
         f"attempt {run['attempt']}": run["attempt"] > 1,

@@ -26,6 +26,13 @@ LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
 NO_SUCH_PATH = "urn:horae:error:no-such-path"
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
 TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
+_FOR_A_JOB = {
+    "logs": "horae job logs JOB",
+    "show": "horae job show JOB",
+    "redrive": "horae run redrive --job JOB",
+    "dismiss": "horae run dismiss --job JOB",
+}
+"""The counterparts of the `horae run` commands that take run IDs."""
 
 
 class CommandFailed(click.ClickException):
@@ -89,7 +96,10 @@ def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
             "\nThe node may run an older release than this CLI. Compare `horae cluster status` with `horae --version`."
         )
     if error.status == NOT_FOUND and _has_malformed_run_id():
-        return "\nTo find run IDs, use `horae run list JOB`."
+        instead = _FOR_A_JOB.get(click.get_current_context().info_name or "")
+        return "\nTo find run IDs, use `horae run list JOB -o wide`." + (
+            f" For a job, use `{instead}`." if instead else ""
+        )
     return ""
 
 

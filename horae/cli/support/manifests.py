@@ -330,6 +330,8 @@ def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:
     # The dumper follows YAML 1.1, where 1e3 and 089 are strings. The loader would read them as numbers.
     is_ambiguous = any(pattern.match(text) for _, pattern in _Loader.yaml_implicit_resolvers.get(text[:1], ()))
     style = '"' if any(character in text for character in "\x85\u2028\u2029") else "'" if is_ambiguous else None
+    if style is None and "\n" in text.strip():
+        style = "|"  # Keep scripts readable. PyYAML quotes the text instead if a block cannot hold it exactly.
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 

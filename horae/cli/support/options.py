@@ -65,8 +65,8 @@ class Time(click.ParamType[str]):
         try:
             return parse_time(value)
         except ValueError:
-            examples = "2026-12-26T07:00:00Z, '2026-12-26 07:00' or 07:00 (local time), or 1h (one hour ago)"
-            self.fail(f"{value!r} is not a time such as {examples}.", param, ctx)
+            examples = "'2026-12-26 07:00', 'yesterday 23:00' or 07:00 (local time), or 1h (one hour ago)"
+            self.fail(f"{value!r} is not a time such as 2026-12-26T07:00:00Z, {examples}.", param, ctx)
 
 
 DURATION = Duration()

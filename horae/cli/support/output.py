@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from datetime import datetime
+from typing import Any, TypeVar
 
 import click
 
 Json = Mapping[str, Any]
+Command = TypeVar("Command", bound=Callable[..., Any])
 
 CELL_LENGTH_MAX = 80
 """Maximum characters in a table cell. Large enough that run IDs are never truncated."""
@@ -31,17 +34,22 @@ STATE_COLUMNS = frozenset(
 )
 """Columns and fields that hold a state. Only these are coloured, so that a job named "dead" is not shown in red."""
 
-output_option = click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["table", "json", "yaml"]),
-    help="Output format. [default: table on a terminal, otherwise json]",
-)
+INSTANT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?Z", re.ASCII)
+"""A time as the API writes it."""
+
+
+def _output_option(*formats: str) -> Callable[[Command], Command]:
+    text = "Output format. [default: table on a terminal, otherwise json]"
+    return click.option("-o", "--output", type=click.Choice(formats), help=text)
+
+
+output_option = _output_option("table", "json", "yaml")
+wide_output_option = _output_option("table", "wide", "json", "yaml")
 
 
 def wants_table(output: str | None) -> bool:
-    """Return True for `-o table`, or if no format was given and stdout is a terminal."""
-    return output == "table" or (output is None and sys.stdout is not None and sys.stdout.isatty())
+    """Return True for `-o table` and `-o wide`, or if no format was given and stdout is a terminal."""
+    return output in ("table", "wide") or (output is None and sys.stdout is not None and sys.stdout.isatty())
 
 
 def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
@@ -64,6 +72,39 @@ def plural(count: int, noun: str, nouns: str | None = None) -> str:
     return f"{count} {noun if count == 1 else nouns or noun + 's'}"
 
 
+def format_time(time: str) -> str:
+    """Format an RFC 3339 time in the local zone. In a pipe it stays RFC 3339, so that a script can split the line."""
+    if terminal_width() is not None:
+        return readable_time(time)
+    local = _local(time)
+    if local is None or not local.utcoffset():
+        return time
+    return local.isoformat(timespec="milliseconds" if "." in time else "seconds")
+
+
+def readable_time(time: str) -> str:
+    """Format an RFC 3339 time in the local zone, as in "2026-12-26 07:00:00 CET". `parse_time` reads it back."""
+    local = _local(time)
+    return time if local is None else f"{local:%Y-%m-%d %H:%M:%S %Z}"
+
+
+def _local(time: str) -> datetime | None:
+    try:
+        return datetime.fromisoformat(time).astimezone()
+    except (ValueError, OverflowError):  # text from a job that only looks like a time
+        return None
+
+
+def format_next_run(job: Json) -> str:
+    return f"next run {format_time(job['next_run_at']) if job['next_run_at'] else 'never'}"
+
+
+def format_error(reason: str | None, detail: str | None) -> str:
+    """Format a run's error. A reason is left out if the detail implies it."""
+    is_implied = detail and reason in ("failed", "timed_out", detail)
+    return ": ".join(filter(None, (None if is_implied else reason, detail)))
+
+
 def _print(text: str | bytes) -> None:
     try:
         click.echo(text)
@@ -75,7 +116,12 @@ def _print(text: str | bytes) -> None:
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bool = True) -> str:
     """Format rows as aligned columns. Cells are sanitized so that job data cannot inject terminal escapes."""
-    cells = [list(columns), *([cell(value, truncate=truncate) for value in row] for row in rows)]
+    return aligned(columns, [[cell(value, truncate=truncate) for value in row] for row in rows])
+
+
+def aligned(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Align cells that are already formatted and safe to print."""
+    cells = [columns, *rows]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     states = [name.lower() in STATE_COLUMNS for name in columns]
     return "\n".join(_line(row, widths, states if number else ()) for number, row in enumerate(cells))
@@ -86,17 +132,21 @@ def terminal_width() -> int | None:
     return shutil.get_terminal_size().columns if wants_table(None) or "COLUMNS" in os.environ else None
 
 
-def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
+def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, optional: Sequence[str] = ()) -> str:
     """Format a table whose last column is free text to the terminal's width, without cutting anything off.
 
-    The text is wrapped. The columns that do not fit, counted from the right, move to indented lines below their row.
-    In a pipe, each row is one line unless COLUMNS is set.
+    The `optional` columns are left out as needed, in that order, with a note that `-o wide` has them. The text is
+    wrapped. The columns that still do not fit, counted from the right, move to indented lines below their row. In a
+    pipe, each row is one complete line unless COLUMNS is set.
     """
     if (width := terminal_width()) is None:
         return table(columns, rows, truncate=False)
     cells = [list(columns), *([cell(value, truncate=False) for value in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     widths[-1] = min(widths[-1], TEXT_WIDTH_MIN)
+    if omitted := _columns_to_omit(dict(zip(columns, widths, strict=True)), optional, width):
+        header, *body = ([row[index] for index, name in enumerate(columns) if name not in omitted] for row in cells)
+        return f"{fitted_table(header, body)}\n-o wide adds: {', '.join(omitted)}"
     kept = max((n for n in range(1, len(widths) + 1) if sum(widths[:n]) + 2 * (n - 1) <= width), default=1)
     has_text = kept == len(columns)
     indent = " " * (sum(widths[:-1]) + 2 * (kept - 1) if has_text else 2)
@@ -115,8 +165,18 @@ def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
             rest = [*wrap("  ".join(moved)), *(wrap(row[-1]) if row[-1] != "-" else ())]
             first_lines.append(row[:kept])
         below.append(rest)
-    lines = table(columns[:kept], first_lines, truncate=False).split("\n")
+    lines = aligned(columns[:kept], first_lines).split("\n")
     return "\n".join(f"\n{indent}".join([line, *rest]) for line, rest in zip(lines, below, strict=True))
+
+
+def _columns_to_omit(widths: Mapping[str, int], optional: Sequence[str], width: int) -> Sequence[str]:
+    """Return the fewest optional columns without which a row fits or, failing that, all of it but its text."""
+    optional = [name for name in optional if name in widths]
+    for needed in (list(widths), list(widths)[:-1]):
+        for count in range(len(optional) + 1):
+            if sum(widths[name] + 2 for name in needed if name not in optional[:count]) - 2 <= width:
+                return optional[:count]
+    return optional
 
 
 def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> str:
@@ -136,12 +196,16 @@ def colorize(state: str) -> str:
 
 
 def cell(value: Any, *, truncate: bool = True) -> str:
-    """Format a value as printable text, truncated to CELL_LENGTH_MAX by default."""
+    """Format a value as printable text, truncated to CELL_LENGTH_MAX by default. Times become local."""
     if value is None or value == "":
         return "-"
     text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
-    printable = sanitize(text)
+    printable = _printable(text)
     return printable[: CELL_LENGTH_MAX - 1] + "…" if truncate and len(printable) > CELL_LENGTH_MAX else printable
+
+
+def _printable(text: str) -> str:
+    return format_time(text) if INSTANT.fullmatch(text) else sanitize(text)
 
 
 def sanitize(text: str) -> str:
@@ -160,5 +224,5 @@ def _format_field(name: str, value: Any) -> str:
         import msgspec
 
         value = msgspec.json.encode(value).decode()
-    text = "-" if value is None else sanitize(str(value))
+    text = "-" if value is None else _printable(str(value))
     return colorize(text) if name in STATE_COLUMNS else text

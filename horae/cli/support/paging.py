@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.output import Json
+from horae.cli.support.output import Command, Json
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 LIMIT_DEFAULT = 50
 LIMIT_MAX = 500
 """Copy of `node.interface.LIST_LIMIT_MAX`, which is too slow to import for --help."""
-
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callable[[Command], Command]:

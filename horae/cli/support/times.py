@@ -13,6 +13,7 @@ from node.base.clock import SystemClock
 UNITS_S: dict[str, Fraction | int] = {"ms": Fraction(1, 1000), "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _TERM = re.compile(r"(\d{1,15}(?:\.\d{1,15})?)(ms|[smhdw])", re.ASCII)
 _TIME_OF_DAY = re.compile(r"\d\d?:\d\d(:\d\d)?", re.ASCII)
+_ZONE_NAME = re.compile(r"(.+\d) ([A-Za-z]{2,5})", re.ASCII)
 
 
 def parse_duration(text: str, unit: str = "s") -> int | float:
@@ -71,7 +72,8 @@ def with_durations(job: dict[str, Any]) -> dict[str, Any]:
 def parse_time(text: str) -> str:
     """Convert a time to RFC 3339 with an offset. Raises ValueError.
 
-    Accepts RFC 3339, a local date with an optional time, a local time of today, `now`, or a duration before now.
+    Accepts RFC 3339, a local date with an optional time and zone abbreviation, a local time of today or `yesterday`,
+    `now`, or a duration before now.
     """
     now = datetime.fromtimestamp(SystemClock().wall_ms() // 1000, UTC)
     ago = text.removesuffix(" ago")
@@ -80,10 +82,22 @@ def parse_time(text: str) -> str:
             moment = now
         elif _has_units(ago):
             moment = now - timedelta(seconds=parse_duration(ago))
-        elif _TIME_OF_DAY.fullmatch(text):
-            moment = datetime.combine(now.astimezone().date(), time(*map(int, text.split(":"))))  # type: ignore[arg-type]
+        elif text == "yesterday" or _TIME_OF_DAY.fullmatch(clock := text.removeprefix("yesterday ")):
+            day = now.astimezone().date() - timedelta(days=text.startswith("yesterday"))
+            moment = datetime.combine(day, time() if text == "yesterday" else time(*map(int, clock.split(":"))))  # type: ignore[arg-type]
+        elif found := _ZONE_NAME.fullmatch(text):
+            moment = _in_named_zone(found[1], found[2])
         else:
             moment = datetime.fromisoformat(text.upper())
         return (moment if moment.tzinfo else moment.astimezone()).isoformat().replace("+00:00", "Z")
     except (OverflowError, OSError):
         raise ValueError(f"{text!r} is out of range") from None
+
+
+def _in_named_zone(text: str, name: str) -> datetime:
+    """Parse a time in UTC, or in the local zone if that has the abbreviation `name` at that time. Raises ValueError."""
+    wall = datetime.fromisoformat(parse_time(text) if _TIME_OF_DAY.fullmatch(text) else text).replace(tzinfo=None)
+    for moment in (wall.replace(tzinfo=UTC), wall.astimezone(), wall.replace(fold=1).astimezone()):
+        if moment.tzname() == name:
+            return moment
+    raise ValueError(f"{name} is not the local time zone")

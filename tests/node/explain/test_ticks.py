@@ -109,7 +109,7 @@ def test_overlap_names_the_blocking_run(cluster: ExplainedCluster) -> None:
     for job in (skips, queues):
         blocker, overlap = cluster.runs(job)[0], finding(cluster.explain(job, at_ms=EPOCH_MS + 10_000), "overlap")
         assert overlap.run_id == blocker.run_id and instant(blocker.finished_ms) in overlap.message
-    assert "8 s late" in cluster.explain(queues, at_ms=EPOCH_MS + 10_000).summary
+    assert "8s late" in cluster.explain(queues, at_ms=EPOCH_MS + 10_000).summary
 
 
 def test_quota_explains_a_late_start_and_a_missed_deadline_afterwards(cluster: ExplainedCluster) -> None:
@@ -228,7 +228,7 @@ def test_cancelled_run(cluster: ExplainedCluster) -> None:
 
 def test_durations_have_at_most_two_units() -> None:
     texts = [duration(ms) for ms in (50, 1240, 59_600, 3_601_000, 90_061_000)]
-    assert texts == ["0.05 s", "1.2 s", "1 min", "1 h", "1 d 1 h"]
+    assert texts == ["0.05s", "1.2s", "1m", "1h", "1d1h"]
 
 
 def test_late_job_reports_its_longest_wait(cluster: ExplainedCluster) -> None:

@@ -88,7 +88,7 @@ def test_list_prints_json_in_a_pipe_and_a_table_on_request(horae: Horae) -> None
     header, row = horae("job", "list", "-o", "table").stdout.splitlines()
     assert header.split() == ["NAME", "TEAM", "HEALTH", "NEXT", "RUN", "SCHEDULE", "LAST", "ERROR"]
     assert (row.split()[:3], row.split()[-3:]) == (["beat", "default", "new"], ["@every", "5s", "-"])
-    assert horae("job", "list", "--wide", "-o", "table").stdout.split()[-3:] == ["noop", job_id, "-"]
+    assert horae("job", "list", "-o", "wide").stdout.split()[-3:] == ["noop", job_id, "-"]
 
 
 def test_list_and_show_report_health_and_the_last_error(horae: Horae, server: Server) -> None:

@@ -119,3 +119,11 @@ def test_concurrent_change_is_kept(horae: Horae, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(Client, "update_job", update_after_another_client)
     horae("job", "update", "a", "--timeout", "9")
     assert manifest_of(shown_job(horae, "a")) == JOB | {"priority": 9, "timeout_s": 9}
+
+
+@pytest.mark.parametrize(("before", "after"), [(3, 0), (2, 2)])
+def test_at_most_once_drops_the_default_retries_and_warns_of_others(horae: Horae, before: int, after: int) -> None:
+    apply(horae, max_retries=before)
+    warning = horae("job", "update", "a", "--delivery", "at_most_once").stderr
+    assert json.loads(horae("job", "show", "a").stdout)["max_retries"] == after
+    assert ("--max-retries 0" in warning) == bool(after)

@@ -51,8 +51,30 @@ def test_table_fits_the_terminal_and_cuts_nothing_off(
     horae: Horae, runs: list[str], width: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", str(width))
-    text = horae("run", "list", "-o", "table").stdout
+    text = horae("run", "list", "-o", "wide").stdout
     assert max(map(len, text.splitlines())) <= width
     words = " ".join(text.split())
     assert ERROR.strip() in words and all(run_id in words for run_id in runs)
-    assert "nightly-billing-report succeeded 2026-11-30T01:00:05Z 4ms 1.0s n1" in words
+    assert "nightly-billing-report succeeded 2026-11-30 01:00:05 UTC 4ms 1.0s" in words
+
+
+def test_narrow_table_omits_columns_to_keep_one_line_per_run(
+    horae: Horae, runs: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "100")
+    _, row, note = horae("run", "list", "--state", "succeeded", "-o", "table").stdout.splitlines()
+    assert row.startswith("nightly-billing-report") and note == "-o wide adds: RUN ID"
+
+
+def test_common_first_attempts_work_or_name_the_right_command(horae: Horae, runs: list[str]) -> None:
+    assert horae("run", "list", "--job", "beat").stdout == horae("run", "list", "beat").stdout
+    for command, (code, hint) in {
+        "run list --state failed": (2, "dead,retrying"),
+        "run dead a --job b": (2, "either JOB or --job"),
+        "run logs beat": (1, "`horae job logs JOB`"),
+        "run redrive beat": (1, "`horae run redrive --job JOB`"),
+        "job describe beat": (2, "`horae job show`"),
+        "get jobs": (2, "`horae job list` or `horae job show`"),
+        "logs beat": (2, "`horae job logs`"),
+    }.items():
+        assert hint in horae(*command.split(), exit_code=code).stderr, command

@@ -168,3 +168,7 @@ def test_value_that_json_cannot_represent_is_rejected(tmp_path: Path, name: str,
 def test_surrogate_pair_is_accepted(tmp_path: Path) -> None:
     [body] = bodies(tmp_path, r'{"name": "a", "args": "\ud83d\ude00"}', "jobs.json")
     assert body["args"] == "\U0001f600"
+
+
+def test_a_script_is_written_as_a_block() -> None:
+    assert dump_yaml({"script": "#!/bin/sh\necho 'a'\n"}) == "script: |\n  #!/bin/sh\n  echo 'a'\n"
