@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 from horae.cli.cluster.drain import describe_held_runs
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
-from horae.cli.support.output import cell, Json, format_time
+from horae.cli.support.output import Json, cell
 
 Result = Literal["ok", "skipped", "warning", "error"]
 
@@ -232,7 +232,7 @@ def check_digests(facts: Facts) -> Iterator[Note]:
 def check_alarms(facts: Facts) -> Iterator[Note]:
     for alarm in facts.status["alarms"]:
         node, reason = alarm["node"], alarm["reason"] or "an admin token shows the reason"
-        cause = f"at {format_time(alarm['raised_at'])} ({reason})"
+        cause = f"at {cell(alarm['raised_at'])} ({reason})"
         if alarm["rebuilt"]:
             remedy = f"Check its disk and memory, then run `horae cluster alarm clear {node}`."
             yield Note("warning", f"{node} found corruption {cause} and was rebuilt", remedy)
@@ -277,11 +277,11 @@ def check_backups(facts: Facts) -> Iterator[Note]:
     elif facts.reports[facts.status["node"]]["clock_s"] - datetime.fromisoformat(last_at).timestamp() > 2 * max(
         intervals_s
     ):
-        yield Note("error", f"The last backup, at {format_time(last_at)}, is more than two intervals old", remedy)
+        yield Note("error", f"The last backup, at {cell(last_at)}, is more than two intervals old", remedy)
     if backups["last_error"]:
         failed_at = cell(backups["last_error_at"])
         yield Note("warning", f"The backup at {failed_at} failed: {backups['last_error']}", remedy)
-    yield Note("ok", f"The last backup was at {format_time(last_at)}")
+    yield Note("ok", f"The last backup was at {cell(last_at)}")
 
 
 def check_keys(facts: Facts) -> Iterator[Note]:

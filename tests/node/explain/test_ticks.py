@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.explain.evidence import duration, instant
-from node.interface import CalendarRequest, Caller, RunState, TeamRequest
+from node.interface import CalendarRequest, Caller, Notify, RunState, TeamRequest
 from tests.support.node.explanations import ExplainedCluster, codes, finding
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import EPOCH_MS
@@ -239,3 +239,11 @@ def test_late_job_reports_its_longest_wait(cluster: ExplainedCluster) -> None:
     cluster.ask(lambda api: api.pause.resume())
     cluster.run(5)
     assert cluster.explain(job).run_id == cluster.runs(job)[0].run_id
+
+
+def test_last_error_of_a_late_job_names_the_obstacle(cluster: ExplainedCluster) -> None:
+    job = cluster.create(run_on={"gpu": "a100"}, notify=Notify(url="http://target/0", late_s=2))
+    cluster.run(20)
+    view, _ = cluster.ask(lambda api: api.jobs.get(job))
+    assert view.health == "late" and view.last_error is not None
+    assert view.last_error.detail == "no live node has the tags gpu=a100"
