@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 
 _cause_option = click.option("--cause", help="With --job, only the runs with this cause, as shown by `horae run dead`.")
 
+INCOMPLETE = (
+    "Dead runs from before the upgrade may be missing until they are indexed. If this lasts, see `horae doctor`."
+)
+
 
 @click.command()
 @job_argument
@@ -176,15 +180,14 @@ async def _selected_groups(client: Client, scope: Json, cause: str | None) -> Js
 
 
 def _groups(page: Json, *, of_job: bool) -> str:
-    notice = "" if page["complete"] else "\nSome runs from before the upgrade may be missing: they are being indexed."
     if not page["items"]:
-        return "No dead runs." + notice
+        return "No dead runs." if page["complete"] else INCOMPLETE
     if of_job:
         names = ("cause", "count", "first_at", "last_at", "sample_error", "sample_run_id")
         text = "\n\n".join(fields([(name, group[name]) for name in names]) for group in page["items"])
     else:
         text = _group_table(page["items"])
-    return with_page_hint(text, page, has_all=False) + notice
+    return with_page_hint(text, page, has_all=False) + ("" if page["complete"] else f"\n{INCOMPLETE}")
 
 
 def _group_table(groups: list[Json]) -> str:
