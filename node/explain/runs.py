@@ -75,7 +75,8 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
             tries = f" after {run.attempt} attempts" if len(run.attempts) > 1 else ""
             return f"{late}failed{tries}", "error", why_dead(evidence, run) + findings
         case RunState.CANCELLED:
-            return f"{late}was cancelled", "info", [_why_cancelled(evidence, run), *findings]
+            earlier = _earlier_attempts(evidence, run)
+            return f"{late}was cancelled", "info", [_why_cancelled(evidence, run), *earlier, *findings]
         case _:
             tries = f" at attempt {run.attempt}" if run.attempt > 1 else ""
             nodes = "" if run.fan_out is None else f" (node runs: {run.fan_out.summary()})"
@@ -84,8 +85,8 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
 
 
 def _earlier_attempts(evidence: Evidence, run: Run) -> Iterator[Finding]:
-    """Explain the last unsuccessful attempt of a run that is not dead."""
-    failed = [attempt for attempt in run.attempts if attempt.outcome is not AttemptOutcome.SUCCEEDED]
+    """Explain the last failed or lost attempt of a run that is not dead."""
+    failed = [one for one in run.attempts if one.outcome not in (AttemptOutcome.SUCCEEDED, AttemptOutcome.CANCELLED)]
     if failed:
         yield replace(attempt_finding(evidence, run, failed[-1]), severity="warning")
 

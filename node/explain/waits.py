@@ -10,6 +10,7 @@ from node.explain.evidence import LATE_MS, Evidence, duration, instant, sentence
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.interface import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
+from statemachine.dispatch.obstacles import format_tags
 from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait
 
@@ -106,6 +107,8 @@ def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Fi
     remedy, commands = _remedy(evidence, wait)
     if is_past:
         message = f"Recorded at {instant(wait.at_ms)}: {clause}."
+        if wait.cause == "no_matching_node" and wait.about != format_tags(evidence.job.run_on):
+            return Finding(code=wait.cause, severity="warning", message=f"{message} Its run_on has changed since.")
         return Finding(code=wait.cause, severity="warning", message=message, remedy=f"If it recurs: {remedy}")
     needs_change = wait.cause in ("no_matching_node", "target_type_disabled")
     severity: Severity = "error" if needs_change else "warning"

@@ -226,6 +226,24 @@ def test_cancelled_run(cluster: ExplainedCluster) -> None:
     assert "wrong input" in finding(cluster.explain(job, run_id=run.run_id), "cancelled").message
 
 
+def test_failure_is_explained_after_its_retry_was_cancelled(cluster: ExplainedCluster) -> None:
+    job = cluster.create(schedule="@every 1h", takes_s=9, timeout_s=1, backoff_base_s=60)
+    run = cluster.ask(lambda api: api.jobs.run_now(job))
+    cluster.run(5)
+    cluster.ask(lambda api: api.runs.cancel(run.run_id))
+    cluster.run(3)
+    found = cluster.explain(job)
+    assert "failing" in found.summary and codes(found) == ["timeout"]
+
+
+def test_past_wait_has_no_remedy_once_run_on_has_changed(cluster: ExplainedCluster) -> None:
+    job = cluster.create(run_on={"gpu": "yes"}, start_deadline_s=4)
+    cluster.run(10)
+    assert "--tag gpu=yes" in finding(cluster.explain(job, at_ms=EPOCH_MS + 5000), "no_matching_node").remedy
+    cluster.ask(lambda api: api.jobs.update(job, job_request(schedule="@every 5s")))
+    assert finding(cluster.explain(job, at_ms=EPOCH_MS + 5000), "no_matching_node").remedy is None
+
+
 def test_durations_have_at_most_two_units() -> None:
     texts = [duration(ms) for ms in (50, 1240, 59_600, 3_601_000, 90_061_000)]
     assert texts == ["0.05s", "1.2s", "1m", "1h", "1d1h"]
