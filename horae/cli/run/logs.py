@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+import sys
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import click
 
 from horae.cli.run.show import fetch_node_runs
+from horae.cli.run.terminal import RESET, TerminalFilter
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
@@ -69,13 +71,23 @@ class LogPrinter:
     events: int = 0
     """Number of events received so far."""
     _is_line_open: bool = False
+    _terminal: TerminalFilter = field(default_factory=TerminalFilter)
 
     def note(self, text: str) -> None:
         """Print a message on stderr, on a line of its own even if the log's last line is unfinished."""
+        self._end_output()
         click.echo("\n" * self._is_line_open + text, err=True)
         self._is_line_open = False
 
+    def _end_output(self) -> None:
+        """Keep the log's colours, which may hide text, from applying to what follows."""
+        if self._terminal.has_styles:
+            click.echo(RESET, nl=False, err=self.to_stderr)
+            self._terminal.has_styles = False
+
     def _write(self, output: bytes) -> None:
+        if (sys.stderr if self.to_stderr else sys.stdout).isatty():
+            output = self._terminal.feed(output)
         if output:
             click.echo(output, nl=False, err=self.to_stderr)
             self._is_line_open = not output.endswith(b"\n")
@@ -104,11 +116,14 @@ class LogPrinter:
             raise CommandFailed(f"The log of {', '.join(missing)} is not available.")
 
     async def _print_log(self, run_id: str) -> None:
-        if self.follow:
-            await self._follow(run_id)
-            return
-        log = await self.client.run_log(run_id, attempt=self.attempt)
-        self._write(log[self._tail_start(log) :])
+        try:
+            if self.follow:
+                await self._follow(run_id)
+            else:
+                log = await self.client.run_log(run_id, attempt=self.attempt)
+                self._write(log[self._tail_start(log) :])
+        finally:
+            self._end_output()
 
     def _tail_start(self, log: bytes) -> int:
         """Return the offset of the first line to print."""
