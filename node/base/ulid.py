@@ -12,6 +12,11 @@ _PAIRS = [first + second for first in ALPHABET for second in ALPHABET]
 _RANDOM_MAX = (1 << (RANDOM_BYTES * 8)) - 1
 
 
+def resembles_ulid(text: str) -> bool:
+    """Return whether the CLI looks `text` up as an ID as well as a name."""
+    return text.isalnum() and len(text) == ULID_LENGTH
+
+
 def encode_ulid(time_ms: int, randomness: int) -> str:
     """Encode 48 bits of milliseconds and 80 random bits as 26 characters of Crockford's base 32."""
     value = (time_ms << (RANDOM_BYTES * 8)) | randomness

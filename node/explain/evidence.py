@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import get_args
 
 from node.base.clock import rfc3339
+from node.base.ulid import resembles_ulid
 from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
 from node.interface import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
@@ -66,8 +67,9 @@ class Evidence:
     def command(self, verb: str, options: str = "") -> str:
         """Return a `horae job` command for this job. A name that a shell or the CLI could misread is not used."""
         job = self.job
-        name = f"{shlex.quote(job.name)} --team {job.team}" if _PLAIN_NAME.fullmatch(job.name) else job.job_id
-        return f"horae job {verb} {name} {options}".rstrip()
+        is_plain = _PLAIN_NAME.fullmatch(job.name) and not resembles_ulid(job.name)
+        name = shlex.quote(job.name) if is_plain else job.job_id
+        return f"horae job {verb} {name} --team {job.team} {options}".rstrip()
 
     def rerun_command(self, tick_ms: int) -> str:
         """Return the command that makes up for a tick: a backfill if the schedule allows it, else a manual run."""

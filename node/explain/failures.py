@@ -160,6 +160,6 @@ def missing_requirements(evidence: Evidence) -> Iterator[Finding]:
             code="target_not_granted",
             severity="error",
             message=sentence(_GRANT_COMMAND.sub("", denial)),
-            remedy="Have an admin grant it.",
+            remedy="Have an admin grant it, unless the access was revoked on purpose.",
             commands=[command.replace("*", r"\*") for command in _GRANT_COMMAND.findall(denial)],
         )

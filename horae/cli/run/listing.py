@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.run.options import job_argument
-from horae.cli.support.api import find_job, looks_like_an_id
+from horae.cli.support.api import find_job_id
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, selector_option
 from horae.cli.support.output import (
@@ -97,15 +97,7 @@ def list_runs(
         return page
 
     async def work(client: Client) -> Json:
-        from httpapi.client.client import Refused
-
-        if job is None or looks_like_an_id(job):
-            try:
-                return await runs_of(client, job)  # A deleted job keeps its history but is found only by ID.
-            except Refused as rejection:
-                if job is None or rejection.status != 404:
-                    raise
-        return await runs_of(client, (await find_job(client, job, team))["job_id"])
+        return await runs_of(client, None if job is None else await find_job_id(client, job, team))
 
     as_text = partial(_run_table, with_job=job is None, wide=output == "wide")
     show_or_watch(server, work, output, as_text, watch=watch)

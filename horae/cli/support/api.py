@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from horae.cli.support.connection import DEFAULT_ORIGIN, current_servers, current_tls, current_token
 from horae.cli.support.output import sanitize
-from node.base.ulid import ULID_LENGTH
+from node.base.ulid import resembles_ulid
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client, Refused
@@ -137,41 +136,51 @@ def _with_outcome(message: str, error: Any) -> str:
     return f"{message}\nThe request may have been applied. Check before retrying, or reuse the same --idempotency-key."
 
 
-def looks_like_an_id(text: str) -> bool:
-    return text.isalnum() and len(text) == ULID_LENGTH
+class JobNotFound(CommandFailed):
+    """No live job has the given name or ID."""
 
 
 async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any]:
-    """Look up a job by ID, then by name (within `team`, if given). Raises CommandFailed unless exactly one matches."""
-    from httpapi.client.client import Refused
+    """Look up a job by ID or name, within `team` if given. Raises CommandFailed unless exactly one matches.
 
-    if looks_like_an_id(text):
-        try:
-            return await client.job(text)
-        except Refused as rejection:
-            if rejection.status != 404:
-                raise
+    A team can name its job after another team's ID, so an ID takes precedence only over a name in its own team.
+    """
+    by_id = await _if_found(client.job(text)) if resembles_ulid(text) else None
     found = [job async for job in client.all_jobs(team=team, name=text) if job["name"] == text]
+    if by_id is not None and team in (None, by_id["team"]):
+        found = [by_id, *(job for job in found if job["team"] != by_id["team"])]
     if len(found) == 1:
         return found[0]
     if found:
         teams = ", ".join(sorted(sanitize(job["team"]) for job in found))
-        raise CommandFailed(f"Several teams have a job named {sanitize(text)} ({teams}). Select one with --team.")
+        what = "named" if by_id is None else "with the name or ID"
+        raise CommandFailed(f"Several teams have a job {what} {sanitize(text)} ({teams}). Select one with --team.")
     where = "" if team is None else f" in team {sanitize(team)}"
     similar = await _similar_names(client, text, team)
     hint = f" Did you mean {' or '.join(map(sanitize, similar))}?" if similar else ""
-    raise CommandFailed(f"Job {sanitize(text)} not found{where}.{hint}")
+    raise JobNotFound(f"Job {sanitize(text)} not found{where}.{hint}")
 
 
 async def find_job_id(client: Client, text: str, team: str | None) -> str:
-    """Like `find_job`, but also accept the ID of a deleted job, whose history is kept."""
+    """Return the ID of the job that `find_job` finds, or of a deleted job, which keeps its runs but not its name."""
+    try:
+        return str((await find_job(client, text, team))["job_id"])
+    except JobNotFound:
+        page = await _if_found(client.runs(text, limit=1)) if resembles_ulid(text) else None
+        if page is None or team not in (None, *(run["team"] for run in page["items"])):
+            raise
+        return text
+
+
+async def _if_found(request: Awaitable[T]) -> T | None:
     from httpapi.client.client import Refused
 
-    if looks_like_an_id(text):
-        with suppress(Refused):
-            await client.runs(text, limit=1)
-            return text
-    return str((await find_job(client, text, team))["job_id"])
+    try:
+        return await request
+    except Refused as rejection:
+        if rejection.status != 404:
+            raise
+        return None
 
 
 async def _similar_names(client: Client, text: str, team: str | None) -> list[str]:
