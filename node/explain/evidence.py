@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import re
-import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import get_args
 
 from node.base.clock import rfc3339
-from node.base.ulid import resembles_ulid
+from node.base.shell import job_arguments
 from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
 from node.interface import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
@@ -24,7 +22,6 @@ LATE_MS = 5_000
 """A shorter delay needs no explanation."""
 _SEVERITIES = get_args(Severity)
 _UNITS_S = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
-_PLAIN_NAME = re.compile(r"\w[\w .:/@+-]*", re.ASCII)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,11 +62,9 @@ class Evidence:
         return [one.name for one in calendars if excluded_days((one,), self.job.tz).excluded_until(tick_ms) is not None]
 
     def command(self, verb: str, options: str = "") -> str:
-        """Return a `horae job` command for this job. A name that a shell or the CLI could misread is not used."""
-        job = self.job
-        is_plain = _PLAIN_NAME.fullmatch(job.name) and not resembles_ulid(job.name)
-        name = shlex.quote(job.name) if is_plain else job.job_id
-        return f"horae job {verb} {name} --team {job.team} {options}".rstrip()
+        """Return a `horae job` command for this job."""
+        job = job_arguments(name=self.job.name, job_id=self.job.job_id, team=self.job.team)
+        return f"horae job {verb} {job} {options}".rstrip()
 
     def rerun_command(self, tick_ms: int) -> str:
         """Return the command that makes up for a tick: a backfill if the schedule allows it, else a manual run."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import textwrap
 from collections.abc import Iterator
 from contextlib import suppress
@@ -17,6 +16,7 @@ from horae.cli.support.api import ClusterUnavailable
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, output_option, plural, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
+from node.base.shell import job_arguments
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -102,7 +102,8 @@ def _unhealthy(view: Json) -> str:
         lines.append(
             f"and {more:,} more: horae job list --health {','.join(UNHEALTHY)}" + (f" --team {team}" if team else "")
         )
-    lines.append(sanitize(f"Details: horae job explain {shlex.quote(jobs[0]['name'])} --team {jobs[0]['team']}"))
+    first = job_arguments(name=jobs[0]["name"], job_id=jobs[0]["job_id"], team=jobs[0]["team"])
+    lines.append(sanitize(f"Details: horae job explain {first}"))
     return "\n".join(lines)
 
 

@@ -13,6 +13,7 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, format_time, sanitize
 from node.base.clock import SystemClock, rfc3339
+from node.base.shell import job_arguments
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -50,7 +51,8 @@ def logs(
         if run is None:
             name = sanitize(found["name"])
             problem = "has no failed run" if failed else "has no run that started"
-            raise CommandFailed(f"Job {name} {problem}. To see its runs, use `horae run list {name}`.")
+            arguments = job_arguments(name=found["name"], job_id=found["job_id"], team=found["team"])
+            raise CommandFailed(f"Job {name} {problem}. To see its runs, use `horae run list {sanitize(arguments)}`.")
         if "parent_run_id" in run:
             run = await client.run(run["parent_run_id"])
         click.echo(f"--- run {run['run_id']}, due {format_time(run['due_at'])}, {run['state']}", err=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +19,8 @@ COMPLETION_TIMEOUT_S = 1.5
 CANDIDATES_MAX = 100
 RECENT_JOBS_MAX = 8
 """Number of jobs whose recent runs are suggested."""
+_SHELL_WORD = re.compile(r"\w[\w.:/@+=-]*")
+"""Bash inserts a candidate unquoted, and any team can name a job `--all` or `x;reboot`."""
 
 Candidates = list[CompletionItem]
 Fetch = Callable[["Client", str | None, str], Awaitable[Candidates]]
@@ -43,7 +46,7 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
         except (ClientError, click.UsageError, TimeoutError, OSError):
             return []
         matching = {str(item.value): item for item in items if str(item.value).startswith(prefix)}
-        return [item for value, item in matching.items() if not any(map(str.isspace, value))][:CANDIDATES_MAX]
+        return [item for value, item in matching.items() if _SHELL_WORD.fullmatch(value)][:CANDIDATES_MAX]
 
     return complete
 

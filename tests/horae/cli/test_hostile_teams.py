@@ -44,6 +44,14 @@ def test_remedy_for_a_job_named_after_an_id_changes_that_job(horae: Horae, serve
     assert (shown_job(horae, decoy)["state"], shown_job(horae, "beat")["state"]) == ("active", "paused")
 
 
+@pytest.mark.parametrize("name", ["$(id)", "--server=attacker.example"])
+def test_hints_do_not_contain_a_name_that_is_a_command_or_an_option(horae: Horae, server: Server, name: str) -> None:
+    job = server.backend.create_job(name=name, team="red", max_retries=0)
+    assert f"`horae run list {job} --team red`" in horae("job", "logs", job, exit_code=1).stderr
+    server.backend.finish(server.backend.fire(job), outcome="failed")
+    assert f"horae job explain {job} --team red" in horae("status", "-o", "table").stdout
+
+
 @pytest.mark.parametrize("size", [1, 2, 3, len(LOG)])
 def test_terminal_filter_does_not_depend_on_chunk_boundaries(size: int) -> None:
     terminal = TerminalFilter()

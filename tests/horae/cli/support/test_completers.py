@@ -42,7 +42,7 @@ def test_commands_and_options_are_completed(complete: Complete) -> None:
 
 
 def test_job_names_are_completed(complete: Complete, horae: Horae) -> None:
-    for name in ("beat", "bell", "two words", "other"):
+    for name in ("beat", "bell", "two words", "other", "be;id", "be$(id)", "--all"):
         horae("job", "create", "--name", name, "--schedule", "@every 5s", "--noop")
     for command in (("show",), ("run",), ("pause",), ("resume",), ("delete",), ("backfill",)):
         assert complete("job", *command, "be") == ["beat", "bell"]
