@@ -75,7 +75,7 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
             tries = f" after {run.attempt} attempts" if len(run.attempts) > 1 else ""
             return f"{late}failed{tries}", "error", why_dead(evidence, run) + findings
         case RunState.CANCELLED:
-            earlier = _earlier_attempts(evidence, run)
+            earlier = list(_earlier_attempts(evidence, run))
             return f"{late}was cancelled", "info", [_why_cancelled(evidence, run), *earlier, *findings]
         case _:
             tries = f" at attempt {run.attempt}" if run.attempt > 1 else ""
