@@ -14,6 +14,7 @@ from chaos.checkers import (
     concurrency,
     convergence,
     delivery,
+    indexes,
     isolation,
     job_end,
     leases,
@@ -70,6 +71,7 @@ GUARANTEES: Mapping[str, str] = {
     "notifications": "Subscribed events are notified at least once, and no others are",
     "retention": "Runs are pruned when they expire, and not before",
     "history": "No run is lost when it moves to the archive",
+    "indexes": "Lists by health and label, and the dead list, match the records",
     "recovery": "The cluster recovers promptly after faults heal",
     "termination": "Every request, session and target call ends",
     "no-leaks": "No process leaks resources",
@@ -118,6 +120,10 @@ def _commands(history: History) -> int:
 
 def _tagged(history: History) -> int:
     return sum(bool(run.run_on) for state in history.states for run in state.runs.values())
+
+
+def _index_answers(history: History) -> int:
+    return sum(len(state.index_answers) for state in history.states)
 
 
 def _claims_of_workers(history: History) -> int:
@@ -201,6 +207,7 @@ CHECKS: tuple[Check, ...] = (
     Check("durability", reads.repeats_are_accepted, _requests("repeat"), "repeated creates"),
     Check("durability", backfills.backfills_match_requests, _operations("backfill"), "backfills"),
     Check("durability", operations.redrives_are_durable, _operations("redrive", "redrive_dead"), "redrives"),
+    Check("durability", indexes.dismissals_are_durable, _operations("dismiss", "dismiss_dead"), "dismissals"),
     Check("durability", backfills.targets_receive_args, _calls, "target calls"),
     Check(
         "durability",
@@ -279,6 +286,8 @@ CHECKS: tuple[Check, ...] = (
     Check("history", archive.archived_runs_are_kept, _entries(Archived), "archived runs"),
     Check("history", archive.files_are_durable, _entries(FileListed), "history files"),
     Check("history", archive.members_have_all_files, _entries(FileListed), "history files"),
+    Check("indexes", indexes.indexes_match_records, _index_answers, "queries"),
+    Check("indexes", indexes.no_unrequested_dismissals, _runs(RunState.DEAD), "dead runs"),
     Check("recovery", convergence.leader_is_elected, lambda history: len(history.faults), "faults"),
     Check("recovery", convergence.replicas_catch_up, lambda history: len(history.faults), "faults"),
     Check("recovery", convergence.backlog_drains, _calls, "target calls"),

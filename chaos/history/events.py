@@ -34,6 +34,8 @@ OperationKind = Literal[
     "plan",  # a backfill dry run
     "backfill", "cancel_backfill", "redrive",
     "redrive_dead",  # all dead runs of a job
+    "list_dead", "dismiss",
+    "dismiss_dead",  # the dead runs of a job, up to `as_of`
     "complete", "heartbeat", "pause_cluster", "resume_cluster",
     "repeat",  # the same create with the same idempotency key
     "misuse",  # a different create with a used key
@@ -131,6 +133,8 @@ class Operation:
     planned: BackfillPlanned | None = None
     redriven: int | None = None
     """redrive_dead: the number of redriven runs, from the response."""
+    as_of: int | None = None
+    """dismiss_dead: the stamp of the last death that the client had seen."""
 
     @property
     def stale_s(self) -> float:
@@ -563,6 +567,10 @@ class FinalState:
     backfills: Mapping[str, Backfill] = field(default_factory=dict)
     hostile_jobs: Sequence[str] = ()
     """IDs of the hostile team's jobs. The other fields omit them, because their runs may wait indefinitely."""
+    dead_list: Mapping[str, bool] = field(default_factory=dict)
+    """Whether each dead run is in the dead list. Empty until that list is complete."""
+    index_answers: Mapping[str, tuple[Sequence[str], Sequence[str]]] = field(default_factory=dict)
+    """The answers to queries, from an index and from a scan of the records."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -17,6 +17,9 @@ from node.interface import (
     Calendar,
     CalendarRequest,
     Consistency,
+    DeadFilter,
+    DeadGroup,
+    DeadGroups,
     HttpTarget,
     Job,
     JobChanged,
@@ -26,6 +29,7 @@ from node.interface import (
     JobView,
     NoopTarget,
     OverlapPolicy,
+    Page,
     Read,
     Redriven,
     ResumeFrom,
@@ -76,6 +80,7 @@ class HttpScheduler(NodeHttp):
         self.jobs = _Jobs(self)
         self.teams = _Teams(self)
         self.runs = _Runs(self)
+        self.dead_runs = _DeadRuns(self)
         self.calendars = _Calendars(self)
         self.backfills = _Backfills(self)
 
@@ -156,6 +161,22 @@ class _Runs(_Service):
     async def redrive_dead(self, *, job_id: str) -> Redriven:
         body, _ = await self._http.request("POST", "/v1/runs:redrive", body={"job_id": job_id})
         return Redriven(redriven=body["redriven"], refused=body["refused"], remaining=body["remaining"])
+
+
+class _DeadRuns(_Service):
+    async def groups(self, where: DeadFilter) -> DeadGroups:
+        body, headers = await self._http.request("GET", "/v1/dead-run-groups")
+        items = [DeadGroup("", item["job_id"], "", 0, 0, 0, item["sample_run_id"], "") for item in body["items"]]
+        page = Page(items=items, next_cursor=None, read=_read(headers))
+        return DeadGroups(
+            page=page, job_names={}, deleted_job_ids=frozenset(), total=0, as_of=body["as_of"], complete=True
+        )
+
+    async def dismiss(self, run_id: str) -> None:
+        await self._http.request("POST", f"/v1/runs/{run_id}:dismiss", body={})
+
+    async def dismiss_many(self, where: DeadFilter, *, as_of: int) -> None:
+        await self._http.request("POST", "/v1/runs:dismiss", body={"job_id": where.job_id, "as_of": as_of})
 
 
 class _Calendars(_Service):

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol
 
 from chaos.history.events import HOSTILE_TEAM, FinalState
 from chaos.truth.archived import archived_runs, missing_files
 from node.archive.folder import ArchiveFolder
-from node.interface import FINAL_STATES, Job, Run
+from node.interface import FINAL_STATES, HEALTHS, Job, Run, RunState
+from statemachine.dead.causes import is_summary
 from statemachine.queries.read_view import ReadView
+from statemachine.store.job_health import INDEXED_HEALTHS
 
 JOBS_MAX = 10_000
 RUNS_PER_PAGE = 1000
+
+Answers = dict[str, tuple[Sequence[str], Sequence[str]]]
 
 
 class StateSource(Protocol):
@@ -30,19 +35,53 @@ def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapp
     known = _checked_jobs(view, job_ids)
     jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := view.job(job_id)) is not None}
     archived = archived_runs(view, [folders[node], *folders.values()])
+    runs = {run_id: run for run_id, run in archived.items() if run.job_id in known}
+    runs |= {run.run_id: run for job_id in known for run in runs_of(view, job_id)}
+    is_complete = view.cluster_version() >= 4 and not view.dead_list.status().indexed_from
+    dead = [run for run in runs.values() if is_complete and run.state is RunState.DEAD and not is_summary(run)]
     return FinalState(
         node=node,
         applied_index=view.applied_index(),
         digest=view.digest(),
         jobs=jobs,
         next_ms={job_id: view.next_run_ms(job_id) for job_id in known},
-        runs={run_id: run for run_id, run in archived.items() if run.job_id in known}
-        | {run.run_id: run for job_id in known for run in runs_of(view, job_id)},
+        runs=runs,
         missing_files=missing_files(view, folders[node]),
         backfills={one.backfill_id: one for job_id in known for one in view.backfills_of(job_id)},
         held={team: view.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
         hostile_jobs=[job.job_id for job in view.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
+        dead_list={run.run_id: view.dead_list.is_listed(run) for run in dead},
+        index_answers=_job_answers(view) | _dead_list_answers(view, jobs.values() if is_complete else (), dead),
     )
+
+
+def _job_answers(view: ReadView) -> Answers:
+    """List and count jobs by health and label, for each team and for all."""
+    index, all_jobs, answers = view.job_index(), view.jobs(limit=None), Answers()
+    if not index.covers_all_jobs():
+        return answers
+    healths = {job.job_id: view.job_health(job) for job in all_jobs}
+    labels = sorted({label for job in all_jobs if job.team != HOSTILE_TEAM for label in job.labels.items()})
+    for team in (None, *sorted({job.team for job in all_jobs})):
+        jobs = [job for job in all_jobs if team in (None, job.team)]
+        counts = Counter(healths[job.job_id] for job in jobs)
+        answers[f"counts of {team}"] = str(index.health_counts(team)), str({one: counts[one] for one in HEALTHS})
+        for health in INDEXED_HEALTHS:
+            found = [job_id for job_id, matches in index.matching(team, healths=[health]) if matches]
+            answers[f"{health} jobs of {team}"] = found, [job.job_id for job in jobs if healths[job.job_id] == health]
+        for label in labels:
+            found = [job_id for job_id, matches in index.matching(team, [label]) if matches]
+            answers[f"label {label} of {team}"] = found, [job.job_id for job in jobs if label in job.labels.items()]
+    return answers
+
+
+def _dead_list_answers(view: ReadView, jobs: Iterable[Job], dead: Iterable[Run]) -> Answers:
+    """Count each job's listed runs."""
+    listed = Counter(run.job_id for run in dead if view.dead_list.is_listed(run))
+    return {
+        f"dead runs of {job.job_id}": (str(view.dead_list.count(job.team, job.job_id)), str(listed[job.job_id]))
+        for job in jobs
+    }
 
 
 def _checked_jobs(view: ReadView, job_ids: Iterable[str]) -> list[str]:

@@ -142,6 +142,7 @@ class JobGenerator:
             run_on=self._dice.choice(RUN_ON),
             keep_runs=self._dice.choice(KEEP_RUNS),
             keep_days=self._dice.choice(KEEP_DAYS),
+            labels={"shard": str(serial % 2)},
             **self._times(now_s),
         )
         if self._commands and not noop and script in COMMANDS_S and serial % 2:

@@ -211,6 +211,8 @@ class Client:
                 self._redrives.redrive_run,
                 self._redrives.redrive_run,
                 self._redrives.redrive_job,
+                self._redrives.dismiss,
+                self._redrives.dismiss,
                 self._calendars.set_any,
             ),
         ]

@@ -102,6 +102,7 @@ from node.interface.services import Scheduler
 from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Tenant
 from node.interface.teams import TeamRequest, TeamView
 from statemachine.dead.causes import cause_of
+from statemachine.dead.index import DeadGroup
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.health import HEALTHS, Health
