@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any
 
 import click
 import msgspec
 
-from horae.cli.support.output import CELL_LENGTH_MAX, sanitize
+from horae.cli.support.output import CELL_LENGTH_MAX, cell, sanitize
 from horae.cli.support.times import with_durations
 from httpapi.wire.decode import build
 from httpapi.wire.render import job_definition
@@ -241,10 +242,23 @@ def format_diff(changes: Sequence[Change]) -> Iterator[str]:
         elif change.new is MISSING:
             yield click.style(f"  - {sanitize(change.path)}: {_format_value(change.old)}", fg="red")
         else:
-            old, new = _format_value(change.old), _format_value(change.new)
+            old, new = _format_pair(change.old, change.new)
             yield click.style(f"  ~ {sanitize(change.path)}: {old} → {new}", fg="yellow")
 
 
+def _format_pair(old: Any, new: Any) -> list[str]:
+    """Format two values. If they are long, start near their first difference, so that truncation does not hide it."""
+    texts = [_as_text(old), _as_text(new)]
+    shared = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(*texts, strict=False)))
+    skipped = shared - CELL_LENGTH_MAX // 4
+    if skipped > 0 and max(map(len, texts)) > CELL_LENGTH_MAX:
+        texts = [f"…{text[skipped:]}" for text in texts]
+    return [cell(text) for text in texts]
+
+
 def _format_value(value: Any) -> str:
-    text = sanitize(msgspec.json.encode(value).decode())
-    return text if len(text) <= CELL_LENGTH_MAX else text[: CELL_LENGTH_MAX - 1] + "…"
+    return cell(_as_text(value))
+
+
+def _as_text(value: Any) -> str:
+    return msgspec.json.encode(value).decode()

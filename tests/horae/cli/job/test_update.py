@@ -127,3 +127,9 @@ def test_at_most_once_drops_the_default_retries_and_warns_of_others(horae: Horae
     warning = horae("job", "update", "a", "--delivery", "at_most_once").stderr
     assert json.loads(horae("job", "show", "a").stdout)["max_retries"] == after
     assert ("--max-retries 0" in warning) == bool(after)
+
+
+def test_a_change_at_the_end_of_a_long_value_is_shown(horae: Horae) -> None:
+    apply(horae, args="x" * 200 + "before")
+    shown = horae("job", "update", "a", "--args", json.dumps("x" * 200 + "after"), "-o", "table").stdout
+    assert 'xbefore" → …' in shown and 'xafter"' in shown
