@@ -47,7 +47,7 @@ async def overview(
     names = api.runs.job_names(view.longest_running)
     body = {
         "team": team,
-        "jobs": {"total": view.jobs, **view.jobs_by_health},
+        "jobs": {"total": view.jobs, **{str(health): count for health, count in view.jobs_by_health.items()}},
         "unhealthy_jobs": [render.job(item) for item in unhealthy.values()],
         "running": view.running,
         "has_more_running": view.has_more_running,

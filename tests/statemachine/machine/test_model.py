@@ -136,12 +136,15 @@ def state_of(driver: Driver) -> dict[str, Any]:
 
 
 def without_lane(run: Run) -> Run:
-    """Drop the fields that the model does not encode. The invariants check them against the job."""
+    """Drop the fields that the model does not encode.
+
+    The invariants check the lane and tags against the job. `waits` decides nothing, and the explain tests cover it.
+    """
     attempts = tuple(
         replace(attempt, detail=str(attempt.detail).partition(":")[0]) if attempt.outcome == "lost" else attempt
         for attempt in run.attempts
     )
-    return replace(run, lane=b"", run_on={}, attempts=attempts)
+    return replace(run, lane=b"", run_on={}, attempts=attempts, waits=())
 
 
 def state_of_model(model: Model) -> dict[str, Any]:
