@@ -43,6 +43,10 @@ class _ClosedLoop:
             events._set_running_loop(outer)
 
 
+class _Killed(BaseException):
+    """Unwinds a task of a killed process. Unlike GeneratorExit, it also reaches the async generators that it awaits."""
+
+
 class Process:
     """A group of tasks and callbacks that are killed and paused together."""
 
@@ -84,8 +88,9 @@ class Process:
             for task in self.tasks:
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
                 # Not close(): on Python 3.12 it keeps an unstarted coroutine's arguments, which then warn later.
-                with contextlib.suppress(Exception, GeneratorExit):
-                    task.get_coro().throw(GeneratorExit())
+                for error in (_Killed, GeneratorExit):
+                    with contextlib.suppress(Exception, error):
+                        task.get_coro().throw(error())
             self.tasks.clear()
         self.held.clear()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextvars import Context
 from typing import Any
 
@@ -105,6 +105,29 @@ def test_closing_unstarted_coroutines_does_not_warn(loop: VirtualLoop) -> None:
     loop.run_until(1.0)
     assert process.tasks
     process.close_tasks()
+
+
+def test_closing_a_task_unwinds_its_nested_async_generators(loop: VirtualLoop) -> None:
+    closed: list[int] = []
+
+    async def parts(depth: int) -> AsyncGenerator[None]:
+        try:
+            if not depth:
+                await asyncio.sleep(10)
+            async with contextlib.aclosing(parts(depth - 1)) as inner:
+                yield await anext(inner)
+        finally:
+            closed.append(depth)
+
+    async def read() -> None:
+        await anext(parts(1))
+
+    process = Process("p")
+    start(loop, process, read())
+    loop.run_until(1.0)
+    process.kill()
+    process.close_tasks()
+    assert closed == [0, 1]
 
 
 def test_a_paused_process_catches_up_in_order_and_others_go_on(loop: VirtualLoop) -> None:
