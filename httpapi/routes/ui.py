@@ -83,6 +83,17 @@ async def asset(request: web.Request) -> web.Response:
     return await file_response(request, name)
 
 
+@route("GET", "/ui/{path:.+}", role="public", scope=scopes.shared, ignore_query=True)
+async def unknown_page(request: web.Request) -> web.Response:
+    """Show a browser the dashboard's "Page not found". Other clients get the API's error."""
+    if "text/html" not in request.headers.get("Accept", ""):
+        raise web.HTTPNotFound
+    response = await page(request)
+    if response.status == 200:
+        response.set_status(404)
+    return response
+
+
 async def file_response(request: web.Request, name: str, *, policy: str = UI_POLICY) -> web.Response:
     """Return a file, or 304 if the browser has it. Browsers always revalidate, since an upgrade changes the files."""
     prefix = request.app[PROXY].prefix

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
 
@@ -18,10 +20,13 @@ def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: Node
     screen.see("exit code 3", STATUS)
     assert screen.text_of(f"{STATUS} .log-tail", "disk full") == "<b>disk full</b>"
     assert screen.text_of(f"{STATUS} .command code", "redrive") == f"horae run redrive {run}"
+    assert screen.text_of(f"{STATUS} .log-tail .ansi-red", "disk full")
 
     screen.click(f"[data-key='why-{run}']")
     screen.see("exit code 3", ANSWER)
     assert screen.driver.current_url.endswith(f"?run_id={run}")
+    screen.press("Redrive the run", STATUS)
+    node.wait_until("the run is redriven", lambda: node.call("GET", f"/v1/runs/{run}")["attempt"] == 2, 20)
 
     screen.driver.execute_script("localStorage.setItem('horae-time-zone', 'Asia/Kathmandu')")
     try:
@@ -31,3 +36,23 @@ def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: Node
         screen.see("The tick at 29 Feb 2096, 05:45:00 is scheduled", ANSWER)
     finally:
         screen.driver.execute_script("localStorage.removeItem('horae-time-zone')")
+
+
+def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen: Screen, node: NodeProcess) -> None:
+    script = "echo 'one'\necho two"
+    job = node.create("scripted", target={"type": "command", "argv": ["sh", "-c", script]}, labels={"env": "qa"})
+    node.call("POST", f"/v1/jobs/{job}:pause", {})
+    screen.open(f"/ui/jobs/{job}")
+    assert screen.text_of(".job-target pre", "echo") == script
+    screen.see("env=qa", "dd .chip")
+    screen.until(
+        "the script is selected", "getSelection().selectAllChildren(arguments[0]); return 1", screen.find("dd pre")
+    )
+    screen.press("Resume the job", STATUS)
+    screen.see("active", "dd")
+    assert screen.until("the selection survives the refresh", "return String(getSelection())") == script
+
+    words = ["it's", "a b", "", "'$HOME' `id` \"x\"", "'\\n \\$ \\\\", "'!", "'\\\n"]
+    quote = "return import('/ui/assets/lib/format.js').then((format) => format.commandLine(arguments[0]))"
+    line = screen.until("the words are quoted", quote, ["printf", "%s|", *words])
+    assert subprocess.check_output(["sh", "-c", line], text=True).split("|")[:-1] == words

@@ -43,7 +43,7 @@ function showEntries(page, verbs) {
     path: "/v1/audit",
     filters: [
       { name: "verb", label: "Action", type: "select", options: [["", "All actions"], ...verbs.map((verb) => [verb, words(verb)])] },
-      { name: "about", label: "Subject", placeholder: "Subject ID or name" },
+      { name: "about", label: "Subject", placeholder: "Name or ID" },
       { name: "caller", label: "Caller", placeholder: "Token ID" },
       ...teamFilter(),
       { name: "from", label: "From", type: "time" },
@@ -51,8 +51,8 @@ function showEntries(page, verbs) {
     ],
     columns: [
       { title: "Time", class: "column-time", cell: (entry) => timeElement(entry.at) },
-      { title: "Caller", class: "column-list", cell: callerCell },
-      { title: "Action", cell: (entry) => words(entry.verb) },
+      { title: "Caller", class: "column-list column-caller", cell: callerCell },
+      { title: "Action", class: "column-time", cell: (entry) => words(entry.verb) },
       { title: "Subject", class: "column-list", cell: subjectCell },
       { title: "Version", class: "column-time", cell: versionCell },
       { title: "Outcome", cell: ({ outcome }) => badge(["ok", "existing"].includes(outcome) ? "succeeded" : "failed", words(outcome)) },

@@ -5,6 +5,7 @@ import { duration } from "../lib/format.js";
 import { pageUrl } from "../lib/urls.js";
 import { chart } from "./chart.js";
 
+const INTERVALS_MIN = 10;
 const RESULTS = { succeeded: "good", dead: "bad", retried: "warn", skipped: "calm", cancelled: "muted" };
 
 /** Create the charts. `team()` is the team to link to. Returns {root, update}; `update` takes an overview. */
@@ -31,7 +32,7 @@ export function activityCharts(page, team) {
   const queue = chart({ ...common, title: "Queue depth", kind: "lines", series: waiting });
 
   function update(latest) {
-    overview = latest;
+    overview = { ...latest, intervals: withoutEmptyStart(latest.intervals) };
     const { intervals, total, step_s: stepS } = overview;
     const times = intervals.map((interval) => Date.parse(interval.start_at));
     const draw = (view, names, measured, describe) => {
@@ -49,4 +50,10 @@ export function activityCharts(page, team) {
   }
 
   return { root: element("div", { class: "cards" }, results.root, delay.root, queue.root), update };
+}
+
+/** Drop the intervals before the first data, so that the charts of a new cluster are not mostly empty. */
+function withoutEmptyStart(intervals) {
+  const first = intervals.findIndex((interval) => interval.succeeded !== null || interval.queued_max !== null);
+  return intervals.slice(Math.max(Math.min(first, intervals.length - INTERVALS_MIN), 0));
 }

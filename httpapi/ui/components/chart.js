@@ -103,10 +103,10 @@ function plotOptions(uPlot, { kind, series, formatDuration, current }) {
   const valueLabel = (value) => (value && formatDuration ? formatDuration(value) : COMPACT.format(value));
   return {
     legend: { show: false },
-    padding: [8, 16, 0, 0],
+    padding: [8, 24, 0, 0],
     cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
     scales: {
-      x: { time: false, range: (_, first, last) => timeRange(first, last, current()?.stepMs) },
+      x: { time: false, range: (plot) => timeRange(plot.data[0], current()?.stepMs) },
       y: { range: (_, low, high) => [0, Math.max(high ?? 0, 1) * 1.08] },
     },
     axes: [
@@ -118,9 +118,11 @@ function plotOptions(uPlot, { kind, series, formatDuration, current }) {
   };
 }
 
-function timeRange(first, last, stepMs) {
+function timeRange(times, stepMs) {
+  // uPlot's own minimum and maximum are of no use here, because it widens those of a single point to decades.
+  const [first, last] = [times[0], times.at(-1)];
   const margin = stepMs ? stepMs / 2 : Math.max((last - first) / 30, 5 * SECOND);
-  return first === null ? [null, null] : [first - margin, last + margin];
+  return times.length === 0 ? [null, null] : [first - margin, last + margin];
 }
 
 /** Place the ticks at round times of the display zone. uPlot's own zone support goes through the browser's zone, which misplaces

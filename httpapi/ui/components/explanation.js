@@ -4,42 +4,44 @@ import { element } from "../lib/dom.js";
 import { jobPath, read, request, runPath } from "../lib/api.js";
 import { timeElement } from "../lib/format.js";
 import { runUrl } from "../lib/urls.js";
+import { painted } from "../logs/log_box.js";
+import { Terminal } from "../logs/terminal.js";
 import { toast } from "./dialogs.js";
 
 const TONES = { ok: "calm", info: "calm", warning: "warn", error: "bad" };
 const LOG_LINES = 8;
 const LOG_LINE_LENGTH_MAX = 500;
-const ANSI_ESCAPE = /\x1b\[[0-?]*[ -/]*[@-~]/g;
 const TIME = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z/;
 const RUN_ID = /\b[0-9a-f]{12}-[0-9A-Z]{26}(?:-[\w-]+)?/;
 const MARKUP = new RegExp(`(\`[^\`]+\`|${TIME.source}|${RUN_ID.source})`);
-let lastTail = { key: null, text: null };
+let lastTail = { key: null, blocks: null };
 
 /** Read the explanation of a job's state. `query` may have `at` (RFC 3339) or `run_id` instead. */
 export async function readExplanation(jobId, query, signal) {
   return (await read(jobPath(jobId, "/explain"), { query, signal })).body;
 }
 
-/** Render an explanation. `logs` adds the end of a failed attempt's log, and `omitRun` is a run not to link to. */
-export function explanationOf(explanation, { logs = true, omitRun = null } = {}) {
+/** Render an explanation. `logs` adds the end of a failed attempt's log, and `omitRun` is a run not to link to.
+ * `buttonOf(command)` returns a button that does what a command does, or null. */
+export function explanationOf(explanation, { logs = true, omitRun = null, buttonOf }) {
   const { summary, severity, findings, run_id: runId } = explanation;
   const link = runId && runId !== omitRun ? element("a", { href: runUrl(runId), "data-key": "explained-run" }, "Open the run") : null;
   return element(
     "div",
     { class: `explanation tone-${TONES[severity] ?? "calm"}`, "data-severity": severity },
     element("p", { class: "explanation-summary" }, element("strong", {}, marked(summary, omitRun)), link && " ", link),
-    findings.length ? element("ul", {}, findings.map((finding) => findingOf(finding, logs, omitRun))) : null,
+    findings.length ? element("ul", {}, findings.map((finding) => findingOf(finding, logs, omitRun, buttonOf))) : null,
   );
 }
 
-function findingOf(finding, logs, omitRun) {
+function findingOf(finding, logs, omitRun, buttonOf) {
   return element(
     "li",
     { "data-code": finding.code },
     element("p", {}, marked(finding.message, omitRun)),
     logs && finding.attempt !== null ? logTail(finding.run_id, finding.attempt) : null,
     finding.remedy ? element("p", { class: "remedy" }, marked(finding.remedy, omitRun)) : null,
-    finding.commands.map(commandOf),
+    finding.commands.map((command) => commandOf(command, buttonOf(command))),
   );
 }
 
@@ -54,7 +56,7 @@ function marked(text, omitRun) {
   });
 }
 
-function commandOf(command) {
+function commandOf(command, action) {
   const code = element("code", {}, command);
   const copy = async () => {
     try {
@@ -65,28 +67,35 @@ function commandOf(command) {
     }
   };
   const button = { type: "button", class: "small", "aria-label": `Copy: ${command}`, "data-key": command, on: { click: copy } };
-  return element("div", { class: "command" }, code, element("button", button, "Copy"));
+  return element("div", { class: "remedy-actions" }, action, element("div", { class: "command" }, code, element("button", button, "Copy")));
 }
 
 /** Create a box that shows the last lines of a log. The latest one is kept, because explanations are redrawn often. */
 function logTail(runId, attempt) {
   const key = `${runId} ${attempt}`;
-  if (lastTail.key !== key) lastTail = { key, text: readTail(runId, attempt) };
+  if (lastTail.key !== key) lastTail = { key, blocks: readTail(runId, attempt) };
   const box = element("pre", { class: "log-tail", hidden: true });
-  lastTail.text.then((text) => {
-    box.textContent = text;
-    box.hidden = text === "";
+  lastTail.blocks.then((blocks) => {
+    box.append(...blocks.map((block) => painted(block)));
+    box.hidden = box.textContent.trim() === "";
   });
   return box;
 }
 
 async function readTail(runId, attempt) {
+  const terminal = new Terminal();
   try {
     const text = await (await request("GET", runPath(runId, "/log"), { query: { attempt } })).text();
-    const lines = text.replace(ANSI_ESCAPE, "").trimEnd().split("\n").slice(-LOG_LINES);
-    return lines.map((line) => line.slice(0, LOG_LINE_LENGTH_MAX)).join("\n");
+    const lines = text.trimEnd().split("\n").slice(-LOG_LINES);
+    terminal.write(lines.map(lastPart).join("\n"));
   } catch (problem) {
     lastTail.key = null;
-    return `The log is unavailable. ${problem.message}`;
+    terminal.note(`The log is unavailable. ${problem.message}`);
   }
+  return terminal.take();
+}
+
+/** Shorten a line. Of a progress bar, which redraws its line after each carriage return, keep the last state. */
+function lastPart(line) {
+  return line.trimEnd().split("\r").pop().slice(0, LOG_LINE_LENGTH_MAX);
 }

@@ -14,7 +14,7 @@ export function runButton(run, subject, changed) {
   return withAction(element("button", attributes, verb), () => act(run, subject, changed));
 }
 
-async function redrive(run, subject, changed) {
+export async function redrive(run, subject, changed) {
   const act = async () => {
     await write("POST", runPath(run.run_id, ":redrive"), {});
     toast(`Redrove ${subject}.`);
@@ -25,7 +25,7 @@ async function redrive(run, subject, changed) {
   return confirmAction({ title: `Redrive ${subject}?`, message, verb: "Redrive", act });
 }
 
-function cancel(run, subject, changed) {
+export function cancel(run, subject, changed) {
   return confirmAction({
     title: `Cancel ${subject}?`,
     message: "A running attempt is killed, and the run is not retried. Work that it has already done is not undone.",

@@ -1,6 +1,6 @@
 // A job's run history, newest first, with charts of start delay and duration.
 
-import { element, keepFocus } from "../lib/dom.js";
+import { element, redraw } from "../lib/dom.js";
 import { jobPath, read } from "../lib/api.js";
 import { runRow, runTable } from "../components/run_table.js";
 import { RUN_STATES } from "../components/states.js";
@@ -75,7 +75,7 @@ export class History {
       else this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start."));
       return;
     }
-    keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map((run) => runRow(run, this.explain))));
+    redraw(this.table.body, runs.map((run) => runRow(run, this.explain)));
     if (this.list.childElementCount !== 1 || !this.table.root.isConnected) this.list.replaceChildren(this.table.root);
   }
 }

@@ -9,16 +9,16 @@ import { withAction, confirmAction, toast } from "../components/dialogs.js";
 /** Return the action buttons that the user's role permits. `changed` is called after each change. */
 export function jobActions(job, { changed, go }) {
   const button = (message, attributes = {}) => element("button", { type: "button", "data-key": message, ...attributes }, message);
-  const run = withAction(button("Run now"), async () => {
-    const created = await write("POST", jobPath(job.job_id, ":run"), {}, { key: newIdempotencyKey() });
-    go(runUrl(created.run_id));
-  });
-  const toggle = job.state === "paused" ? resumeButton() : pauseButton();
+  const run = withAction(button("Run now"), () => runNow(job.job_id, go));
+  const primary = (label, act) => withAction(button(label, { class: "primary" }), () => act(job.job_id, changed));
+  const toggle = job.state === "paused" ? primary("Resume", resume) : pauseButton();
   const edit = element("a", { class: "button", href: jobUrl(job.job_id, "/edit"), "data-key": "Edit" }, "Edit");
   const remove = button("Delete", { class: "danger" });
   remove.addEventListener("click", () => confirmDelete());
   const actions =
-    job.state === "quarantined" ? [may("admin") && releaseButton()] : [may("operator") && [run, toggle], may("editor") && edit];
+    job.state === "quarantined"
+      ? [may("admin") && primary("Release from quarantine", release)]
+      : [may("operator") && [run, toggle], may("editor") && edit];
   return element("div", { class: "head-side" }, actions, may("editor") && remove);
 
   function pauseButton() {
@@ -38,21 +38,6 @@ export function jobActions(job, { changed, go }) {
     return pause;
   }
 
-  function resumeButton() {
-    return withAction(button("Resume", { class: "primary" }), async () => {
-      showResult("Resumed", await write("POST", jobPath(job.job_id, ":resume"), {}, { key: newIdempotencyKey() }));
-      changed();
-    });
-  }
-
-  function releaseButton() {
-    return withAction(button("Release from quarantine", { class: "primary" }), async () => {
-      await write("POST", jobPath(job.job_id, ":release"), {});
-      toast("Released.");
-      changed();
-    });
-  }
-
   function confirmDelete() {
     confirmAction({
       title: `Delete ${job.name}?`,
@@ -65,6 +50,22 @@ export function jobActions(job, { changed, go }) {
       },
     });
   }
+}
+
+export async function runNow(jobId, go) {
+  const created = await write("POST", jobPath(jobId, ":run"), {}, { key: newIdempotencyKey() });
+  go(runUrl(created.run_id));
+}
+
+export async function resume(jobId, changed) {
+  showResult("Resumed", await write("POST", jobPath(jobId, ":resume"), {}, { key: newIdempotencyKey() }));
+  changed();
+}
+
+export async function release(jobId, changed) {
+  await write("POST", jobPath(jobId, ":release"), {});
+  toast("Released.");
+  changed();
 }
 
 function showResult(done, response) {

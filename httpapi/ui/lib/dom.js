@@ -36,11 +36,15 @@ export function keepFocus(container, draw) {
   replacement?.focus({ preventScroll: true });
 }
 
-/** Replace the children of `container`, unless they look the same, so that a refresh keeps the focus and the text selection. */
+/** Replace the children of `container` that look different, so that a refresh keeps the focus and the text selection. */
 export function redraw(container, children) {
   const nodes = children.filter(Boolean);
-  const isSame = nodes.length === container.children.length && nodes.every((node, index) => node.isEqualNode(container.children[index]));
-  if (!isSame) keepFocus(container, () => container.replaceChildren(...nodes));
+  const old = [...container.children];
+  const isAligned = nodes.length === old.length && nodes.every((node, index) => node === old[index] || !old.includes(node));
+  keepFocus(container, () => {
+    if (!isAligned) container.replaceChildren(...nodes);
+    else nodes.forEach((node, index) => node.isEqualNode(old[index]) || old[index].replaceWith(node));
+  });
 }
 
 let counter = 0;

@@ -89,9 +89,21 @@ export function scheduleLines(job) {
   return lines.map((line) => element("code", { class: "below" }, line));
 }
 
-/** Format a program and its arguments with shell quoting. */
+/** Format a program and its arguments with shell quoting, using the kind of quotes that needs the fewest escapes. */
 export function commandLine(argv) {
-  return argv.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'"'"'`)}'`)).join(" ");
+  const quoted = (word) => {
+    if (/^[\w@%+=:,./-]+$/.test(word)) return word;
+    if (!word.includes("'")) return `'${word}'`;
+    // Within double quotes, a backslash is special only before these characters and at the end.
+    return word.includes("!") ? `'${word.replaceAll("'", "'\\''")}'` : `"${word.replace(/["$`]|\\(?=["$`\\\n]|$)/g, "\\$&")}"`;
+  };
+  return argv.map(quoted).join(" ");
+}
+
+/** Split a command into its command line and the script of several lines that it ends with, as in `sh -c SCRIPT`, or null. */
+export function splitScript(argv) {
+  const hasScript = argv.length > 1 && argv.at(-1).includes("\n");
+  return hasScript ? [commandLine(argv.slice(0, -1)), argv.at(-1).replace(/^\n+|\n+$/g, "")] : [commandLine(argv), null];
 }
 
 /** Return the start delay of a run's first attempt in milliseconds, or null if it is unknown. */

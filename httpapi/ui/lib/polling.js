@@ -1,6 +1,6 @@
 // Polling for pages that have no event stream.
 
-import { element } from "./dom.js";
+import { element, redraw } from "./dom.js";
 import { sleep } from "./clock.js";
 import { asOf, failed, loading } from "../components/view.js";
 
@@ -17,10 +17,7 @@ export function showPolled(page, { subject, intervalMs, fetchData, draw, intro =
     try {
       const result = await fetchData(page.signal);
       if (requestId !== latest || page.signal.aborted) return;
-      const nodes = draw(result);
-      // A page that returns the same elements has updated them in place.
-      const isSame = nodes.length === content.children.length && nodes.every((node, index) => node === content.children[index]);
-      if (!isSame) content.replaceChildren(...nodes);
+      redraw(content, draw(result));
       when.replaceChildren(asOf());
     } catch (problem) {
       if (requestId === latest && !page.signal.aborted) failed(content, problem, load);

@@ -111,7 +111,7 @@ export class LogBox {
 }
 
 /** Return the block's text, split wherever its style changes or a match starts or ends. */
-function painted({ text, styles }, all, current) {
+export function painted({ text, styles }, all = [], current = null) {
   const first = Math.max((current ?? 0) - MARKS_MAX / 2, 0);
   const matches = all.slice(first, first + MARKS_MAX);
   const endOf = (match) => match.index + match[0].length;

@@ -1,31 +1,40 @@
 // The job page: health and its explanation, details, next runs, history and actions.
 
-import { element, keepFocus } from "../lib/dom.js";
+import { element, keepFocus, redraw } from "../lib/dom.js";
 import { jobPath, preview, read } from "../lib/api.js";
 import { everySecond, coalesce, now } from "../lib/clock.js";
 import { jobActions } from "../jobs/job_actions.js";
 import { questionPanel, statusPanel } from "../jobs/explain_panels.js";
 import { History } from "../jobs/history.js";
-import { runUrl } from "../lib/urls.js";
+import { remedyButtons } from "../jobs/remedies.js";
+import { pageUrl, runUrl } from "../lib/urls.js";
 import { liveRuns } from "../lib/live.js";
 import { previewOf } from "../components/preview.js";
 import { badge, healthBadge } from "../components/states.js";
 import { empty, failed, loading, place, staleNotice } from "../components/view.js";
-import { commandLine, count, countdown, duration, refreshCountdowns, scheduleLines, timeElement, wholeDuration } from "../lib/format.js";
+import { count, countdown, duration, refreshCountdowns, scheduleLines, splitScript, timeElement, wholeDuration } from "../lib/format.js";
 
 const COALESCE_MS = 500;
+const NEXT_RUNS = 5;
 const STATUS_FIELDS = ["stats", "next_run_at", "notification_failures", "health", "last_error"];
 const STATS_LAG_MS = 2500; // Job statistics lag a second or two behind the runs.
 
 export function showJob(page) {
   page.title("Job");
   const top = element("div", { class: "place" }, page.heading, loading("the job"));
-  const status = statusPanel(page);
-  const question = questionPanel(page);
+  const handlers = { changed, go: page.go };
+  const buttonOf = remedyButtons(page.id, handlers);
+  const status = statusPanel(page, buttonOf);
+  const question = questionPanel(page, buttonOf);
+  const facts = element("dl", { class: "facts" });
+  const detailsHeading = element("h2", {}, "Details");
+  const details = element("section", { class: "card", "aria-label": "Job details" });
+  const cards = element("div", { class: "cards job-cards", hidden: true });
   const history = new History(page.id, page.signal, question.explainRun);
   let nextRuns = null;
   let settings = null;
   let version = null;
+  let topKey = null;
   let statusKey = null;
   let nextRunsKey = null;
   let latestRequest = 0;
@@ -44,7 +53,11 @@ export function showJob(page) {
       const condition = `${job.version} ${job.state} ${job.health} ${job.last_error?.at}`;
       if (statusKey !== null && condition !== statusKey) status.refresh();
       statusKey = condition;
-      keepFocus(top, () => top.replaceChildren(...content(job, staleSeconds)));
+      redraw(facts, factsOf(job));
+      redraw(details, [detailsHeading, facts, settings]);
+      redraw(cards, [details, nextRuns]);
+      cards.hidden = false;
+      keepFocus(top, () => drawTop(job, staleSeconds));
     } catch (problem) {
       if (requestId !== latestRequest || page.signal.aborted) return;
       if (problem.status !== 404) {
@@ -52,28 +65,31 @@ export function showJob(page) {
         return;
       }
       page.title("Job not found");
+      cards.hidden = true;
       keepFocus(top, () => top.replaceChildren(page.heading, noSuchJob()));
     }
   }
 
-  function content(job, staleSeconds) {
+  /** Draw the top of the page if it has changed. Redrawing it would clear a selection in the explanation. */
+  function drawTop(job, staleSeconds) {
+    const key = `${job.version} ${job.state} ${job.health} ${staleSeconds}`;
+    if (key === topKey && top.firstChild.matches(".crumbs")) return;
+    topKey = key;
     const title = element("div", { class: "job-title" }, page.heading, healthBadge(job));
-    const team = element("a", { href: `/ui/jobs?${new URLSearchParams({ team: job.team })}` }, job.team);
-    const done = () => {
-      load();
-      status.refresh();
-      history.reload();
-    };
-    return [
-      element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", team),
-      element("div", { class: "head" }, title, jobActions(job, { changed: done, go: page.go })),
-      staleNotice(staleSeconds),
-      status.root,
-      element("div", { class: "cards" }, factsCard(job, settings), nextRuns),
-    ].filter(Boolean);
+    const team = element("a", { href: pageUrl("/ui/jobs", { team: job.team }) }, job.team);
+    const crumbs = element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", team);
+    const head = element("div", { class: "head" }, title, jobActions(job, handlers));
+    top.replaceChildren(...[crumbs, head, staleNotice(staleSeconds), status.root].filter(Boolean));
   }
 
-  page.show(top, question.root, history.root);
+  function changed() {
+    load();
+    status.refresh();
+    question.refresh();
+    history.reload();
+  }
+
+  page.show(top, question.root, element("div", { class: "place job-body" }, cards, history.root));
   const refresh = () => {
     load();
     history.refresh();
@@ -93,7 +109,7 @@ export function showJob(page) {
     },
     onGap: refresh,
   });
-  everySecond(() => refreshCountdowns(top), page.signal);
+  everySecond(() => refreshCountdowns(cards), page.signal);
   loadWithStatus();
 }
 
@@ -102,16 +118,17 @@ function noSuchJob() {
   return empty("No job has this ID.", "It may have been deleted. Any remaining history is shown below.", all);
 }
 
-function factsCard(job, settings) {
+function factsOf(job) {
   const stats = job.stats;
+  const lastError = job.last_error?.detail ?? job.last_error?.reason.replaceAll("_", " ");
   const facts = [
     ["State", badge(job.state)],
     ["Next run", countdown(job.next_run_at)],
     ["Schedule", scheduleLines(job)],
     ["Schedule's time zone", job.tz],
-    ["Target", describeTarget(job.target)],
     ...optionalFacts(job),
-    ["Attempts", `up to ${job.max_retries + 1}, ${seconds(job.timeout_s)} timeout`],
+    ["Attempts", job.max_retries ? `up to ${job.max_retries + 1}` : "1"],
+    ["Timeout", seconds(job.timeout_s)],
     ["Delivery", job.delivery.replaceAll("_", " ")],
     ["Priority", String(job.priority)],
     ["Overlap", job.overlap_policy.replaceAll("_", " ")],
@@ -119,18 +136,14 @@ function factsCard(job, settings) {
     ["Skipped", count(stats.ticks_skipped, "tick")],
     ["Last success", runLink(stats.last_success, "success")],
     ["Last failure", runLink(stats.last_failure, "failure")],
-    ...(job.last_error ? [["Last error", job.last_error.detail ?? job.last_error.reason.replaceAll("_", " ")]] : []),
+    ...(job.last_error ? [["Last error", element("span", { class: "job-error" }, lastError)]] : []),
+    ["Target", describeTarget(job.target)],
     ...(job.notification_failures ?? []).map((failure) => [
       "Notification failed",
       element("span", { class: "text-bad" }, `${failure.destination}: ${failure.error} (${failure.retry_at ? "retrying" : "dropped"})`),
     ]),
   ];
-  return element(
-    "section",
-    { class: "card", "aria-label": "Job details" },
-    element("dl", { class: "facts" }, facts.map(([name, value]) => element("div", {}, element("dt", {}, name), element("dd", {}, value)))),
-    settings,
-  );
+  return facts.map(([name, value]) => element("div", {}, element("dt", {}, name), element("dd", {}, value)));
 }
 
 function runLink(ended, key) {
@@ -149,19 +162,25 @@ function settingsOf(job, open) {
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }
 
-/** Return the facts that most jobs do not have: placement, user and import source. */
+/** Return the facts that most jobs do not have: placement, user, import source, jitter and labels. */
 function optionalFacts(job) {
   const tags = Object.entries(job.run_on).map(([name, value]) => `${name}=${value}`).join(", ");
   const nodes = `${job.all_nodes ? "all nodes" : "one node"}${tags && ` with ${tags}`}`;
   const facts = [["Runs on", (job.all_nodes || tags) && nodes], ["User", job.target.user], ["Imported from", job.source?.name]];
   facts.push(["Jitter", job.jitter_s && `up to ${seconds(job.jitter_s)}`]);
+  const labels = Object.entries(job.labels).map(([name, value]) => `${name}=${value}`);
+  const chips = labels.map((label) => element("a", { class: "chip", href: pageUrl("/ui/jobs", { label }), title: label }, label));
+  facts.push(["Labels", chips.length && element("span", { class: "chips" }, chips)]);
   return facts.filter(([, value]) => value);
 }
 
 function describeTarget(target) {
   const images = target.job_template?.spec?.template?.spec?.containers?.map((container) => container.image).join(", ");
-  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, kubernetes: `${images} in ${target.namespace}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
-  return element("span", { class: "job-target" }, `${target.type}: `, element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? "")));
+  const [command, script] = splitScript(target.argv ?? []);
+  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, kubernetes: `${images} in ${target.namespace}`, container: target.image, command, noop: "does nothing" };
+  const description = element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? ""));
+  const block = target.type === "command" && script && element("pre", { class: "json", tabindex: "0" }, script);
+  return element("div", { class: "job-target" }, `${target.type}: `, description, block);
 }
 
 function hasPassed(card) {
@@ -175,7 +194,7 @@ function nextRunsCard(job, before, signal) {
     if (job.state === "quarantined") return empty("The job is quarantined.", "It triggered an internal error and does not run until an admin releases it.");
     if (job.state === "paused") return empty("The job is paused.", "Resume it to see its next runs.");
     if (job.max_runs !== null && job.next_run_at === null) return empty("No more runs are scheduled.", `The job is limited to ${count(job.max_runs, "run")} (max_runs).`);
-    return previewOf(await preview({ job_id: job.job_id, n: Math.min(10, job.max_runs ?? 10) }, signal));
+    return previewOf(await preview({ job_id: job.job_id, n: Math.min(NEXT_RUNS, job.max_runs ?? NEXT_RUNS) }, signal));
   };
   return element("section", { class: "card", "aria-label": "Next runs" }, element("h2", {}, "Next runs"), place("next runs", load, signal, before?.querySelector(".place")));
 }

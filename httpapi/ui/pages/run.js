@@ -7,6 +7,7 @@ import { everySecond, coalesce } from "../lib/clock.js";
 import { withAction, confirmAction, toast } from "../components/dialogs.js";
 import { liveRuns } from "../lib/live.js";
 import { may } from "../lib/identity.js";
+import { remedyButtons } from "../jobs/remedies.js";
 import { LogView } from "../logs/log_view.js";
 import { explanationOf, readExplanation } from "../components/explanation.js";
 import { reasonOf } from "../components/run_table.js";
@@ -60,11 +61,14 @@ export function showRun(page) {
 
   function content(run, explanation, staleSeconds) {
     const job = element("a", { href: jobUrl(run.job_id), "data-key": "job" }, nameOf(run));
+    const remedyOf = remedyButtons(run.job_id, { changed: load, go: page.go });
+    const buttonOf = (command) => (command.endsWith(run.run_id) ? null : remedyOf(command)); // The heading has this run's buttons.
+    const logs = Boolean(run.nodes) || run.state === "dead"; // The end of a long log is below the fold.
     return [
       element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", job),
       element("div", { class: "head" }, page.heading, may("operator") && actions(run, load)),
       staleNotice(staleSeconds),
-      explanation?.findings.length && explanationOf(explanation, { logs: Boolean(run.nodes), omitRun: run.run_id }),
+      explanation?.findings.length && explanationOf(explanation, { logs, omitRun: run.run_id, buttonOf }),
       factsCard(run),
     ].filter(Boolean);
   }

@@ -96,6 +96,11 @@ async def test_unknown_page_or_asset_returns_404(api: TestClient, path: str) -> 
     assert (response.status, response.content_type) == (404, "application/problem+json")
 
 
+async def test_a_browser_gets_the_dashboard_for_an_unknown_page(api: TestClient) -> None:
+    response = await api.get("/ui/nothing", headers={"Accept": "text/html,*/*;q=0.8"})
+    assert (response.status, response.content_type) == (404, "text/html")
+
+
 def test_scripts_use_no_html_injection_and_no_other_origin() -> None:
     for file in OWN_FILES:
         text = file.read_text()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from httpapi.routes.ui import PAGE_PATHS
 
-_PAGES = {f"GET {path}": "public" for path in ("/", *PAGE_PATHS, "/ui/assets/{name}")}
+_PAGES = {f"GET {path}": "public" for path in ("/", *PAGE_PATHS, "/ui/assets/{name}", "/ui/{path}")}
 ROUTE_ROLES = {
     **_PAGES,
     "GET /v1/jobs": "viewer",
