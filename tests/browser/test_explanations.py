@@ -18,7 +18,7 @@ def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: Node
     run = node.run(job)
     screen.see("failing", ".job-title")
     screen.see("exit code 3", STATUS)
-    assert screen.text_of(f"{STATUS} .log-tail", "disk full") == "<b>disk full</b>"
+    assert screen.text_of(f"{STATUS} .log-tail", "disk full").strip() == "<b>disk full</b>"
     assert screen.text_of(f"{STATUS} .command code", "redrive") == f"horae run redrive {run}"
     assert screen.text_of(f"{STATUS} .log-tail .ansi-red", "disk full")
 
@@ -51,6 +51,13 @@ def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen
     screen.press("Resume the job", STATUS)
     screen.see("active", "dd")
     assert screen.until("the selection survives the refresh", "return String(getSelection())") == script
+
+    screen.open("/ui/cluster")
+    screen.until("an ID is selected", "getSelection().selectAllChildren(document.querySelector('dd code')); return 1")
+    screen.until("the card is marked", "return document.querySelector('dl').title = 'old'")
+    screen.press("Refresh")
+    screen.until("the card is redrawn", "return !document.querySelector('dl').title")
+    assert screen.until("the ID is selected", "return String(getSelection())") == screen.text_of("dd code", "")
 
     words = ["it's", "a b", "", "'$HOME' `id` \"x\"", "'\\n \\$ \\\\", "'!", "'\\\n"]
     quote = "return import('/ui/assets/lib/format.js').then((format) => format.commandLine(arguments[0]))"

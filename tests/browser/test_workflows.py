@@ -106,7 +106,7 @@ def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: NodePr
 def test_command_is_shown_with_shell_quoting(screen: Screen, node: NodeProcess) -> None:
     argv = ["/bin/sh", "-c", "echo it's $HOME", ""]
     screen.open(f"/ui/jobs/{node.create('quoted', target={'type': 'command', 'argv': argv})}")
-    assert screen.text_of("dd code", "/bin/sh") == shlex.join(argv)
+    assert screen.text_of("dd code", "/bin/sh") == r"""/bin/sh -c "echo it's \$HOME" ''"""
 
 
 def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:

@@ -27,13 +27,39 @@ function populate(node, attributes, children) {
   return node;
 }
 
-/** Call `draw`, then restore the keyboard focus to the element with the same data-key. */
+/** Call `draw`, then restore the keyboard focus to the element with the same data-key, and the text selection. */
 export function keepFocus(container, draw) {
   const key = container.contains(document.activeElement) ? document.activeElement.dataset.key : undefined;
-  draw();
+  keepSelection(container, draw);
   if (key === undefined) return;
   const replacement = [...container.querySelectorAll("[data-key]")].find((node) => node.dataset.key === key);
   replacement?.focus({ preventScroll: true });
+}
+
+/** Call `draw`. If that clears the selection, select the nearest occurrence of the same text, so that the user can still copy it. */
+function keepSelection(container, draw) {
+  const selection = getSelection();
+  const range = selection.rangeCount > 0 ? selection.getRangeAt(0) : null;
+  if (range === null || range.collapsed || !container.contains(range.commonAncestorContainer)) return draw();
+  const before = new Range();
+  before.setStart(container, 0);
+  before.setEnd(range.startContainer, range.startOffset);
+  const [text, offset] = [String(range), String(before).length];
+  draw();
+  if (text === "" || String(range) === text) return;
+  const starts = [container.textContent.lastIndexOf(text, offset), container.textContent.indexOf(text, offset)];
+  const [start] = starts.filter((index) => index >= 0).sort((a, b) => Math.abs(a - offset) - Math.abs(b - offset));
+  if (start === undefined) return;
+  const [lastNode, lastIndex] = characterAt(container, start + text.length - 1);
+  selection.setBaseAndExtent(...characterAt(container, start), lastNode, lastIndex + 1);
+}
+
+/** Return [text node, offset in it] of a character of the container's text. */
+function characterAt(container, offset) {
+  const walker = document.createTreeWalker(container, NodeFilter.SHOW_TEXT);
+  let rest = offset;
+  while (rest >= walker.nextNode().length) rest -= walker.currentNode.length;
+  return [walker.currentNode, rest];
 }
 
 /** Replace the children of `container` that look different, so that a refresh keeps the focus and the text selection. */

@@ -8,6 +8,7 @@ import { questionPanel, statusPanel } from "../jobs/explain_panels.js";
 import { History } from "../jobs/history.js";
 import { remedyButtons } from "../jobs/remedies.js";
 import { pageUrl, runUrl } from "../lib/urls.js";
+import { identity } from "../lib/identity.js";
 import { liveRuns } from "../lib/live.js";
 import { previewOf } from "../components/preview.js";
 import { badge, healthBadge } from "../components/states.js";
@@ -34,7 +35,6 @@ export function showJob(page) {
   let nextRuns = null;
   let settings = null;
   let version = null;
-  let topKey = null;
   let statusKey = null;
   let nextRunsKey = null;
   let latestRequest = 0;
@@ -70,11 +70,7 @@ export function showJob(page) {
     }
   }
 
-  /** Draw the top of the page if it has changed. Redrawing it would clear a selection in the explanation. */
   function drawTop(job, staleSeconds) {
-    const key = `${job.version} ${job.state} ${job.health} ${staleSeconds}`;
-    if (key === topKey && top.firstChild.matches(".crumbs")) return;
-    topKey = key;
     const title = element("div", { class: "job-title" }, page.heading, healthBadge(job));
     const team = element("a", { href: pageUrl("/ui/jobs", { team: job.team }) }, job.team);
     const crumbs = element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", team);
@@ -115,6 +111,7 @@ export function showJob(page) {
 
 function noSuchJob() {
   const all = element("a", { href: "/ui/jobs" }, "All jobs");
+  if (identity()?.team) return empty(`No job of team ${identity().team} has this ID.`, "It was deleted, or belongs to another team.", all);
   return empty("No job has this ID.", "It may have been deleted. Any remaining history is shown below.", all);
 }
 
