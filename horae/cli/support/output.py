@@ -144,7 +144,10 @@ def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, optio
     cells = [list(columns), *([cell(value, truncate=False) for value in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     widths[-1] = min(widths[-1], TEXT_WIDTH_MIN)
-    if omitted := _columns_to_omit(dict(zip(columns, widths, strict=True)), optional, width):
+    needs = dict(zip(columns, widths, strict=True))
+    if all(row[-1] == "-" for row in cells[1:]):
+        needs[columns[-1]] = width  # An empty column is not worth omitting another.
+    if omitted := _columns_to_omit(needs, optional, width):
         header, *body = ([row[index] for index, name in enumerate(columns) if name not in omitted] for row in cells)
         return f"{fitted_table(header, body)}\n-o wide adds: {', '.join(omitted)}"
     kept = max((n for n in range(1, len(widths) + 1) if sum(widths[:n]) + 2 * (n - 1) <= width), default=1)

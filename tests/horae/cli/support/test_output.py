@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
-from horae.cli.support.output import cell, fields, table
+from horae.cli.support.output import cell, fields, fitted_table, table
 from tests.support.horae.cli import Horae
 
 
@@ -39,3 +39,10 @@ def test_colours_are_omitted_in_pipes_and_with_no_color(horae: Horae, monkeypatc
     assert horae("job", "list", "-o", "table").stdout == click.unstyle(colored)
     monkeypatch.setenv("NO_COLOR", "1")
     assert "\x1b" not in horae("job", "list", "-o", "table", color=True).stdout
+
+
+def test_optional_column_makes_room_only_for_text_that_exists(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "20")
+    for error, header in (("timeout", "NAME  ERROR"), (None, "NAME  SCHEDULE")):
+        text = fitted_table(("NAME", "SCHEDULE", "ERROR"), [("a", "0 2 * * *", error)], optional=("SCHEDULE",))
+        assert text.splitlines()[0] == header
