@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import AbstractContextManager
+from functools import cache
 from itertools import pairwise
 from typing import Protocol
 
@@ -44,6 +45,7 @@ from statemachine.store.keys import (
     waiting_key,
 )
 from statemachine.store.rollup_queue import entries_in
+from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
 from statemachine.store.tables import INDEXED_UNTIL_KEY
 from statemachine.store.workers import free_keys
 
@@ -66,6 +68,7 @@ def check(driver: Driver) -> None:
     """Check all invariants. Raises AssertionError."""
     runs = {key.decode(): decode_run(value) for key, value in driver.table("runs").items()}
     check_run_indexes(driver, runs)
+    check_run_filters(driver, runs)
     check_counters(driver, runs)
     check_workers(driver, runs)
     check_due_index(driver)
@@ -136,6 +139,21 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
         job = jobs.get(run.job_id)
         if job is not None and job.version == run.job_version:
             assert (kind_of_lane(run.lane), run.run_on) == (job.target.__struct_config__.tag, job.run_on)
+
+
+def check_run_filters(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check that the indexes by state and node have every run that they must have, and nothing of deleted runs."""
+    rows = {tuple(key.decode().split("\0")) for key in driver.table("runs_by_state")}
+    assert rows <= {(run.state, run_id) for run_id, run in runs.items()}
+    assert {key.decode() for key in driver.table("run_nodes")} <= {run_id[:PERIOD_DIGITS] for run_id in runs}
+    with driver.read_view() as view:
+        index = view.run_index()
+        last_id = index.last_unindexed_id()
+        periods_of = cache(lambda node: set(index.periods_of_node(node, "~")))
+        for run in (run for run_id, run in runs.items() if last_id is not None and run_id > last_id):
+            assert run.state not in INDEXED_STATES or (run.state, run.run_id) in rows
+            for node in {run.node, *(attempt.node for attempt in run.attempts)} - {None}:
+                assert run.run_id[:PERIOD_DIGITS] in periods_of(node)
 
 
 def check_counters(driver: Driver, runs: dict[str, Run]) -> None:

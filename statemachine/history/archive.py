@@ -128,7 +128,7 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
     first_tick_ms = next((run.due_ms for run in runs if run.kind is RunKind.SCHEDULED), None)
     if first_tick_ms is not None:
         _delete_stubs(ctx, job_id, first_tick_ms if needed_ms is None else min(first_tick_ms, needed_ms))
-    transaction.delete_all([run.run_id.encode() for run in runs], db=tables.runs)
+    ctx.drop_runs(runs)
     transaction.delete_all([_row_key(run) for run in runs if not _is_needed(run, needed_ms)], db=tables.job_runs)
     transaction.delete_all([dead_key(run.team, run.run_id) for run in runs if run.state is _DEAD], db=tables.dead_runs)
     for run in runs:

@@ -378,7 +378,7 @@ def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
             continue
         ctx.transaction.delete(row_key(key), db=ctx.tables.job_runs)
         if run is not None:
-            ctx.drop_run(run_id)
+            ctx.drop_runs([run])
             if run.state is RunState.DEAD:
                 ctx.transaction.delete(dead_key(run.team, run_id), db=ctx.tables.dead_runs)
                 unlist_run(ctx, run)

@@ -1,6 +1,6 @@
 """Read the tables that can list the runs of several jobs.
 
-None of them was made for lists, so a method may have to read many rows for one result. It then yields None in between,
+Most were not made for lists, so a method may have to read many rows for one result. It then yields None in between,
 which lets the caller pause or give up.
 """
 
@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from heapq import merge
-from typing import Any
 
 from statemachine.model.records import RunState
 from statemachine.protocol.codec import decode_job, decode_timer
 from statemachine.runs.indexes import RUN_ID_AT
 from statemachine.runs.lifecycle import TIMER_KINDS
 from statemachine.runs.node_runs import has_unfinished_node_runs
+from statemachine.store import run_filters
+from statemachine.store.checksums import Transaction
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.keys import (
     U64,
@@ -40,17 +41,21 @@ _RUN_ID_AT = RUN_ID_AT | {"waiting": lambda key: split_waiting_key(key)[3], "fan
 class RunIndex:
     """Sources of run ids. A `before_id` has the form of a run id."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
 
-    def rows(self, before_id: str) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the id and the encoded record of every run before `before_id`, newest first."""
-        cursor = self._transaction.cursor(db=self._tables.runs)
-        found = cursor.set_before(before_id.encode())
-        while found:
-            yield cursor.item()
-            found = cursor.prev()
+    def rows(self, prefix: str, before_id: str) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the id and the encoded record of every run under a prefix and before `before_id`, newest first."""
+        return self._transaction.rows_before(prefix.encode(), before_id.encode(), db=self._tables.runs)
+
+    def last_unindexed_id(self) -> str | None:
+        """Return the id after which `finished` and `periods_of_node` cover every run. None if they cover none."""
+        return run_filters.last_unindexed_id(self._transaction, self._tables)
+
+    def periods_of_node(self, node: str, before_id: str) -> Iterator[str | None]:
+        """Yield, newest first, prefixes that include those of the ids of the node's runs before `before_id`."""
+        return run_filters.periods_of_node(self._transaction, self._tables, node, before_id)
 
     def of_job(self, job_id: str, before_id: str) -> Iterator[str]:
         """Yield the ids of a job's runs before `before_id`, newest first. An id's run may have been archived."""
@@ -62,9 +67,11 @@ class RunIndex:
         rows = (rows_before(self._transaction, self._tables, prefix, prefix + end) for prefix in prefixes)
         return merge(*((row_run_id(job_id, key) for key, _ in of_kind) for of_kind in rows), reverse=True)
 
-    def dead(self, team: str | None, before_id: str) -> Iterator[str]:
-        """Yield the ids of the dead runs before `before_id`, newest first."""
-        return dead_run_ids(self._transaction, self._tables, team, before_id)
+    def finished(self, state: RunState, team: str | None, before_id: str) -> Iterator[str]:
+        """Yield, newest first, ids that include those of the team's dead, cancelled or skipped runs."""
+        if state is RunState.DEAD:
+            return dead_run_ids(self._transaction, self._tables, team, before_id)
+        return run_filters.run_ids_in_state(self._transaction, self._tables, state, before_id)
 
     def unfinished(self, states: Collection[RunState]) -> Iterator[str | None]:
         """Yield, in any order and with repeats, ids that include those of all unfinished runs in these states."""

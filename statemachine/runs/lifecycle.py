@@ -33,6 +33,7 @@ from statemachine.store.keys import (
     session_prefix,
     waiting_key,
 )
+from statemachine.store.run_filters import unindex_state
 from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.workers import WorkerState
 
@@ -324,6 +325,8 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
         unlist_run(ctx, run)
+    else:
+        unindex_state(ctx.transaction, ctx.tables, run)
 
 
 def count_detached(ctx: ApplyContext, run: Run, change: int) -> None:

@@ -46,6 +46,7 @@ from statemachine.store.node_state import NodeState
 from statemachine.store.outages import note_clock_step
 from statemachine.store.ready_queue import WaitingQueue
 from statemachine.store.rollup_queue import push_entries
+from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
@@ -113,6 +114,7 @@ class ApplyContext:
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[str, Run] = {}
         self._changed_runs: dict[str, None] = {}
+        self._periods_with_drops: set[str] = set()
         self._buckets: dict[int, BucketOwner] = {}
         self._nodes: dict[str, NodeState] | None = None
         self._stored_sessions: dict[str, Session] = {}
@@ -257,9 +259,13 @@ class ApplyContext:
         """Return whether this apply has a change to the run that is not stored yet."""
         return run_id in self._runs
 
-    def drop_run(self, run_id: str) -> None:
-        self._runs.pop(run_id, None)
-        self.transaction.delete(run_id.encode(), db=self.tables.runs)
+    def drop_runs(self, runs: list[Run]) -> None:
+        """Delete runs, including any that this apply created."""
+        self.transaction.delete_all([run.run_id.encode() for run in runs], db=self.tables.runs)
+        for run in runs:
+            self._runs.pop(run.run_id, None)
+            self._periods_with_drops.add(run.run_id[:PERIOD_DIGITS])
+            unindex_state(self.transaction, self.tables, run)
 
     def bucket(self, bucket: int) -> BucketOwner:
         owner = self._buckets.get(bucket)
@@ -415,6 +421,9 @@ class ApplyContext:
     def _flush_runs(self) -> None:
         runs = self._runs
         rows = [(run_id.encode(), encode_run(runs[run_id])) for run_id in self.each(sorted(runs))]
+        drop_empty_periods(self.transaction, self.tables, self._periods_with_drops)
+        if runs and self.version >= 4:
+            index_runs(self.transaction, self.tables, runs.values())
         self.transaction.put_all(rows, db=self.tables.runs)
         if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
             self.emit(WATCHERS, RunsChanged(changes=tuple([change_of(runs[run_id]) for run_id in self.each(changed)])))

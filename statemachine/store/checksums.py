@@ -252,6 +252,14 @@ class Transaction:
     def cursor(self, *, db: Table) -> Cursor:
         return Cursor(self, db)
 
+    def rows_before(self, prefix: bytes, end: bytes, *, db: Table) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows under a prefix that precede the key `end`, last first."""
+        cursor = self.cursor(db=db)
+        found = cursor.set_before(end)
+        while found and cursor.key().startswith(prefix):
+            yield cursor.item()
+            found = cursor.prev()
+
     def stat(self, db: Table) -> Any:
         return self.raw.stat(db.handle)
 

@@ -16,6 +16,7 @@ from statemachine.model.records import DueEntry, Job, Run, SkipReason
 from statemachine.protocol.codec import decode_job, encode
 from statemachine.protocol.events import DueChanged
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     SEPARATOR,
     bucket_of,
@@ -65,14 +66,11 @@ def tick_row(transaction: Any, tables: Tables, job: Job) -> TickRow | None:
     return None
 
 
-def rows_before(transaction: Any, tables: Tables, prefix: bytes, before: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+def rows_before(
+    transaction: Transaction, tables: Tables, prefix: bytes, before: bytes | None
+) -> Iterator[tuple[bytes, bytes]]:
     """Yield the `job_runs` rows under a prefix, newest first, below the key `before`."""
-    cursor = transaction.cursor(db=tables.job_runs)
-    end = prefix + b"\xff" if before is None else before
-    found = cursor.set_before(end)
-    while found and cursor.key().startswith(prefix):
-        yield cursor.item()
-        found = cursor.prev()
+    return transaction.rows_before(prefix, prefix + b"\xff" if before is None else before, db=tables.job_runs)
 
 
 def first_unrecorded(transaction: Any, tables: Tables, job: Job) -> int | None:

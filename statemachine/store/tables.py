@@ -48,6 +48,7 @@ SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 LATE_PINNED_KEY = b"late_pinned"
 INDEXED_UNTIL_KEY = b"indexed_until"
+UNINDEXED_RUN_KEY = b"unindexed_run"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
 
@@ -84,6 +85,8 @@ class Tables:
     timers: Any  # at_ms, bucket, run_id → TimerEntry
     deadlines: Any  # at_ms, bucket, run_id → nothing
     runs: Any  # run_id → Run
+    runs_by_state: Any  # state \0 run_id → nothing: cancelled and skipped runs (run_filters.py)
+    run_nodes: Any  # start of a run_id → checksums of the nodes that these runs have had
     job_runs: Any  # job_id \0 class due_ms suffix → (job version, next tick) for ticks
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token

@@ -1,8 +1,8 @@
-"""Find the runs of several jobs in LMDB, without an index that the hot path would have to write.
+"""Find the runs of several jobs in LMDB.
 
-A *plan* reads candidates newest first: from `runs`, from the tables of dead and unfinished runs, or from the histories
-of the selected jobs. Which plan is fastest depends on data that has no statistics. So all plans that apply take turns,
-and the first that completes the page wins. That costs at most three times as much as the best plan alone.
+A *plan* reads candidates newest first: from `runs`, from the indexes by state or node, or from the histories of the
+selected jobs. Which plan is fastest depends on data that has no statistics. So all plans that apply take turns, and
+the first that completes the page wins. That costs at most four times as much as the best plan alone.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from __future__ import annotations
 from bisect import insort
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 from heapq import merge
-from itertools import chain, cycle
+from itertools import chain, cycle, takewhile
 from operator import attrgetter
 
 from node.base.clock import Clock
@@ -24,6 +24,7 @@ from statemachine.model.records import FINAL_STATES, Run, RunState
 from statemachine.protocol.codec import decode_run
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import job_id_of
+from statemachine.store.run_filters import INDEXED_STATES
 
 EMPTY_SEARCH_S = 3.0
 """SEARCH_S for a search that has found nothing yet."""
@@ -64,7 +65,7 @@ async def find_runs(view: ReadView, selection: Selection, limit: int, clock: Clo
             except _TooMany:
                 plan.steps, step = cycle([None]), None
             if step is not None:
-                run_id = step if isinstance(step, str) else step.run_id
+                run_id = _id_of(step)
                 if run_id < selection.from_id:
                     return Newest(plan.runs)
                 if isinstance(step, Run) and selection.matches(step) and has_labels(step.job_id):
@@ -111,11 +112,14 @@ def _live_jobs(view: ReadView, selection: Selection) -> Iterator[str | None]:
 
 
 def _plans(view: ReadView, selection: Selection) -> Iterator[Iterator[Step]]:
-    if selection.states and selection.states & FINAL_STATES <= {RunState.DEAD}:
-        yield _by_state(view, selection)
+    if selection.states and RunState.SUCCEEDED not in selection.states:
+        steps = _by_state(view, selection)
+        yield _while_indexed(view, selection, steps) if selection.states & INDEXED_STATES else steps
     if selection.job_id is not None:
         yield _by_job(view, selection, [selection.job_id])
         return
+    if selection.node is not None:
+        yield _while_indexed(view, selection, _by_node(view, selection, selection.node))
     if selection.labels:
         yield _by_job(view, selection, _live_jobs(view, selection))
     elif selection.team is not None:
@@ -124,11 +128,32 @@ def _plans(view: ReadView, selection: Selection) -> Iterator[Iterator[Step]]:
     yield _by_time(view, selection)
 
 
-def _by_time(view: ReadView, selection: Selection) -> Iterator[Step]:
+def _while_indexed(view: ReadView, selection: Selection, steps: Iterator[Step]) -> Iterator[Step]:
+    """Follow a plan that needs the indexes of cluster version 4, and then read the older runs from `runs`."""
+    last_id = view.run_index().last_unindexed_id()
+    if last_id is not None:
+        yield from takewhile(lambda step: step is None or _id_of(step) > last_id, steps)
+        selection = replace(selection, before_id=min(selection.before_id, last_id + "\0"))
+    yield from _by_time(view, selection)
+
+
+def _id_of(step: str | Run) -> str:
+    return step if isinstance(step, str) else step.run_id
+
+
+def _by_node(view: ReadView, selection: Selection, node: str) -> Iterator[Step]:
+    """Read those periods of `runs` in which the node has a run."""
+    for period in view.run_index().periods_of_node(node, selection.before_id):
+        yield None
+        if period is not None:
+            yield from _by_time(view, replace(selection, before_id=min(selection.before_id, period + "~")), period)
+
+
+def _by_time(view: ReadView, selection: Selection, prefix: str = "") -> Iterator[Step]:
     """Read `runs`. A record is decoded only if its bytes contain the selected node, team and one of the states."""
     node, team = (selection.node or "").encode(), (selection.team or "").encode()
     states = [state.encode() for state in selection.states]
-    for number, (key, value) in enumerate(view.run_index().rows(selection.before_id), 1):
+    for number, (key, value) in enumerate(view.run_index().rows(prefix, selection.before_id), 1):
         if node in value and team in value and (not states or any(map(value.__contains__, states))):
             yield decode_run(value)
         elif number % ROWS_PER_STEP == 0:
@@ -136,15 +161,15 @@ def _by_time(view: ReadView, selection: Selection) -> Iterator[Step]:
 
 
 def _by_state(view: ReadView, selection: Selection) -> Iterator[Step]:
-    """Read the tables of dead and unfinished runs. Those of unfinished runs are not in order of id."""
+    """Read the tables of runs by state. Those of unfinished runs are not in order of id."""
     index, unfinished = view.run_index(), dict[str, None]()
     for run_ids in _in_steps(index.unfinished(selection.states)):
         unfinished.update((each, None) for each in run_ids if each and selection.from_id <= each < selection.before_id)
         if len(unfinished) > IDS_SORTED_MAX:
             raise _TooMany
         yield None
-    dead = index.dead(selection.team, selection.before_id) if RunState.DEAD in selection.states else ()
-    for run_id in merge(sorted(unfinished, reverse=True), dead, reverse=True):
+    finished = (index.finished(state, selection.team, selection.before_id) for state in selection.states & FINAL_STATES)
+    for run_id in merge(sorted(unfinished, reverse=True), *finished, reverse=True):
         yield (selection.job_id in (None, job_id_of(run_id)) and view.run(run_id)) or run_id
 
 

@@ -152,7 +152,7 @@ def show_deadlines(view: ReadView) -> Iterator[str]:
 
 
 def show_dead(view: ReadView) -> Iterator[str]:
-    yield " ".join(map(format_value, view.run_index().dead(None, "g"))) or "none"
+    yield " ".join(map(format_value, view.run_index().finished(RunState.DEAD, None, "g"))) or "none"
 
 
 def show_dead_groups(view: ReadView) -> Iterator[str]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from statemachine.model.records import AttemptOutcome, RunState
-from statemachine.protocol.commands import DeleteJob
+from statemachine.protocol.commands import CancelRun, DeleteJob
 from statemachine.store.keys import node_run_id
-from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver, set_version
 from tests.support.statemachine.runs import finish, manual, run_now
 
 END = "f" * 12 + "-0"
@@ -20,7 +20,7 @@ def test_runs_are_listed_before_any_id(owned: Driver) -> None:
     with owned.read_view() as view:
         for before in (END, *everything):
             older = [run_id for run_id in everything if run_id < before]
-            assert [key.decode() for key, _ in view.run_index().rows(before)] == older
+            assert [key.decode() for key, _ in view.run_index().rows("", before)] == older
             assert list(view.run_index().of_job("AB", before)) == [run_id for run_id in older if "-AB-" in run_id]
 
 
@@ -31,9 +31,34 @@ def test_dead_and_unfinished_runs_are_found_by_state(owned: Driver) -> None:
     owned.apply(finish(manual("A", "dead"), AttemptOutcome.FAILED))
     with owned.read_view() as view:
         index = view.run_index()
-        assert list(index.dead("t", END)) == [manual("A", "dead")]
+        assert list(index.finished(RunState.DEAD, "t", END)) == [manual("A", "dead")]
         assert list(index.unfinished([RunState.CLAIMED, RunState.DEAD])) == [manual("A", "held")]
         assert list(index.unfinished([RunState.QUEUED])) == [manual("B", "waits")]
+
+
+def test_runs_are_found_by_node_and_rare_state_from_version_4() -> None:
+    def cancelled(nonce: str, due_ms: int) -> str:
+        driver.apply(run_now("B", nonce, due_ms))
+        run_id = max(driver.table("runs")).decode()
+        driver.apply(CancelRun(now_ms=due_ms, run_id=run_id))
+        return run_id
+
+    with scratch_driver(version=3) as driver:
+        driver.open()
+        driver.put("A")
+        driver.put("B", run_on={"zone": "moon"})
+        old = cancelled("old", NOW_MS)
+        with driver.read_view() as view:
+            assert view.run_index().last_unindexed_id() is None
+        set_version(driver.machine, 4)
+        new = cancelled("new", NOW_MS + 1)
+        driver.apply(run_now("A", "held"))
+        with driver.read_view() as view:
+            index = view.run_index()
+            assert index.last_unindexed_id() == old
+            assert list(index.finished(RunState.CANCELLED, None, END)) == [new]
+            assert list(index.finished(RunState.SKIPPED, None, END)) == []
+            assert [list(index.periods_of_node(node, END)) for node in ("n1", "n2")] == [[new[:8]], [None]]
 
 
 def test_a_parent_is_found_through_its_node_runs(owned: Driver) -> None:

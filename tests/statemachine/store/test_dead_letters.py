@@ -29,7 +29,7 @@ def dead(owned: Driver) -> list[str]:
 
 def listed(driver: Driver, team: str | None = None, before_id: str = "f" * 12 + "-0") -> list[str]:
     with driver.read_view() as view:
-        return list(view.run_index().dead(team, before_id))
+        return list(view.run_index().finished(RunState.DEAD, team, before_id))
 
 
 def test_dead_runs_of_all_teams_are_listed_newest_first(owned: Driver, dead: list[str]) -> None:

@@ -24,6 +24,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode
 from statemachine.runs.indexes import rows_of
 from statemachine.store.keys import dead_key, pack_row, run_id_of, tick_row_key
+from statemachine.store.run_filters import index_runs
 from statemachine.store.tables import DATABASES_MAX, MAP_SIZE_BYTES
 from tests.support.httpapi.backend import NOW_MS, Backend, ManualClock
 from tests.support.node.direct_log import DirectLog
@@ -91,6 +92,7 @@ def fill(backend: Backend, directory: Path, jobs: int) -> None:
                 rows.append(("job_runs", tick_row_key(run.job_id, run.due_ms), pack_row(1, None)))
                 if run.state is RunState.DEAD:
                     rows.append(("dead_runs", dead_key(run.team, run.run_id), b""))
+                index_runs(state, state.tables, [run])
                 for table, key, value in rows:
                     state.put(key, value, db=getattr(state.tables, table))
 

@@ -11,6 +11,7 @@ import pytest
 
 from node.interface import Run, RunFilter, RunState
 from node.service.core import run_search
+from statemachine.queries.run_index import RunIndex
 from tests.support.httpapi.backend import NOW_MS, Backend, open_backend
 
 FOREVER_MS = 2 * NOW_MS
@@ -122,6 +123,9 @@ async def test_every_plan_agrees_with_a_naive_filter(backend: Backend, seed: int
         with pytest.MonkeyPatch.context() as patch:
             if number % 4 < 2:  # The scan would always win on so few runs.
                 patch.setattr(run_search, "_plans", lambda *given, n=number % 4: list(plans(*given))[: n + 1][-1:])
+                if number % 8 < 2:  # As if the older runs predated the indexes.
+                    last_id = rng.choice(runs).run_id
+                    patch.setattr(RunIndex, "last_unindexed_id", lambda _, last_id=last_id: last_id)
             elif number % 4 == 2:  # As if there were too many of everything.
                 limits = {"IDS_SORTED_MAX": 1, "JOB_IDS_MAX": 1, "QUICK_STEPS": 40, "SEARCH_S": 0, "EMPTY_SEARCH_S": 0}
                 for name, value in limits.items():
@@ -145,11 +149,25 @@ async def test_runs_that_are_not_due_are_listed_only_on_request(backend: Backend
     assert {where: [run.run_id for run in await all_pages(backend, where, 5)] for where in expected} == expected
 
 
-@pytest.mark.parametrize("where", [RunFilter(team="small"), RunFilter(states=(RunState.RUNNING,))])
+@pytest.mark.parametrize(
+    "where",
+    [
+        RunFilter(team="small"),
+        RunFilter(states=(RunState.RUNNING,)),
+        RunFilter(states=(RunState.CANCELLED,)),
+        RunFilter(node="n1"),
+    ],
+)
 async def test_an_old_run_is_found_without_reading_the_newer_ones(
     backend: Backend, where: RunFilter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    backend.start(old := backend.fire(await backend.create_job(team="small")))
+    old = backend.fire(await backend.create_job(team="small"))
+    if RunState.CANCELLED in where.states:
+        await backend.service.runs.cancel(old)
+    else:
+        backend.start(old)
+    for _ in range(7):  # The node index has one row per 65 s.
+        backend.set_time(backend.clock.now_ms + 10_000)
     busy = await backend.create_job()
     for _ in range(40):
         backend.fire(busy)
