@@ -36,6 +36,7 @@ def pytest_configure() -> None:
     os.environ["PYTHONPATH"] = str(ROOT)  # some of them import tests.support
     os.environ["TZ"] = "UTC"  # The CLI prints local times.
     time.tzset()
+    os.environ.pop("COLUMNS", None)  # The CLI fits tables to it, and readline exports it to pytest-xdist's workers.
     # A shell ignores SIGINT in background jobs.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 

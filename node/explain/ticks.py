@@ -66,7 +66,8 @@ def _without_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: 
     elif before is not None and (ended := [one for one in why_no_next_tick(evidence) if one.code == "max_runs"]):
         predicate, findings = "has no run", ended
     else:
-        stopped = interruptions_between(evidence, tick_ms, tick_ms)
+        # An outage delays or skips a tick, but that leaves a record.
+        stopped = [one for one in interruptions_between(evidence, tick_ms, tick_ms) if one.code != "outage"]
         predicate, findings = "has no record", [*stopped, _no_record(evidence, tick_ms, before, keep)]
     summary = f"The tick at {instant(tick_ms)} {predicate}."
     return Explanation(summary=summary, severity=worst(findings), tick_ms=tick_ms, findings=findings)

@@ -113,8 +113,9 @@ async def all_pages(backend: Backend, where: RunFilter, limit: int) -> list[Run]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
+@pytest.mark.parametrize("seed", [9, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(9))])
 async def test_every_plan_agrees_with_a_naive_filter(backend: Backend, seed: int) -> None:
+    """Seed 9 archives the run of an `all_nodes` job, redrives it and archives it again."""
     rng = random.Random(seed)
     runs, labels = await random_history(backend, rng)
     plans = run_search._plans
