@@ -149,11 +149,11 @@ def check_run_filters(driver: Driver, runs: dict[str, Run]) -> None:
     with driver.read_view() as view:
         index = view.run_index()
         last_id = index.last_unindexed_id()
-        periods_of = cache(lambda node: set(index.periods_of_node(node, "~")))
+        periods_of = cache(lambda node: dict(index.periods_of_node(node, "~")))
         for run in (run for run_id, run in runs.items() if last_id is not None and run_id > last_id):
             assert run.state not in INDEXED_STATES or (run.state, run.run_id) in rows
             for node in {run.node, *(attempt.node for attempt in run.attempts)} - {None}:
-                assert run.run_id[:PERIOD_DIGITS] in periods_of(node)
+                assert periods_of(node)[run.run_id[:PERIOD_DIGITS]]
 
 
 def check_counters(driver: Driver, runs: dict[str, Run]) -> None:

@@ -53,8 +53,8 @@ class RunIndex:
         """Return the id after which `finished` and `periods_of_node` cover every run. None if they cover none."""
         return run_filters.last_unindexed_id(self._transaction, self._tables)
 
-    def periods_of_node(self, node: str, before_id: str) -> Iterator[str | None]:
-        """Yield, newest first, prefixes that include those of the ids of the node's runs before `before_id`."""
+    def periods_of_node(self, node: str, before_id: str) -> Iterator[tuple[str, bool]]:
+        """Yield, newest first, prefixes of run ids before `before_id`, and whether the node may have such a run."""
         return run_filters.periods_of_node(self._transaction, self._tables, node, before_id)
 
     def of_job(self, job_id: str, before_id: str) -> Iterator[str]:

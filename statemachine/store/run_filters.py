@@ -67,11 +67,11 @@ def run_ids_in_state(transaction: Transaction, tables: Tables, state: RunState, 
     return (key[len(prefix) :].decode() for key, _ in rows)
 
 
-def periods_of_node(transaction: Transaction, tables: Tables, node: str, before_id: str) -> Iterator[str | None]:
-    """Yield, newest first, the periods in which the node may have a run before `before_id`, and None for the others."""
+def periods_of_node(transaction: Transaction, tables: Tables, node: str, before_id: str) -> Iterator[tuple[str, bool]]:
+    """Yield, newest first, each period before `before_id` and whether the node may have a run in it."""
     mark = _mark_of(node)
     for period, marks in transaction.rows_before(b"", before_id.encode(), db=tables.run_nodes):
-        yield period.decode() if mark in marks else None
+        yield period.decode(), mark in marks
 
 
 def _state_prefix(state: RunState) -> bytes:

@@ -2,7 +2,7 @@
 
 A *plan* reads candidates newest first: from `runs`, from the indexes by state or node, or from the histories of the
 selected jobs. Which plan is fastest depends on data that has no statistics. So all plans that apply take turns, and
-the first that completes the page wins. That costs at most four times as much as the best plan alone.
+the first that completes the page wins. That costs at most three times as much as the best plan alone.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from itertools import chain, cycle, takewhile
 from operator import attrgetter
 
 from node.base.clock import Clock
-from node.history.selection import Newest, Selection
+from node.history.selection import FIRST, Newest, Selection
 from node.interface import JobFilter, SharedLimit
 from node.service.core.scans import SEARCH_S, in_turns
 from statemachine.model.records import FINAL_STATES, Run, RunState
@@ -118,14 +118,15 @@ def _plans(view: ReadView, selection: Selection) -> Iterator[Iterator[Step]]:
     if selection.job_id is not None:
         yield _by_job(view, selection, [selection.job_id])
         return
-    if selection.node is not None:
-        yield _while_indexed(view, selection, _by_node(view, selection, selection.node))
     if selection.labels:
         yield _by_job(view, selection, _live_jobs(view, selection))
     elif selection.team is not None:
         deleted = _in_steps(view.run_index().deleted_jobs(selection.team))
         yield _by_job(view, selection, chain(_live_jobs(view, selection), chain.from_iterable(deleted)))
-    yield _by_time(view, selection)
+    if selection.node is None:
+        yield _by_time(view, selection)
+    else:
+        yield _while_indexed(view, selection, _by_node(view, selection, selection.node))
 
 
 def _while_indexed(view: ReadView, selection: Selection, steps: Iterator[Step]) -> Iterator[Step]:
@@ -143,10 +144,10 @@ def _id_of(step: str | Run) -> str:
 
 def _by_node(view: ReadView, selection: Selection, node: str) -> Iterator[Step]:
     """Read those periods of `runs` in which the node has a run."""
-    for period in view.run_index().periods_of_node(node, selection.before_id):
-        yield None
-        if period is not None:
+    for period, has_runs in view.run_index().periods_of_node(node, selection.before_id):
+        if has_runs:
             yield from _by_time(view, replace(selection, before_id=min(selection.before_id, period + "~")), period)
+        yield period + FIRST[len(period) :]
 
 
 def _by_time(view: ReadView, selection: Selection, prefix: str = "") -> Iterator[Step]:

@@ -58,7 +58,8 @@ def test_runs_are_found_by_node_and_rare_state_from_version_4() -> None:
             assert index.last_unindexed_id() == old
             assert list(index.finished(RunState.CANCELLED, None, END)) == [new]
             assert list(index.finished(RunState.SKIPPED, None, END)) == []
-            assert [list(index.periods_of_node(node, END)) for node in ("n1", "n2")] == [[new[:8]], [None]]
+            assert list(index.periods_of_node("n1", END)) == [(new[:8], True)]
+            assert list(index.periods_of_node("n2", END)) == [(new[:8], False)]
 
 
 def test_a_parent_is_found_through_its_node_runs(owned: Driver) -> None:
