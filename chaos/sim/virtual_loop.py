@@ -89,7 +89,7 @@ class Process:
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
                 # Not close(): on Python 3.12 it keeps an unstarted coroutine's arguments, which then warn later.
                 for error in (_Killed, GeneratorExit):
-                    with contextlib.suppress(Exception, error):
+                    with contextlib.suppress(Exception, _Killed, GeneratorExit):
                         task.get_coro().throw(error())
             self.tasks.clear()
         self.held.clear()
