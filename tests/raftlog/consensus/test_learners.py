@@ -227,9 +227,10 @@ async def test_learners_join_propose_and_die_without_an_election(cluster: LogClu
     leader = await cluster.leader()
     term = cluster.clients[leader].status.term
     await cluster.start("w1", "w2")
-    index = await cluster.clients[leader].read_index()
+    await cluster.until(
+        lambda: all(client.status.cluster_id and client.status.joined for client in cluster.clients.values())
+    )
     for node in ("w1", "w2"):
-        await cluster.until(lambda: cluster.clients[node].status.applied_index >= index)  # noqa: B023
         await cluster.clients[node].propose(b"of %s" % node.encode())
     await cluster.wait_converged()
     assert set(cluster.ledger_of("n1")) == set(cluster.ledger_of("w1")) == {b"of w1", b"of w2"}
