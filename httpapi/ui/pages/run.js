@@ -4,12 +4,13 @@ import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
 import { read, runPath, write } from "../lib/api.js";
 import { everySecond, coalesce } from "../lib/clock.js";
-import { withAction, confirmAction, toast } from "../components/dialogs.js";
+import { withAction, toast } from "../components/dialogs.js";
 import { liveRuns } from "../lib/live.js";
 import { may } from "../lib/identity.js";
 import { remedyButtons } from "../jobs/remedies.js";
 import { LogView } from "../logs/log_view.js";
 import { explanationOf, readExplanation } from "../components/explanation.js";
+import { cancel } from "../components/run_actions.js";
 import { reasonOf } from "../components/run_table.js";
 import { badge, FINAL } from "../components/states.js";
 import { row, table } from "../components/table.js";
@@ -177,20 +178,6 @@ function actions(run, changed) {
     return element("div", { class: "head-side" }, dismiss, button("Redrive", "Run redriven.", "primary"));
   }
   if (FINAL.has(run.state)) return null;
-  const cancel = element("button", { type: "button", class: "danger", "data-key": "cancel" }, "Cancel run");
-  cancel.addEventListener("click", () =>
-    confirmAction({
-      title: "Cancel this run?",
-      message: "The running attempt is killed and not retried. Work that it has already done is not undone.",
-      verb: "Cancel run",
-      danger: true,
-      reason: "Reason (optional, visible to other users)",
-      act: async (reason) => {
-        const response = await write("POST", runPath(run.run_id, ":cancel"), reason ? { reason } : {});
-        toast(response.effective ? "Cancelled." : response.detail);
-        await changed();
-      },
-    }),
-  );
-  return element("div", { class: "head-side" }, cancel);
+  const on = { click: () => cancel(run, "this run", changed) };
+  return element("div", { class: "head-side" }, element("button", { type: "button", class: "danger", "data-key": "cancel", on }, "Cancel run"));
 }
