@@ -81,8 +81,4 @@ class JobIndex(JobFilters):
             yield from takewhile(lambda row: row[0].startswith(prefix), cursor)
 
     def _rows_before(self, table: Any, prefix: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        cursor = self._transaction.cursor(db=table)
-        found = cursor.prev() if cursor.set_range(min(prefix + _AFTER_ALL, end)[:KEY_BYTES_MAX]) else cursor.last()
-        while found and cursor.key().startswith(prefix):
-            yield cursor.item()
-            found = cursor.prev()
+        yield from self._transaction.rows_before(prefix, min(prefix + _AFTER_ALL, end)[:KEY_BYTES_MAX], db=table)

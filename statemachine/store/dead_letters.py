@@ -32,8 +32,5 @@ def _teams(transaction: Any, tables: Tables) -> list[str]:
 
 def _of_team(transaction: Any, tables: Tables, team: str, end: bytes) -> Iterator[str]:
     prefix = team_prefix(team)
-    cursor = transaction.cursor(db=tables.dead_runs)
-    found = cursor.prev() if cursor.set_range(prefix + end) else cursor.last()
-    while found and cursor.key().startswith(prefix):
-        yield cursor.key()[len(prefix) :].decode()
-        found = cursor.prev()
+    for key, _ in transaction.rows_before(prefix, prefix + end, db=tables.dead_runs):
+        yield key[len(prefix) :].decode()
