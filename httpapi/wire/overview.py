@@ -27,7 +27,7 @@ class JobCountsResponse(ResponseBody, frozen=True, kw_only=True):
 
 
 class IntervalResponse(ResponseBody, frozen=True, kw_only=True):
-    """What happened in an interval. A value is null if it was not measured, for example without a quorum."""
+    """Run statistics of an interval. A value is null if it was not measured, for example without a quorum."""
 
     start_at: Annotated[Instant, doc("Start of the interval.")]
     succeeded: Annotated[Count | None, doc("Runs that succeeded.")]

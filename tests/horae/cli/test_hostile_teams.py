@@ -1,4 +1,4 @@
-"""What a team can do to an admin's CLI through the names and output of its jobs."""
+"""Attacks on an admin's CLI through the names and output of a team's jobs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who paused a job or the cluster, and the pauses and outages that are kept after they end."""
+"""The history of job pauses, cluster pauses and outages, and the caller of each pause."""
 
 from __future__ import annotations
 
