@@ -10,8 +10,8 @@ import pytest
 from chaos.live.next_build import install_build
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "0.3.0"
-PREVIOUS_COMMIT = "3db968ae80b3b177c1e91823a7f2ea06bb114493"
+PREVIOUS_RELEASE = "0.4.0"
+PREVIOUS_COMMIT = "137b605d6f1a51108ec83861f1c14f227c377229"
 
 
 def check_out_previous_release(folder: Path) -> dict[str, str]:
