@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from chaos.fuzz.target import Receiver
-from chaos.sim.network import NO_PROCESS
-from chaos.sim.node import SimulatedClock
-from chaos.sim.virtual_loop import Process, VirtualLoop
+from chaos.sim.environment.network import NO_PROCESS
+from chaos.sim.environment.virtual_loop import Process, VirtualLoop
+from chaos.sim.hosts.node import SimulatedClock
 from executor.base.interface import Executor
 from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig

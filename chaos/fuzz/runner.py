@@ -23,7 +23,7 @@ from chaos.fuzz.oracle import check_model
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
 from chaos.sim.campaign import MEMORY_DISK
-from chaos.sim.seed_workers import worker_pool
+from chaos.sim.parallel import worker_pool
 from chaos.sim.shrinking import shrink
 from node.base.isolation import error_counts
 from statemachine.protocol.commands import RepairTable

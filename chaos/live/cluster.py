@@ -26,8 +26,8 @@ from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, open_session
 from chaos.live.network import BridgedNetwork, Cut, name_of
 from chaos.live.node import Exit, LiveNode, before_exec
-from chaos.truth.archived import missing_files
-from chaos.truth.replica_log import Replica, SharedLog
+from chaos.recording.archived import missing_files
+from chaos.recording.replica_log import Replica, SharedLog
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 
 RAFT_LOG_MIB = 1

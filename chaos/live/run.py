@@ -35,9 +35,9 @@ from chaos.live.cluster import LiveCluster
 from chaos.live.nemeses import READY_S, Nemeses
 from chaos.live.plan import KINDS, draw_schedule
 from chaos.live.workers import start_workers, wait_available
-from chaos.truth.archived import with_archived_args
-from chaos.truth.replica_replay import Replayed, replay_across_upgrade
-from chaos.truth.replica_state import Backlog, final_state
+from chaos.recording.archived import with_archived_args
+from chaos.recording.replica_replay import Replayed, replay_across_upgrade
+from chaos.recording.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.requests import Call
 

@@ -15,19 +15,18 @@ from typing import Any
 
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
-from chaos.sim.executor import RecordingTarget
+from chaos.recording.archived import with_archived_args
+from chaos.recording.recorder import TruthLog
+from chaos.recording.replica_state import Backlog, final_state
+from chaos.sim.environment.network import NO_PROCESS, Network
+from chaos.sim.environment.targets import RecordingReceiver, RecordingTarget
+from chaos.sim.environment.virtual_loop import Process, VirtualLoop
 from chaos.sim.faults import GPU_TAGS, LEARNER, ZONES, FaultInjector, tags_of
-from chaos.sim.network import NO_PROCESS, Network
-from chaos.sim.node import SimulatedNode
+from chaos.sim.hosts.node import SimulatedNode
+from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.sim.outages import OutageTracker
 from chaos.sim.plan import HEAL_S, Plan
-from chaos.sim.receiver import RecordingReceiver
-from chaos.sim.virtual_loop import Process, VirtualLoop
-from chaos.sim.worker import SimulatedWorker
 from chaos.sim.zombies import race_with_zombie
-from chaos.truth.archived import with_archived_args
-from chaos.truth.recorder import TruthLog
-from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.completions import CompletingTarget
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job

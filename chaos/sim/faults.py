@@ -13,14 +13,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from chaos.history.events import Fault
-from chaos.sim.disk import CORRUPTIONS, DISK_FAULTS
-from chaos.sim.executor import TARGET_CRASH_POINTS
-from chaos.sim.network import CONNECTION_TIMEOUT_S, NO_PROCESS, Link
-from chaos.sim.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
+from chaos.sim.environment.disk import CORRUPTIONS, DISK_FAULTS
+from chaos.sim.environment.network import CONNECTION_TIMEOUT_S, NO_PROCESS, Link
+from chaos.sim.environment.targets import TARGET_CRASH_POINTS
+from chaos.sim.hosts.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
 
 if TYPE_CHECKING:
     from chaos.sim.cluster import SimulatedCluster
-    from chaos.sim.node import SimulatedNode
+    from chaos.sim.hosts.node import SimulatedNode
 
 HEAL_DELAY_S_MAX = 16.0
 """Maximum time between the last fault and healing."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from chaos.sim.campaign import Campaign, SeedVerdict
-from chaos.sim.seed_workers import run_campaign
+from chaos.sim.parallel import run_campaign
 
 TRIES_MAX = 60
 """Maximum number of simulations per shrink."""

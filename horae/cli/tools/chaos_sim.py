@@ -15,7 +15,7 @@ import click
 from bench.harness.machine import commit_of_build
 from chaos.history.file import write_history
 from chaos.sim.campaign import FAULT_KINDS, STEPS, Campaign, SeedVerdict
-from chaos.sim.seed_workers import run_campaign
+from chaos.sim.parallel import run_campaign
 from chaos.sim.shrinking import shrink_seed
 from horae.cli.tools.chaos_report import PAGE, write_page
 from node.base.clock import SystemClock

@@ -15,7 +15,7 @@ import pytest
 
 from chaos.fuzz import invariants
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.node import SimulatedNode
+from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
 from chaos.workload.requests import Call
 from node.interface import HttpTarget, JobRequest

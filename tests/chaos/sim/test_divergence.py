@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from chaos.sim.cluster import SimulatedCluster
+from chaos.sim.environment.virtual_loop import Process
 from chaos.sim.faults import LEARNER
 from chaos.sim.plan import Plan
-from chaos.sim.virtual_loop import Process
 from node.session.divergence import ReplicaDiverged
 from statemachine.queries.read_view import ReadView
 from statemachine.store.tables import State

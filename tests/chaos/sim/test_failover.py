@@ -10,11 +10,11 @@ import pytest
 
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import History, SessionEnded
-from chaos.sim import network
 from chaos.sim.cluster import SimulatedCluster
+from chaos.sim.environment import network
+from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.faults import FaultInjector
-from chaos.sim.network import NO_PROCESS
-from chaos.sim.node import SimulatedNode
+from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
 from node.session.lease import SessionKeeper
 

@@ -14,7 +14,7 @@ from chaos.checkers.verdict import find_violations
 from chaos.history.events import History
 from chaos.sim.campaign import Campaign, run_seed
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.disk import ERRORS
+from chaos.sim.environment.disk import ERRORS
 from chaos.sim.faults import SMALL_OFFSET_S_MAX, clock
 from chaos.sim.plan import Plan
 from node.base.clock import SystemClock

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.sim.network import Network
+from chaos.sim.environment.network import Network
+from chaos.sim.environment.virtual_loop import VirtualLoop
 from chaos.sim.plan import Plan
-from chaos.sim.virtual_loop import VirtualLoop
 from raftlog.base.wire import Message
 
 

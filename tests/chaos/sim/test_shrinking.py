@@ -11,8 +11,8 @@ import pytest
 from click.testing import CliRunner
 
 from chaos.sim.campaign import Campaign, SeedVerdict
-from chaos.sim.network import NO_PROCESS, Network
-from chaos.sim.seed_workers import run_campaign
+from chaos.sim.environment.network import NO_PROCESS, Network
+from chaos.sim.parallel import run_campaign
 from chaos.sim.shrinking import shrink, shrink_seed
 from horae.cli.tools.chaos_sim import sim
 from node.base.clock import SystemClock

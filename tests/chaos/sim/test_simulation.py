@@ -13,10 +13,10 @@ import pytest
 from chaos.checkers.convergence import TARGET_OPERATIONS
 from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.history.events import History
+from chaos.recording import replica_state
 from chaos.sim.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.plan import CALM_S, HEAL_S, PRUNING_CALM_S, Plan
-from chaos.truth import replica_state
 from node.base.clock import SystemClock
 from node.base.config import ClusterSettings
 from node.interface import FINAL_STATES

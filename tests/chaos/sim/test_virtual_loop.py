@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from chaos.sim.virtual_loop import Process, VirtualLoop
+from chaos.sim.environment.virtual_loop import Process, VirtualLoop
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.history.events import SessionEnded, SessionOpened
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.node import SimulatedNode
+from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
 from node.leader import loop as leader_loop
 from statemachine.model import cluster_version

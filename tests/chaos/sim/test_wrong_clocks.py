@@ -17,8 +17,8 @@ from chaos.checkers.timing import no_early_misfires, no_early_starts
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import Claimed, Fired, History
 from chaos.sim.cluster import SimulatedCluster
+from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.faults import FaultInjector
-from chaos.sim.network import NO_PROCESS
 from chaos.sim.plan import Plan
 from chaos.workload import jobs
 from node.session.clock_skew import TRUSTED_MS

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from chaos.sim.virtual_loop import VirtualLoop
+from chaos.sim.environment.virtual_loop import VirtualLoop
 from chaos.workload.leases import CHANGE_EVERY_S, keep_changing
 
 CALLS = ["create", "update", "update", "pause", "resume", "update"]

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from chaos.fuzz import cluster as in_memory
-from chaos.sim.executor import RecordingTarget
-from chaos.sim.supervisor import ScriptedCommands, Supervisor
+from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
+from chaos.sim.environment.targets import RecordingTarget
 from executor.base.interface import Assignment, Executor, Outcome, OutputSink
 from node.base.config import NodeConfig
 from node.interface import CommandTarget, Conflict, HttpTarget, JobRequest, Run

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from chaos.truth.replica_state import runs_of
+from chaos.recording.replica_state import runs_of
 from node.interface import HttpTarget, JobRequest, Run, RunState, TeamRequest
 from node.scheduling import backpressure
 from tests.support.node.memory_cluster import MemoryCluster

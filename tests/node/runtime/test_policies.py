@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from chaos.truth.replica_state import runs_of
+from chaos.recording.replica_state import runs_of
 from node.interface import FINAL_STATES, HttpTarget, JobRequest, ResumeFrom, Run, RunState, SkipReason
 from tests.support.node.memory_cluster import NAMES, Attempt, MemoryCluster
 

@@ -14,11 +14,11 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any, NamedTuple, cast
 
-from chaos.sim.disk import SimulatedMachine
-from chaos.sim.network import Network
+from chaos.recording.recorder import RecordingMachine, TruthLog
+from chaos.sim.environment.disk import SimulatedMachine
+from chaos.sim.environment.network import Network
+from chaos.sim.environment.virtual_loop import Process, VirtualHandle, VirtualLoop
 from chaos.sim.plan import Plan
-from chaos.sim.virtual_loop import Process, VirtualHandle, VirtualLoop
-from chaos.truth.recorder import RecordingMachine, TruthLog
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, Message, frame
 from raftlog.ipc.protocol import socket_path

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import msgpack
 
 from chaos.history.events import VoteSent
+from chaos.sim.environment.virtual_loop import VirtualHandle, VirtualLoop
 from chaos.sim.plan import Plan
-from chaos.sim.virtual_loop import VirtualHandle, VirtualLoop
 from raftlog.base.wire import Message
 
 Link = tuple[str, str]

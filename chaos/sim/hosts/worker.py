@@ -7,12 +7,12 @@ import random
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from chaos.sim.channels import RETRANSMIT_S, SimulatedChannel
-from chaos.sim.executor import ScriptedHttp, ScriptedNoop
-from chaos.sim.network import NO_PROCESS
-from chaos.sim.node import DOWNTIME_S_MAX, RESTART_S, SHUTDOWN_TIMEOUT_S, SimulatedClock, SimulatedNode
-from chaos.sim.supervisor import ScriptedCommands, Supervisor
-from chaos.sim.virtual_loop import Process
+from chaos.sim.environment.channels import RETRANSMIT_S, SimulatedChannel
+from chaos.sim.environment.network import NO_PROCESS
+from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
+from chaos.sim.environment.targets import ScriptedHttp, ScriptedNoop
+from chaos.sim.environment.virtual_loop import Process
+from chaos.sim.hosts.node import DOWNTIME_S_MAX, RESTART_S, SHUTDOWN_TIMEOUT_S, SimulatedClock, SimulatedNode
 from node.agent.agent import Agent
 from node.base.config import NodeConfig
 from node.base.worker_protocol import Channel, ChannelClosed, JoinRejected

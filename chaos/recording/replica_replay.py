@@ -13,8 +13,8 @@ from typing import get_args
 import msgspec
 
 from chaos.history.events import Truth
-from chaos.truth.recorder import RecordingMachine, TruthLog
-from chaos.truth.replica_log import SharedLog
+from chaos.recording.recorder import RecordingMachine, TruthLog
+from chaos.recording.replica_log import SharedLog
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.log_reader import LoggedEntry
 from statemachine.protocol.codec import decode_command

@@ -12,17 +12,22 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
-from chaos.sim.archive_transport import ArchiveTransport
-from chaos.sim.disk import SimulatedLogFolder, SimulatedMachine
-from chaos.sim.executor import RecordingTarget, ScriptedHttp, ScriptedNoop
-from chaos.sim.network import NO_PROCESS, Network
+from chaos.recording.archived import missing_files
+from chaos.recording.recorder import TruthLog
+from chaos.sim.environment.channels import ArchiveTransport
+from chaos.sim.environment.disk import SimulatedLogFolder, SimulatedMachine
+from chaos.sim.environment.network import NO_PROCESS, Network
+from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
+from chaos.sim.environment.targets import (
+    RecordingReceiver,
+    RecordingTarget,
+    ScriptedHttp,
+    ScriptedNoop,
+    ScriptedReceiver,
+)
+from chaos.sim.environment.virtual_loop import Process, VirtualLoop
+from chaos.sim.hosts.raft_process import CrashPoint, RaftProcess
 from chaos.sim.plan import Plan
-from chaos.sim.raft_process import CrashPoint, RaftProcess
-from chaos.sim.receiver import RecordingReceiver, ScriptedReceiver
-from chaos.sim.supervisor import ScriptedCommands, Supervisor
-from chaos.sim.virtual_loop import Process, VirtualLoop
-from chaos.truth.archived import missing_files
-from chaos.truth.recorder import TruthLog
 from chaos.workload.requests import Call, NodeUnreachable
 from node.base.config import ArchiveSettings, NodeConfig
 from node.base.keyring import Keyring, KeyStore

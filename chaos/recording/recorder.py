@@ -35,8 +35,8 @@ from chaos.history.events import (
     Truth,
     Withdrawn,
 )
-from chaos.truth.archived import ArchiveRecorder
-from chaos.truth.pruned import PrunedRecords
+from chaos.recording.archived import ArchiveRecorder
+from chaos.recording.pruned import PrunedRecords
 from raftlog.base.interface import Applied, Applier, Event, Proposal, StateSnapshot
 from statemachine.machine import Machine
 from statemachine.model.records import Job

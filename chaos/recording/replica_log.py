@@ -6,7 +6,7 @@ import bisect
 import sys
 from pathlib import Path
 
-from chaos.truth.replica_state import StateSource
+from chaos.recording.replica_state import StateSource
 from raftlog.process import database_path
 from raftlog.storage.log_reader import LoggedEntry, LogMissing, LogReader
 from statemachine.reader import StateMissing, StateReader

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from chaos.history.events import SessionOpened
-from chaos.truth.replica_log import Replica, SharedLog
-from chaos.truth.replica_replay import replay, replay_across_upgrade, replay_encoded
+from chaos.recording.replica_log import Replica, SharedLog
+from chaos.recording.replica_replay import replay, replay_across_upgrade, replay_encoded
 from raftlog.base.interface import Proposal
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk

@@ -11,7 +11,7 @@ from collections import deque
 import pytest
 
 from chaos.sim.campaign import Campaign, SeedVerdict, failed_seed
-from chaos.sim.seed_workers import in_workers, run_campaign
+from chaos.sim.parallel import in_workers, run_campaign
 from node.base.clock import SystemClock
 from tests.support.paths import ROOT
 
@@ -50,7 +50,7 @@ def test_a_simulation_that_raises_is_a_failed_seed(monkeypatch: pytest.MonkeyPat
     def broken(*_: object) -> SeedVerdict:
         raise ValueError("planted")
 
-    monkeypatch.setattr("chaos.sim.seed_workers.run_seed", broken)
+    monkeypatch.setattr("chaos.sim.parallel.run_seed", broken)
     [verdict, *_] = run_campaign(CAMPAIGN, SystemClock().monotonic)
     [violation] = verdict.violations
     assert "ValueError: planted" in violation.message

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from chaos.history.events import HOSTILE_TEAM, FinalState
-from chaos.truth.archived import archived_runs, missing_files
+from chaos.recording.archived import archived_runs, missing_files
 from node.archive.folder import ArchiveFolder
 from node.interface import FINAL_STATES, HEALTHS, Job, Run, RunState
 from statemachine.dead.causes import is_summary

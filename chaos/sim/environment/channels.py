@@ -1,20 +1,27 @@
-"""Simulated connections between stateless workers and the gateways of members. They obey the network's cuts."""
+"""Simulated connections outside Raft: workers to gateways, and archive requests. They obey the network's cuts."""
 
 from __future__ import annotations
 
 import asyncio
 import random
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from functools import partial
+from typing import Any, cast
 
-from chaos.sim.network import NO_PROCESS, Link, Network
-from chaos.sim.virtual_loop import Process, VirtualLoop
+from chaos.sim.environment.network import NO_PROCESS, Link, Network
+from chaos.sim.environment.virtual_loop import Process, VirtualLoop
+from chaos.workload.requests import Call, NodeUnreachable
 from node.base.worker_protocol import ChannelClosed
+from node.interface import HoraeError, Scheduler
 
 RETRANSMIT_S = 0.2
 """Interval at which a frame on a cut link is sent again."""
 RESET_RATE = 0.7
 """Fraction of connections that are reset when a process dies. The others fall silent, as after a power cut."""
+
+CONNECT_S = 3.0
+"""Time after which a request over a cut link fails."""
 
 
 class SimulatedChannel:
@@ -80,3 +87,56 @@ class SimulatedChannel:
         self.peer._readable.set()
         if self._in_flight:
             self._loop.call_at(self._in_flight[0][0], self._arrive, context=NO_PROCESS)
+
+
+class ArchiveTransport:
+    """Sends one node's requests. `call` runs a request in another node's process."""
+
+    def __init__(
+        self, node: str, network: Network, delay_s: float, call: Callable[[str, Call], Awaitable[Any]]
+    ) -> None:
+        self._node = node
+        self._network = network
+        self._delay_s = delay_s
+        self._call = call
+
+    def __call__(self, address: str, signed: bytes) -> AsyncGenerator[bytes]:
+        return cast(AsyncGenerator[bytes], _Response(partial(self._request, address, signed)))
+
+    async def _request(self, address: str, signed: bytes) -> bytes:
+        peer = address.partition(":")[0]
+
+        async def serve(service: Scheduler) -> bytes:
+            return b"".join([part async for part in service.archive.serve_peer(signed)])
+
+        await self._travel(self._node, peer)
+        try:
+            response: bytes = await self._call(peer, serve)
+        except (NodeUnreachable, HoraeError) as error:
+            raise OSError(str(error)) from None
+        await self._travel(peer, self._node)
+        return response
+
+    async def _travel(self, source: str, destination: str) -> None:
+        await asyncio.sleep(self._delay_s)
+        if (source, destination) in self._network.cut:
+            await asyncio.sleep(CONNECT_S)
+            raise OSError("timed out")
+
+
+class _Response:
+    """A response in one part. An async generator could not be closed when its killed process is cleaned up."""
+
+    def __init__(self, request: Callable[[], Awaitable[bytes]]) -> None:
+        self._pending = [request]
+
+    def __aiter__(self) -> _Response:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if not self._pending:
+            raise StopAsyncIteration
+        return await self._pending.pop()()
+
+    async def aclose(self) -> None:
+        self._pending.clear()

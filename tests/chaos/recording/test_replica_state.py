@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from chaos.truth.replica_state import Backlog
+from chaos.recording.replica_state import Backlog
 from statemachine.protocol.commands import CancelRun, RunNow
 from tests.support.statemachine.driver import NOW_MS, Driver
 

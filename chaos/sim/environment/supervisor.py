@@ -7,8 +7,8 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from chaos.sim.executor import FAILED, SUCCEEDED, TIMED_OUT, RecordingTarget
-from chaos.sim.network import NO_PROCESS
+from chaos.sim.environment.network import NO_PROCESS
+from chaos.sim.environment.targets import FAILED, SUCCEEDED, TIMED_OUT, RecordingTarget
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, SurvivingAttempt
 from executor.supervisor.lease import KILL_MARGIN_S
 

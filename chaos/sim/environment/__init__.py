@@ -1,0 +1,1 @@
+"""What simulated hosts run in: virtual time, the network, disks and targets."""

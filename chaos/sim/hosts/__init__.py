@@ -1,0 +1,1 @@
+"""Simulated nodes and stateless workers, which run the product's code."""
