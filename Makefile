@@ -72,7 +72,8 @@ chaos: test-tools  ## Inject faults into simulated clusters and a real one (abou
 	$(VENV)/bin/horae chaos sim --seeds 8 --faults kill-chain
 	$(VENV)/bin/horae chaos sim --seeds 8 --faults worker
 	$(VENV)/bin/horae chaos sim --seeds 4 --leases --faults worker
-	$(VENV)/bin/horae chaos live --duration 3m
+	rm -rf build/next && $(VENV)/bin/python -m tests.support.next_build build/next
+	$(VENV)/bin/horae chaos live --duration 3m --upgrade-to build/next
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
 
 chaos-short: test-tools  ## Run short simulations beside a short live chaos run (about 3 minutes)

@@ -66,8 +66,12 @@ class LiveCluster:
         progress: Callable[[str], None],
         entry: str = ENTRY,
         workers: int = 0,
+        upgrade_to: Path | None = None,
     ) -> None:
         self.root = root
+        # Without PYTHONSAFEPATH, a source tree in the working directory would take precedence.
+        self.next_build = {} if upgrade_to is None else {"PYTHONPATH": str(upgrade_to), "PYTHONSAFEPATH": "1"}
+        """The environment variables that make Python import the build in `upgrade_to`."""
         self.nodes: dict[str, LiveNode] = {}
         self.workers: dict[str, LiveNode] = {}
         self.disks: dict[str, SmallDisk] = {}
@@ -320,11 +324,6 @@ class LiveCluster:
         named = {None if status is None else status["leader"] for status in self._statuses.values()}
         return len(self._statuses) == len(self.nodes) and len(named) == 1 and None not in named
 
-    @property
-    def next_build(self) -> Mapping[str, str]:
-        """The environment variables of the next build, or none if no node has been upgraded."""
-        return next((node.build for node in self.nodes.values() if node.build), {})
-
     def applied(self, name: str) -> int:
         """Return the applied index on the node's disk, or 0 if it has no state."""
         reader = self._replicas[name].state()
@@ -373,11 +372,13 @@ class LiveCluster:
 
         return await self._until(there, timeout_s)
 
-    async def wait_version(self, version: int, timeout_s: float) -> bool:
-        """Wait until every node reports this cluster version. Returns False on timeout."""
+    async def wait_newest_version(self, timeout_s: float) -> bool:
+        """Wait until every node reports the newest cluster version that any node supports. Returns False on timeout."""
 
         async def there() -> bool:
-            return {status and status["cluster_version"] for status in self._statuses.values()} == {version}
+            statuses = [status for status in self._statuses.values() if status is not None]
+            supported = [node["cluster_version_max"] or 0 for status in statuses for node in status["nodes"]]
+            return [status["cluster_version"] for status in statuses] == [max(supported, default=0)] * len(self.nodes)
 
         return await self._until(there, timeout_s)
 

@@ -22,7 +22,6 @@ from chaos.live.damage import flip_bits, truncate
 from chaos.live.disasters import defrag, lose_majority, uninterrupted
 from chaos.live.long_jobs import long_outage, long_restart
 from chaos.live.network import Cut, both_ways, ring_cuts
-from chaos.live.next_build import NEXT_VERSION, make_next_build
 from chaos.live.node import LiveNode
 from chaos.live.plan import EXCLUSIVE, SERIAL, FaultFailed, PlannedFault
 from chaos.live.rotation import rotate_secret
@@ -202,19 +201,14 @@ async def upgrade(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     One node keeps this build, unless the fault's role is "all". Then the cluster version must rise. No node can be
     rolled back after that, so later upgrades are only rolling restarts.
     """
-    nodes = list(cluster.nodes.values())
-    build = (
-        cluster.next_build
-        or next((one.build for one in cluster.workers.values()), {})
-        or await asyncio.to_thread(make_next_build, cluster.root / f"next-build-{planned.number}")
-    )
+    nodes, build = list(cluster.nodes.values()), cluster.next_build
     # Workers go first and are not rolled back, because one on this build would delay the new cluster version.
     await _restart_in_turn(cluster, [(worker, build) for worker in cluster.workers.values() if not worker.build])
     if planned.role == "all" or all(node.build for node in nodes):
         await _restart_in_turn(cluster, [(node, build) for node in rng.sample(nodes, len(nodes))])
-        if not await cluster.wait_version(NEXT_VERSION, READY_S):
+        if not await cluster.wait_newest_version(READY_S):
             cluster.errors.append(f"the cluster version had not risen {READY_S:g} s after all nodes were upgraded")
-        yield f"all nodes at cluster version {NEXT_VERSION}"
+        yield "all nodes on the next build"
         return
     upgraded = rng.sample(nodes[1:], rng.randint(1, len(nodes) - 1)) if len(nodes) > 1 else []
     changes = [(node, build if node in upgraded else {}) for node in nodes]

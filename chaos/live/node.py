@@ -53,7 +53,7 @@ class LiveNode:
         self.wanted = asyncio.Event()
         """Set while the supervisor should keep the node running."""
         self.build: Mapping[str, str] = {}
-        """Environment variables that select another build from the next start on (next_build.py)."""
+        """Environment variables that select another build from the next start on."""
         self._argv = argv
         self._environment = environment
         self._enter = enter

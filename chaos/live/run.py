@@ -69,6 +69,8 @@ class LivePlan:
     """Use network namespaces. Without them, only kills and pauses are available."""
     hostile: bool = False
     """Run the hostile-tenant workload instead of the ordinary one."""
+    upgrade_to: Path | None = None
+    """The directory of the next build, which the `upgrade` nemesis needs."""
     entry: str = ENTRY
     commit: str = ""
 
@@ -77,6 +79,7 @@ class LivePlan:
         chosen = "" if self.nemeses == KINDS else f" --nemesis {','.join(self.nemeses)}"
         chosen += " --hostile" if self.hostile else ""
         chosen += "" if self.workers == WORKERS else f" --workers {self.workers}"
+        chosen += "" if self.upgrade_to is None else f" --upgrade-to {self.upgrade_to}"
         return f"horae chaos live --seed {self.seed} --nodes {self.nodes} --duration {self.duration_s:g}s{chosen}"
 
 
@@ -115,6 +118,7 @@ class LiveRun:
             progress=progress,
             entry=plan.entry,
             workers=plan.workers,
+            upgrade_to=plan.upgrade_to,
         )
         self._epoch_ms = wall_ms() - round(self._cluster.now() * 1000)
         self._progress = progress
@@ -271,7 +275,8 @@ class LiveRun:
     def _history(self, nemeses: Nemeses, states: list[FinalState]) -> History:
         cluster = self._cluster
         marks = {state.applied_index for state in states}
-        replayed = replay_across_upgrade(cluster.shared, self._root / "replay", marks, cluster.next_build)
+        build = next((node.build for node in cluster.nodes.values() if node.build), {})
+        replayed = replay_across_upgrade(cluster.shared, self._root / "replay", marks, build)
         calls, ends = self._recorded_calls(replayed.truth)
         return History(
             operations=[operation for source in (*self._clients, cluster) for operation in source.operations],

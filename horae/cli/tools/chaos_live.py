@@ -37,6 +37,12 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     return chosen
 
 
+def _build(context: click.Context, parameter: click.Parameter, folder: Path | None) -> Path | None:
+    if folder is not None and not (folder / "horae" / "__main__.py").exists():
+        raise click.BadParameter(f"{folder} does not contain the package `horae`")
+    return folder
+
+
 @click.command()
 @click.option(
     "--seed",
@@ -53,6 +59,13 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     help="Duration of fault injection, excluding recovery and checks.",
 )
 @click.option("--nemesis", callback=_nemeses, help="Comma-separated fault types to inject. [default: all]")
+@click.option(
+    "--upgrade-to",
+    type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
+    callback=_build,
+    help="Directory with a newer build for the upgrade fault: a source checkout, or the result of `pip install "
+    "--target`. Without it, upgrades are skipped.",
+)
 @click.option(
     "--hostile",
     is_flag=True,
@@ -71,6 +84,7 @@ def live(
     workers: int,
     duration: float,
     nemesis: tuple[str, ...] | None,
+    upgrade_to: Path | None,
     hostile: bool,
     out: Path | None,
     page: Path | None,
@@ -89,7 +103,7 @@ def live(
     """
     clock = SystemClock()
     seed = secrets.randbelow(SEEDS) if seed is None else seed
-    plan = _plan(seed, int(nodes), duration, nemesis, workers=workers, hostile=hostile)
+    plan = _plan(seed, int(nodes), duration, nemesis, workers=workers, hostile=hostile, upgrade_to=upgrade_to)
     root = Path(tempfile.mkdtemp(prefix="horae-chaos-")) if out is None else out
     root.mkdir(parents=True, exist_ok=True)
     progress = click.echo if verbose else lambda line: None
@@ -111,7 +125,14 @@ def live(
 
 
 def _plan(
-    seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | None, *, workers: int, hostile: bool
+    seed: int,
+    nodes: int,
+    duration_s: float,
+    nemesis: tuple[str, ...] | None,
+    *,
+    workers: int,
+    hostile: bool,
+    upgrade_to: Path | None,
 ) -> LivePlan:
     missing = missing_tools()
     kinds = tuple(kind for kind in nemesis or KINDS if workers or kind not in WORKER_KINDS)
@@ -122,6 +143,9 @@ def _plan(
     if "clock" in possible and libfaketime() is None:
         click.echo("libfaketime not found; skipping clock faults")
         possible = tuple(kind for kind in possible if kind != "clock")
+    if "upgrade" in possible and upgrade_to is None:
+        click.echo("--upgrade-to not given; skipping upgrade faults")
+        possible = tuple(kind for kind in possible if kind != "upgrade")
     if not possible:
         click.echo("COULD NOT RUN: none of the selected faults is available on this machine", err=True)
         raise SystemExit(COULD_NOT_RUN)
@@ -132,6 +156,7 @@ def _plan(
         duration_s=duration_s,
         nemeses=possible,
         hostile=hostile,
+        upgrade_to=upgrade_to,
         isolated=not missing,
         commit=commit_of_build(),
     )

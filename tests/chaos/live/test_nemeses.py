@@ -14,7 +14,6 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from chaos.live.nemeses import NEMESES, Nemeses
-from chaos.live.next_build import NEXT_VERSION
 from chaos.live.plan import FaultFailed, PlannedFault
 
 
@@ -96,8 +95,7 @@ async def test_upgrade_of_all_nodes_must_raise_the_version_and_is_never_rolled_b
     nodes = {name: Mock(build={}, wait_down=AsyncMock()) for name in ("n1", "n2", "n3")}
     for name, node in nodes.items():
         node.name = name
-    cluster = fake_cluster(nodes=nodes, next_build=build, wait_ready=AsyncMock(), wait_version=wait_version)
+    cluster = fake_cluster(nodes=nodes, next_build=build, wait_ready=AsyncMock(), wait_newest_version=wait_version)
     for role, n1_build, errors in (("any", {}, 0), ("all", build, 1), ("any", build, 2)):
         async with NEMESES["upgrade"](cluster, planned("upgrade", role=role), random.Random(1)):
             assert (nodes["n1"].build, len(cluster.errors)) == (n1_build, errors)
-    assert wait_version.call_args.args[0] == NEXT_VERSION

@@ -12,6 +12,7 @@ from chaos.live.network import missing_tools
 from chaos.live.plan import PlannedFault
 from chaos.live.run import HISTORY_NAME, LivePlan, LiveRun, LiveVerdict
 from node.base.clock import SystemClock
+from tests.support.next_build import NEXT_VERSION, make_next_build
 
 WITHOUT_LEASE_CHECK = """
 from node.base.config import ClusterSettings
@@ -29,6 +30,10 @@ async def run_chaos(plan: LivePlan, root: Path) -> LiveVerdict:
     clock, lines = SystemClock(), list[str]()
     run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, progress=lines.append)
     return await run.run()
+
+
+def read_logs(root: Path) -> list[str]:
+    return [log.read_text() for log in root.glob("*.log")]
 
 
 @pytest.mark.long
@@ -75,3 +80,17 @@ async def test_peers_follow_a_name_whose_address_changes(tmp_path: Path) -> None
     verdict = await run_chaos(LivePlan(seed=1, nodes=3, duration_s=25, nemeses=("readdress",), isolated=True), tmp_path)
     assert verdict.violations == []
     assert any(" to 10." in fault.description for fault in verdict.history.faults)
+
+
+@pytest.mark.long
+async def test_upgrade_of_all_nodes_raises_the_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    upgrade = PlannedFault(
+        number=0, at_s=3.0, kind="upgrade", lasts_s=0.0, role="all", part="both", amount=0.0, variant=False
+    )
+    monkeypatch.setattr(live_run, "draw_schedule", lambda *_, **__: [upgrade])
+    build = tmp_path / "next"
+    make_next_build(build)
+    plan = LivePlan(seed=1, nodes=3, workers=1, duration_s=60, nemeses=("upgrade",), isolated=False, upgrade_to=build)
+    verdict = await run_chaos(plan, tmp_path)
+    assert (verdict.violations, verdict.faults) == ([], {"upgrade": 1})
+    assert any(f"raised the cluster version to {NEXT_VERSION}" in log for log in read_logs(tmp_path))

@@ -14,7 +14,6 @@ import pytest
 
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
-from chaos.live.next_build import DEFAULT_PAUSE_REASON
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from tests.support.cluster import docs_shell
@@ -28,6 +27,7 @@ from tests.support.cluster.upgrades import (
     restart_on,
     wait_cluster_version,
 )
+from tests.support.next_build import DEFAULT_PAUSE_REASON
 from tests.support.paths import ROOT
 
 DAILY = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}

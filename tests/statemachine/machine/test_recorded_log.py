@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from chaos.live.next_build import NEXT_VERSION, make_next_build, replace_once
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from tests.support.next_build import NEXT_VERSION, make_next_build, replace_once
 from tests.support.statemachine import recorded_log
 
 versions = pytest.mark.parametrize("version", range(VERSION_MIN, VERSION_MAX + 1))

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
-from chaos.live.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
 from tests.support.cluster.conditions import until
+from tests.support.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
 
 __all__ = ["NEXT_RELEASE", "NEXT_VERSION", "THIS_BUILD", "make_next_build", "restart_on", "wait_cluster_version"]
 

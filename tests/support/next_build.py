@@ -7,6 +7,8 @@ The patches are written as a maintainer would write them (see "Stored formats" i
 - the command `AddNote`, with the table `notes` and the endpoint `POST /v1/cluster:note`;
 - the counter `jobs_paused`, which the codec alone keeps out of the state until the version is raised;
 - new behaviour: a job that is paused without a reason gets DEFAULT_PAUSE_REASON.
+
+`python -m tests.support.next_build DIR` writes the build for `horae chaos live --upgrade-to DIR`.
 """
 
 from __future__ import annotations
@@ -14,16 +16,17 @@ from __future__ import annotations
 import ast
 import os
 import shutil
+import sys
 from importlib.metadata import version
 from pathlib import Path
 
 from node.interface import VERSION_MAX
+from tests.support.paths import ROOT
 
 NEXT_VERSION = VERSION_MAX + 1
 NEXT_RELEASE = f"{version('horae')}+next"
 DEFAULT_PAUSE_REASON = "no reason given"
 
-_SOURCE = Path(__file__).parents[2]
 _PACKAGES = ("executor", "horae", "httpapi", "node", "raftlog", "statemachine")
 _SINCE = f"since({NEXT_VERSION})"
 _IMPORT_SINCE = ("\nimport msgspec\n", "\nimport msgspec\nfrom statemachine.model.cluster_version import since\n")
@@ -102,7 +105,7 @@ _NEW_MEMBERS = {
 def make_next_build(folder: Path) -> dict[str, str]:
     """Write the next build to `folder`, and return the environment variables that make Python import it."""
     for package in _PACKAGES:
-        shutil.copytree(_SOURCE / package, folder / package)
+        shutil.copytree(ROOT / package, folder / package)
     for name, replacements in _REPLACEMENTS.items():
         for old, new in replacements:
             replace_once(folder / name, old, new)
@@ -117,7 +120,7 @@ def install_build(folder: Path, release: str) -> dict[str, str]:
     metadata.parent.mkdir()
     metadata.write_text(f"Metadata-Version: 2.1\nName: horae\nVersion: {release}\n")
     # Without PYTHONSAFEPATH, a source tree in the working directory would take precedence.
-    return {"PYTHONPATH": f"{folder}{os.pathsep}{_SOURCE}", "PYTHONSAFEPATH": "1"}
+    return {"PYTHONPATH": f"{folder}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
 
 
 def replace_once(path: Path, old: str, new: str) -> None:
@@ -135,3 +138,7 @@ def _append_to_class(path: Path, class_name: str, source: str) -> None:
     )
     lines = text.splitlines(keepends=True)
     path.write_text("".join([*lines[:end], f"    {source}\n", *lines[end:]]))
+
+
+if __name__ == "__main__":
+    make_next_build(Path(sys.argv[1]))
