@@ -16,21 +16,28 @@ from statemachine.access.audit import audited, note_action
 from statemachine.access.secrets import delete_secret, put_secret, reencrypt_secrets
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
-from statemachine.cluster.alarms import clear_alarm, raise_alarm
 from statemachine.cluster.backups import claim_backup, forget_backups, report_backup
 from statemachine.cluster.buckets import assign_buckets
+from statemachine.cluster.integrity import clear_alarm, raise_alarm
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
-from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, retire_member, suspect_session
 from statemachine.cluster.upgrades import raise_version
-from statemachine.cluster.workers import forget_workers, renew_workers, worker_request
+from statemachine.cluster.worker_sessions import forget_workers, renew_workers, worker_request
 from statemachine.dead.dismiss import dismiss_run, dismiss_runs
 from statemachine.dead.migration import index_dead_runs
+from statemachine.dedupe import (
+    Proposal,
+    last_incarnation,
+    newest_incarnation,
+    rejection_code,
+    store_result,
+    stored_result,
+)
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.dispatch.fan_out import fan_out
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
-from statemachine.history.outbox import report_notification
+from statemachine.history.notifications import report_notification
 from statemachine.history.retention import prune_runs
 from statemachine.history.rollup import roll_up_excess
 from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
@@ -45,9 +52,9 @@ from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_v
 from statemachine.recovery.quarantine import release_quarantine
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
+from statemachine.repair.handler import repair
 from statemachine.runs.abort import QUARANTINED
-from statemachine.runs.async_completion import complete, detach, heartbeat
-from statemachine.runs.attempts import OK, abandon, finish, start, withdraw
+from statemachine.runs.attempts import OK, abandon, complete, detach, finish, heartbeat, start, withdraw
 from statemachine.runs.cancel import cancel_run
 from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
@@ -55,14 +62,6 @@ from statemachine.runs.redrive import redrive
 from statemachine.runs.release import release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.checksums import Transaction
-from statemachine.store.dedupe import (
-    Proposal,
-    last_incarnation,
-    newest_incarnation,
-    rejection_code,
-    store_result,
-    stored_result,
-)
 from statemachine.store.keys import U64
 from statemachine.store.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index

@@ -12,7 +12,7 @@ from typing import Any
 import lmdb
 
 from statemachine.model.cluster_version import check_supported
-from statemachine.model.stats import DiskUsage
+from statemachine.model.records import DiskUsage
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.scrub import verify_tables
 from statemachine.store.snapshot import StateCopy

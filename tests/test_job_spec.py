@@ -21,10 +21,10 @@ from httpapi.wire import render
 from httpapi.wire.decode import build
 from node.interface import Invalid
 from node.policy.validation import admit
+from statemachine.jobs.validation import job_error
 from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest, JobSpec, Notify
 from statemachine.model.records import Job
 from statemachine.model.targets import TARGET_TYPES, Target
-from statemachine.model.validation import job_error
 from statemachine.protocol.codec import decode_job, encode
 from tests.support.httpapi.backend import NOW_MS, open_backend
 from tests.support.paths import ROOT

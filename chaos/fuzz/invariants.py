@@ -10,9 +10,9 @@ from typing import Protocol
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.dead.index import GroupKey
+from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunKind, RunState, Session
-from statemachine.model.stats import with_rollup_entry
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
@@ -46,8 +46,8 @@ from statemachine.store.keys import (
 )
 from statemachine.store.rollup_queue import entries_in
 from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
+from statemachine.store.sessions import free_keys
 from statemachine.store.tables import INDEXED_UNTIL_KEY
-from statemachine.store.workers import free_keys
 
 
 class Driver(Protocol):

@@ -26,7 +26,7 @@ from statemachine.model.records import (
 )
 from statemachine.model.workers import WorkerSession, WorkerTotals
 from statemachine.protocol.commands import RepairTable
-from statemachine.queries.repair import RepairScan
+from statemachine.repair.defects import RepairScan
 
 
 class CalendarSource(Protocol):

@@ -11,7 +11,7 @@ from node.explain.interruptions import current_interruptions, interruptions_betw
 from node.interface import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
 from statemachine.dispatch.obstacles import format_tags
-from statemachine.model.concurrency import has_concurrency_limit
+from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait
 
 _STATUS = "horae cluster status"

@@ -12,8 +12,8 @@ from node.base.config import NodeConfig
 from node.base.views import StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import WORKER_RENEWALS_MAX
-from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_reply, encode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, RenewWorkers, RenewWorkersReply, WorkerRenewal, WorkerRequest
 
@@ -56,7 +56,7 @@ class _Renewal(NamedTuple):
 
 
 class Requests:
-    """The proposer for workers. The state machine authorizes each request (statemachine/cluster/workers.py).
+    """The proposer for workers. The state machine authorizes each request (statemachine/cluster/worker_sessions.py).
 
     Only renewals use the urgent lane, so that workers cannot delay the members' own. `has_lease` returns whether those
     are being committed.

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from statemachine.model.records import Alarm, BackupStatus, ClusterPause, KeyReport
-from statemachine.model.stats import DiskUsage
+from statemachine.model.records import Alarm, BackupStatus, ClusterPause, DiskUsage, KeyReport
 from statemachine.model.workers import WorkerTotals
 
 

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from typing import NamedTuple
 
 from node.interface.errors import Overloaded
-from statemachine.model.shared_limits import within_share
+from statemachine.model.fair_share import within_share
 
 QUEUE_TIMEOUT_S = 5.0
 

@@ -17,7 +17,6 @@ from node.leader.repair import Repairer, RepairFinished
 from node.leader.workers import UPGRADE_WAIT_S, outdated_workers
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
-from statemachine.cluster.stuck import subject_of
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model import cluster_version
 from statemachine.model.records import Session
@@ -36,7 +35,8 @@ from statemachine.protocol.commands import (
     SessionReply,
     SuspectSession,
 )
-from statemachine.runs.indexes import RUN_ID_AT
+from statemachine.repair.defects import subject_of
+from statemachine.runs.lifecycle import RUN_ID_AT
 
 VERSION_CHECK_EVERY_S = 1.0
 

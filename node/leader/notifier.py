@@ -21,9 +21,9 @@ from node.base.views import StateSource
 from node.leader.delivery import Delivery, message_id
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import Notification
-from statemachine.model.shared_limits import within_share
 from statemachine.model.targets import host_of
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReportNotification

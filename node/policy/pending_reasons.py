@@ -13,7 +13,7 @@ from statemachine.model.records import JobError, Run, RunKind, RunState, Wait
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, kind_of_lane
-from statemachine.store.node_state import NodeState
+from statemachine.store.sessions import NodeState
 
 UNPLACEABLE_COUNTED_MAX = 10_000
 """The count of unplaceable runs stops here, which bounds the cost of a scrape."""

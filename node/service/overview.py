@@ -13,8 +13,7 @@ from node.interface.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.forecast import forecast_of
 from node.service.core.scans import in_turns
-from statemachine.history.activity import Interval
-from statemachine.model.activity import LAST_DAY, LAST_HOUR, combined, percentile_ms
+from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.records import RunState
 from statemachine.queries.read_view import ReadView
 

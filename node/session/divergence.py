@@ -1,7 +1,7 @@
 """Watch this node's replica, and stop the node if it is damaged or has diverged from a majority of the members.
 
-statemachine/cluster/digests.py compares the digests. Without a majority, no node can tell which replica is wrong, so a
-mismatch is only reported.
+statemachine/cluster/integrity.py compares the digests. Without a majority, no node can tell which replica is wrong, so
+a mismatch is only reported.
 """
 
 from __future__ import annotations

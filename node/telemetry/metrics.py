@@ -20,11 +20,11 @@ from node.interface import ArchiveStatus
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
-from statemachine.cluster.stuck import Defect
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.health import HEALTHS, Health
 from statemachine.model.records import Alarm, BackupStatus, Counters, KeyReport
 from statemachine.model.workers import WorkerTotals
+from statemachine.repair.defects import Defect
 
 REBUILDING = ("horae_rebuilding", "1 while this node rebuilds its database. It then exports no other metric.")
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)

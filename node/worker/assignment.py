@@ -19,7 +19,7 @@ from node.base.views import DefinitionView
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.validation import spec_of
 from node.worker.timers import ClaimKey
-from statemachine.model.concurrency import has_concurrency_limit
+from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.records import Job, RunKind
 from statemachine.protocol.codec import encode
 from statemachine.protocol.events import RunClaimed

@@ -19,7 +19,7 @@ import msgspec
 
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
-from statemachine.model.shared_limits import within_share
+from statemachine.model.fair_share import within_share
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, Start, Withdraw
 

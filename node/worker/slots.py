@@ -8,7 +8,7 @@ from executor.grpc.executor import CALLS_MAX
 from executor.http.executor import CONNECTIONS_MAX
 from executor.process.container import CONTAINERS_MAX
 from node.worker.assignment import ClaimedAttempt
-from statemachine.model.headroom import admits
+from statemachine.model.fair_share import admits
 
 _EXECUTOR_LIMITS = {"http": CONNECTIONS_MAX, "container": CONTAINERS_MAX, "grpc": CALLS_MAX}
 """Maximum slots by target type. Further attempts would queue inside the executor, which is not fair to teams."""

@@ -1,1 +1,1 @@
-"""Teams, tokens, secrets, target grants and the audit log."""
+"""Teams, tokens, secrets, target grants, idempotency keys and the audit log."""

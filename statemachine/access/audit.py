@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from statemachine.access.grants import requires_tokens
 from statemachine.access.secrets import secret_of
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
     AUDIT_ENTRIES_MAX,
     AUDIT_KEPT_MS,
@@ -23,7 +24,6 @@ from statemachine.model.limits import (
     TEAM_LENGTH_MAX,
 )
 from statemachine.model.records import ANONYMOUS, AuditEntry
-from statemachine.model.shared_limits import within_share
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     Undecodable,
@@ -37,7 +37,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, team_prefix
-from statemachine.store.team_counts import add_to_count, count_of
+from statemachine.store.usage import add_to_count, count_of
 
 Handle = Callable[[ApplyContext, c.Command], c.Reply]
 
@@ -112,7 +112,7 @@ def _append(ctx: ApplyContext, command: c.Audited, actions: Sequence[_Action]) -
         entries.append(encode(entry))
     ctx.transaction.insert_all(keys, entries, db=tables.audit)
     ctx.transaction.insert_all([team + key for key in keys], [b""] * len(keys), db=tables.audit_by_team)
-    add_to_count(ctx, tables.audit_counts, command.caller_team, len(actions))
+    add_to_count(ctx.transaction, tables.audit_counts, command.caller_team, len(actions))
 
 
 def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:
@@ -225,7 +225,10 @@ def _team_key(entry: AuditEntry) -> bytes:
 
 def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
     """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
-    held, used = count_of(ctx, ctx.tables.audit_counts, team), ctx.transaction.stat(ctx.tables.audit)["entries"]
+    held, used = (
+        count_of(ctx.transaction, ctx.tables.audit_counts, team),
+        ctx.transaction.stat(ctx.tables.audit)["entries"],
+    )
     excess = len(
         list(takewhile(lambda removed: not _is_within_share(team, held - removed, used - removed), range(limit)))
     )
@@ -236,7 +239,7 @@ def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
     for _ in range(excess):
         ctx.transaction.delete(own.key()[-U64.size :], db=ctx.tables.audit)
         own.delete()
-    add_to_count(ctx, ctx.tables.audit_counts, team, -excess)
+    add_to_count(ctx.transaction, ctx.tables.audit_counts, team, -excess)
 
 
 def _is_within_share(team: str | None, held: int, used: int) -> bool:
@@ -253,7 +256,7 @@ def _prune(ctx: ApplyContext, team: str | None, limit: int) -> None:
             return
         ctx.transaction.delete(U64.pack(entry.number), db=ctx.tables.audit)
         ctx.transaction.delete(_team_key(entry), db=ctx.tables.audit_by_team)
-        add_to_count(ctx, ctx.tables.audit_counts, entry.caller_team, -1)
+        add_to_count(ctx.transaction, ctx.tables.audit_counts, entry.caller_team, -1)
 
 
 def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
@@ -266,7 +269,10 @@ def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
     oldest = decode_audit_entry(cursor.value())
     if oldest.at_ms <= ctx.now_ms - AUDIT_KEPT_MS:
         return oldest
-    held, used = count_of(ctx, ctx.tables.audit_counts, team), ctx.transaction.stat(ctx.tables.audit)["entries"]
+    held, used = (
+        count_of(ctx.transaction, ctx.tables.audit_counts, team),
+        ctx.transaction.stat(ctx.tables.audit)["entries"],
+    )
     if _is_within_share(team, held, used):
         return oldest if used > AUDIT_ENTRIES_MAX else None
     own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)

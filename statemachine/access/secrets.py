@@ -8,6 +8,7 @@ from itertools import islice
 
 import msgspec
 
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
     SECRET_NAME_LENGTH_MAX,
     SECRET_SEALED_BYTES_MAX,
@@ -17,12 +18,11 @@ from statemachine.model.limits import (
     WORD_LENGTH_MAX,
 )
 from statemachine.model.records import Secret
-from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_secret, encode
 from statemachine.protocol.commands import DeleteSecret, PutSecret, ReencryptSecrets, SecretReply
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import secret_key, team_prefix
-from statemachine.store.team_counts import add_to_count
+from statemachine.store.usage import add_to_count
 
 
 def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
@@ -57,8 +57,8 @@ def reencrypt_secrets(ctx: ApplyContext, command: ReencryptSecrets) -> SecretRep
 
 def _store(ctx: ApplyContext, secret: Secret, before: Secret | None) -> None:
     if before is not None:
-        add_to_count(ctx, ctx.tables.secret_keys, before.key, -1)
-    add_to_count(ctx, ctx.tables.secret_keys, secret.key, 1)
+        add_to_count(ctx.transaction, ctx.tables.secret_keys, before.key, -1)
+    add_to_count(ctx.transaction, ctx.tables.secret_keys, secret.key, 1)
     ctx.transaction.put(secret_key(secret.team, secret.name), encode(secret), db=ctx.tables.secrets)
 
 
@@ -69,7 +69,7 @@ def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
         return SecretReply(code="unknown_secret")
     if command.expected_version not in (None, before.version):
         return SecretReply(code="version_conflict", version=before.version)
-    add_to_count(ctx, ctx.tables.secret_keys, before.key, -1)
+    add_to_count(ctx.transaction, ctx.tables.secret_keys, before.key, -1)
     ctx.transaction.delete(secret_key(command.team, command.name), db=ctx.tables.secrets)
     return SecretReply(version=before.version)
 

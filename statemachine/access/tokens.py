@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
     LABEL_LENGTH_MAX,
     NAME_LENGTH_MAX,
@@ -17,12 +18,11 @@ from statemachine.model.limits import (
     TOKENS_MAX,
 )
 from statemachine.model.records import Token
-from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_token, encode
 from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import pair_key
-from statemachine.store.team_counts import add_to_count, count_of
+from statemachine.store.usage import add_to_count, count_of
 
 
 def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
@@ -34,10 +34,13 @@ def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
     tables, name_key = ctx.tables, _name_key(token)
     if ctx.transaction.get(name_key, db=tables.token_names) is not None or find_token(ctx, token.token_id) is not None:
         return TokenReply(code="token_name_taken")
-    held, used = count_of(ctx, tables.token_counts, token.team), ctx.transaction.stat(tables.tokens)["entries"]
+    held, used = (
+        count_of(ctx.transaction, tables.token_counts, token.team),
+        ctx.transaction.stat(tables.tokens)["entries"],
+    )
     if not within_share(held=held, used=used, capacity=TOKENS_MAX, use_reserve=token.team is None):
         return TokenReply(code="tokens_limit")
-    add_to_count(ctx, tables.token_counts, token.team, 1)
+    add_to_count(ctx.transaction, tables.token_counts, token.team, 1)
     stored = msgspec.structs.replace(token, created_ms=ctx.now_ms)
     ctx.transaction.put(token.token_id.encode(), encode(stored), db=tables.tokens)
     ctx.transaction.put(name_key, token.token_id.encode(), db=tables.token_names)
@@ -49,7 +52,7 @@ def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
     token = find_token(ctx, command.token_id)
     if token is None or command.team not in (None, token.team):
         return TokenReply(code="unknown_token")
-    add_to_count(ctx, ctx.tables.token_counts, token.team, -1)
+    add_to_count(ctx.transaction, ctx.tables.token_counts, token.team, -1)
     ctx.transaction.delete(command.token_id.encode(), db=ctx.tables.tokens)
     ctx.transaction.delete(_name_key(token), db=ctx.tables.token_names)
     return TokenReply()

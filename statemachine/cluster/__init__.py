@@ -1,1 +1,1 @@
-"""Node sessions, bucket ownership and the repair of stuck records."""
+"""Node sessions, bucket ownership and other state of the whole cluster."""

@@ -9,16 +9,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice, takewhile
+from typing import NamedTuple
 
-from statemachine.cluster.takeover import take_over
+from statemachine.dispatch.capacity import CapacityWithWorkers, takes_claims
 from statemachine.dispatch.dispatcher import claim_event
+from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.records import DISCONNECTED, Run
+from statemachine.model.targets import KubernetesTarget
 from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireLeases, PlainReply, Reply
 from statemachine.runs.abort import abort_run
-from statemachine.runs.lifecycle import move_claim
+from statemachine.runs.lifecycle import move_claim, next_token
 from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import session_prefix
+from statemachine.store.usage import TeamUse
 
 
 def keep_with_node(ctx: ApplyContext, run: Run) -> None:
@@ -82,3 +86,44 @@ def claimed_runs(ctx: ApplyContext, prefix: bytes, run_ids: Sequence[str]) -> It
         run = ctx.run(run_id)
         assert run is not None, "a claim must have its run"
         yield run
+
+
+class _Claimant(NamedTuple):
+    name: str
+    weight: int
+    use: TeamUse
+
+
+def take_over(ctx: ApplyContext, run: Run) -> None:
+    """Move a remote attempt's claim to a session that can follow it, which may belong to the same node.
+
+    The attempt, such as a Kubernetes Job, keeps running, so it is not lost: only the run's node and fencing token
+    change. Until a session has room, the claim is filed under DISCONNECTED.
+    """
+    record = ctx.team_record(run.team)
+    team = _Claimant(run.team, 1 if record is None else record.weight, ctx.usage[run.team])
+    capacity = _capacity_for(ctx, run)
+    # The cluster that this one was restored from may still be following the attempt.
+    node_state = None if ctx.scheduling.is_restored else capacity.choose(run, team, run.node, ahead=False)
+    if node_state is not None:
+        session = node_state.session
+        moved = move_claim(ctx, run, session.incarnation, node=session.node, token=next_token(ctx, run), ahead=False)
+        capacity.note_claim(team, node_state)
+        ctx.emit(session.node, claim_event(moved))
+    elif run.session != DISCONNECTED:
+        move_claim(ctx, run, DISCONNECTED)
+
+
+def _capacity_for(ctx: ApplyContext, run: Run) -> CapacityWithWorkers:
+    nodes = {node: node_state for node, node_state in ctx.nodes.items() if takes_claims(ctx, node_state)}
+    pools = available_pools(ctx)
+    if run.run_on:
+        allowed = set(ctx.topology.place(run.run_on).nodes)
+    else:
+        allowed = nodes.keys() | {pool_id for pool_id, pool in pools.items() if not pool.required_tags}
+    return CapacityWithWorkers(
+        ctx,
+        [node_state for node, node_state in nodes.items() if node in allowed],
+        {pool_id: pool for pool_id, pool in pools.items() if pool_id in allowed},
+        KubernetesTarget.code,
+    )

@@ -12,7 +12,7 @@ import msgspec
 
 from statemachine.access.grants import require_tokens, requires_tokens
 from statemachine.access.tokens import create_token
-from statemachine.cluster.digests import record_report
+from statemachine.cluster.integrity import record_report
 from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, keep_with_node
 from statemachine.cluster.upgrades import set_first_version
 from statemachine.history.activity import sample_queue
@@ -37,7 +37,7 @@ from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix
-from statemachine.store.node_state import NodeState
+from statemachine.store.sessions import NodeState
 
 
 def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:

@@ -14,7 +14,7 @@ from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY
-from statemachine.store.team_counts import add_to_count
+from statemachine.store.usage import add_to_count
 
 
 def dead_list(ctx: ApplyContext) -> DeadList:
@@ -119,7 +119,7 @@ def _update_group(ctx: ApplyContext, group: GroupKey, change: int) -> None:
     else:
         transaction.put(key, GROUP_ROW.pack(runs + change, last.last), db=tables.dead_groups)
     for team in ("", group.team):
-        add_to_count(ctx, tables.dead_list_counts, team, change)
+        add_to_count(ctx.transaction, tables.dead_list_counts, team, change)
         transaction.delete(team_prefix(team) + position_of(group, stamp), db=tables.dead_group_order)
         if last is not None:
             transaction.put(team_prefix(team) + position_of(group, last.last), b"", db=tables.dead_group_order)

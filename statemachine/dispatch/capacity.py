@@ -10,14 +10,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from statemachine.dispatch.worker_ring import WorkerRing
-from statemachine.model.headroom import admits, headroom
+from statemachine.model.fair_share import admits, headroom
 from statemachine.model.records import Run
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.node_state import NodeState
+from statemachine.store.sessions import NodeState, WorkerState
 from statemachine.store.usage import TeamUse, claims_in
-from statemachine.store.workers import WorkerState
 
 
 def takes_claims(ctx: ApplyContext, node_state: NodeState) -> bool:

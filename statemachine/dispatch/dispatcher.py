@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, pinned_capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
+from statemachine.dispatch.unavailable import end_if_unmatched
 from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
 from statemachine.model.records import Run, RunKind, RunState, Session, SkipReason
@@ -26,7 +27,6 @@ from statemachine.runs.deadlines import end_by_ms, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
 from statemachine.runs.supersede import is_superseded, supersede
-from statemachine.runs.unavailable import end_if_unmatched
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     KIND_MASK,
@@ -39,8 +39,8 @@ from statemachine.store.keys import (
     split_waiting_key,
     waiting_key,
 )
-from statemachine.store.node_state import NodeState
-from statemachine.store.recent_runs import newest_run_ids
+from statemachine.store.schedule_cursor import newest_run_ids
+from statemachine.store.sessions import NodeState
 
 _NODE = RunKind.NODE  # see runs/lifecycle.py
 _DUE, _AHEAD, _STALE = range(3)

@@ -13,6 +13,7 @@ from itertools import islice, takewhile
 from msgspec.structs import replace
 
 from statemachine.dispatch.dispatcher import skip_if_obsolete
+from statemachine.dispatch.unavailable import end_if_unavailable
 from statemachine.model.limits import (
     FAN_OUT_MAX,
     FAN_OUT_TEAMS_MAX,
@@ -34,7 +35,6 @@ from statemachine.runs.node_runs import (
 )
 from statemachine.runs.overlap import apply_overlap_policy, promote_freed
 from statemachine.runs.redrive import restart
-from statemachine.runs.unavailable import end_if_unavailable
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     AFTER_SEPARATOR,

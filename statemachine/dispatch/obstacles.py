@@ -9,12 +9,12 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from statemachine.dispatch.capacity import Capacity
+from statemachine.dispatch.unavailable import unavailability
 from statemachine.model.limits import SLOW_SHARE, WAIT_NODES_MAX
 from statemachine.model.records import Run, RunKind, Session, Team, Wait, WaitCause
 from statemachine.model.workers import WorkerPool
-from statemachine.runs.unavailable import unavailability
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, kind_of_lane
-from statemachine.store.node_state import NodeState
+from statemachine.store.sessions import NodeState
 from statemachine.store.usage import TeamUse
 
 

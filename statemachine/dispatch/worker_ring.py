@@ -12,7 +12,7 @@ from statemachine.model.limits import WORKER_PROBES_MAX
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import LANE_END, SEPARATOR
-from statemachine.store.workers import POOL_ID_LENGTH, Room, WorkerState
+from statemachine.store.sessions import POOL_ID_LENGTH, Room, WorkerState
 
 
 def available_pools(ctx: ApplyContext) -> dict[str, WorkerPool]:

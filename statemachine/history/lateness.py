@@ -14,6 +14,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from statemachine.dispatch.obstacles import Obstacles, format_tags
+from statemachine.dispatch.unavailable import end_if_unavailable, end_if_unmatched
 from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
 from statemachine.model.records import Job, JobError, Run, RunKind, Wait
@@ -22,7 +23,6 @@ from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import move_lane, with_wait
 from statemachine.runs.supersede import is_superseded, supersede
-from statemachine.runs.unavailable import end_if_unavailable, end_if_unmatched
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import late_after_ms, mark_late
 from statemachine.store.keys import (

@@ -9,23 +9,22 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import reduce
+from typing import Any
 
 from msgspec.structs import replace
 
 from statemachine.history.activity import NO_TEAM, record_activity
-from statemachine.history.health import HealthRollup
-from statemachine.history.outbox import enqueue_notification
+from statemachine.history.notifications import enqueue_notification, events_of, has_output, with_notified
 from statemachine.jobs.post_run import run_post_run_actions
+from statemachine.model.health import health_of, is_failure, job_error_of, lateness_after
 from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
-from statemachine.model.notification_rules import events_of, has_output, with_notified
-from statemachine.model.records import Attempt, Job, JobStats, Notification, RollupEntry, Run, RunState
-from statemachine.model.stats import with_rollup_entry
+from statemachine.model.records import Attempt, Job, JobError, JobStats, Notification, RollupEntry, Run, RunState
 from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
-from statemachine.store.job_health import read_stats
-from statemachine.store.keys import job_id_of, node_run_id
+from statemachine.store.job_health import HealthChange, index_health, read_error, read_stats
+from statemachine.store.keys import is_backfill_id, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
 
@@ -148,3 +147,102 @@ def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats,
         late_ms=entry.late_ms if event == "late" else None,
         signing_secret=notify.signing_secret,
     )
+
+
+def with_rollup_entry(stats: JobStats, entry: RollupEntry) -> JobStats:
+    """Return the statistics with one more rollup entry counted."""
+    if entry.kind == "ended":
+        return _succeeded(stats, entry) if entry.state is RunState.SUCCEEDED else replace(stats, **_ended(stats, entry))
+    if entry.kind == "reopened":
+        return replace(stats, **_counted(stats, entry, -1))
+    if entry.kind == "retried":
+        return replace(stats, retried=stats.retried + 1, failed_attempts=stats.failed_attempts + 1)
+    return stats
+
+
+def _succeeded(stats: JobStats, entry: RollupEntry) -> JobStats:
+    return replace(
+        stats,
+        succeeded=stats.succeeded + 1,
+        last_outcome=entry.state,
+        last_run_id=entry.run_id,
+        last_ms=entry.at_ms,
+        last_success_run_id=entry.run_id,
+        last_success_ms=entry.at_ms,
+        consecutive_failures=0,
+        failed_attempts=0,
+        failures_answered=0,
+    )
+
+
+def _ended(stats: JobStats, entry: RollupEntry) -> dict[str, Any]:
+    counted = _counted(stats, entry, 1)
+    if entry.state is RunState.SKIPPED:
+        return counted
+    last = {"last_outcome": entry.state, "last_run_id": entry.run_id, "last_ms": entry.at_ms}
+    return counted | last | (_failure(stats, entry) if entry.state is RunState.DEAD else {})
+
+
+def _failure(stats: JobStats, entry: RollupEntry) -> dict[str, Any]:
+    return {
+        "consecutive_failures": stats.consecutive_failures + 1,
+        "failed_attempts": stats.failed_attempts + 1,
+        "last_failure_run_id": entry.run_id,
+        "last_failure_ms": entry.at_ms,
+    }
+
+
+def _counted(stats: JobStats, entry: RollupEntry, change: int) -> dict[str, Any]:
+    name = entry.state.value
+    counted = {name: getattr(stats, name) + change}
+    if entry.state is RunState.SKIPPED:
+        counted["ticks_skipped"] = stats.ticks_skipped + change * entry.count
+    return counted
+
+
+class HealthRollup:
+    """The changes of health in a rollup of the jobs `job_ids`. Call `finish` at the end."""
+
+    def __init__(self, ctx: ApplyContext, job_ids: Sequence[str]) -> None:
+        self._ctx = ctx
+        self._changes: list[HealthChange] = []
+        keys = prefixes_in(ctx.transaction.cursor(db=ctx.tables.late_jobs), map(str.encode, job_ids))
+        self._maybe_late = {key.decode() for key in keys}
+
+    def add(self, job_id: str, before: JobStats, after: JobStats, entries: Sequence[RollupEntry]) -> None:
+        """Record a job's entries, given its statistics before and after them.
+
+        Call it after the post-run actions, which see the stored statistics, `before`.
+        """
+        ctx = self._ctx
+        is_routine = after.succeeded - before.succeeded == len(entries) and job_id not in self._maybe_late
+        if is_routine and before.succeeded and not before.failed_attempts:
+            return
+        job = ctx.job(job_id)
+        if job is None or ctx.version < 4:
+            return
+        was_late = is_late = False
+        if not is_routine:
+            late = read_error(ctx.transaction, ctx.tables.late_jobs, job_id)
+            was_late, is_late = late is not None, self._store_errors(job_id, late, entries)
+        old, new = health_of(job, before, is_late=was_late), health_of(job, after, is_late=is_late)
+        if old != new:
+            self._changes.append((job, old, new))
+
+    def finish(self) -> None:
+        if self._changes:
+            index_health(self._ctx, self._changes)
+
+    def _store_errors(self, job_id: str, stored: JobError | None, entries: Sequence[RollupEntry]) -> bool:
+        """Store the job's last failure and why it is late. Return whether it is late."""
+        transaction, tables, key, late = self._ctx.transaction, self._ctx.tables, job_id.encode(), stored
+        if failed := next(filter(is_failure, reversed(entries)), None):
+            failure = job_error_of(failed.run_id, failed.at_ms, failed.reason, failed.detail)
+            transaction.put(key, encode(failure), db=tables.last_failures)
+        for entry in entries:
+            late = lateness_after(late, entry, is_backfill=is_backfill_id(entry.run_id))
+        if late is None and stored is not None:
+            transaction.delete(key, db=tables.late_jobs)
+        elif late != stored:
+            transaction.put(key, encode(late), db=tables.late_jobs)
+        return late is not None

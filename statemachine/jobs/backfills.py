@@ -13,10 +13,11 @@ from itertools import pairwise
 import msgspec
 
 from statemachine.access.grants import missing_grant
+from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.jobs.post_run import maybe_remove
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILLS_ACTIVE_MAX
 from statemachine.model.records import Backfill, BackfillState, IdempotencyEntry, Job, Run, RunKind, RunState
-from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_backfill, encode
 from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartBackfill, StepBackfill
 from statemachine.runs.abort import QUARANTINED
@@ -24,7 +25,6 @@ from statemachine.runs.cancel import CANCELLED, stop
 from statemachine.runs.lifecycle import attempt_policy, create
 from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, job_backfill_key, row_key, run_id_of
 
 _ID = re.compile(NONCE_PATTERN, re.ASCII)

@@ -10,17 +10,17 @@ from statemachine.access.grants import GrantKey, grant_key, missing_grant
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
 from statemachine.jobs.new_jobs import NewJobs
+from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
+from statemachine.jobs.validation import job_error
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
-from statemachine.model.concurrency import has_concurrency_limit
+from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.records import PAUSE_FIELDS, Job
-from statemachine.model.validation import job_error
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget
 from statemachine.runs.overlap import has_active_runs, mark_active_runs
-from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.job_health import forget_health

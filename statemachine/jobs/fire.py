@@ -13,6 +13,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from statemachine.jobs.post_run import maybe_remove
+from statemachine.jobs.skips import collides, is_valid_skip, record_skip
 from statemachine.model.limits import (
     CATCH_UP_PARKED_MAX,
     FIRE_AHEAD_MAX_MS,
@@ -29,7 +30,6 @@ from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.overlap import parked_keys_of_job
-from statemachine.runs.skips import collides, is_valid_skip, record_skip
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key

@@ -10,12 +10,12 @@ import msgspec
 
 from statemachine.access.grants import missing_grant
 from statemachine.jobs.indexes import index_pause_state
+from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.records import Job
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
-from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health

@@ -16,8 +16,7 @@ from statemachine.model.records import FINAL_STATES, Job, JobStats
 from statemachine.runs.finished_queue import request_completion_check
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import job_backfill_key
-from statemachine.store.recent_runs import is_over_budget, newest_runs
-from statemachine.store.schedule_cursor import next_tick
+from statemachine.store.schedule_cursor import is_over_budget, newest_runs, next_tick
 
 
 def run_post_run_actions(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
 from statemachine.model.records import IdempotencyEntry, Job
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import JobReply
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.store.keys import archive_key
 from statemachine.store.schedule_cursor import next_tick
 

@@ -129,7 +129,7 @@ JOB_VERSIONS_KEPT_MAX = 16
 OVERLAP_SCAN_MAX = 1000
 """Newest runs scanned for active ones when a job gains a concurrency limit. Older runs are not counted."""
 HISTORY_READS_MAX = 8192
-"""Runs that one apply may load per team when it searches the history of jobs (store/recent_runs.py)."""
+"""Runs that one apply may load per team when it searches the history of jobs (store/schedule_cursor.py)."""
 OVERLAP_SCAN_MIN = 32
 """Replaces OVERLAP_SCAN_MAX for the rest of the apply once a team has used HISTORY_READS_MAX."""
 EARLY_RELEASE_SCAN_MAX = 16

@@ -7,7 +7,7 @@ Times are Unix milliseconds unless the name says otherwise. Add new fields at th
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, Literal, get_args
+from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -59,6 +59,9 @@ class SkipReason(StrEnum):
     PAUSED = "paused"
     SUPERSEDED = "superseded"
     CALENDAR = "calendar"
+
+
+SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
 
 
 @since(3, "node")
@@ -188,7 +191,7 @@ class AttemptLease(Record, frozen=True, kw_only=True):
     host: str = ""
     """Identifies the machine that runs the attempt, in case another machine takes over the node id."""
     remote: Annotated[str | None, since(3)] = None
-    """NAMESPACE/NAME of the attempt's Kubernetes Job. Any node can follow such an attempt (cluster/takeover.py)."""
+    """NAMESPACE/NAME of the attempt's Kubernetes Job. Any node can follow such an attempt (cluster/leases.py)."""
 
 
 @since(3)
@@ -388,7 +391,7 @@ class KeyReport(Record, frozen=True, kw_only=True):
 
 
 class DigestReport(Record, frozen=True, kw_only=True):
-    """A node's state digest at a checkpoint (cluster/digests.py). `index` is 0 before the first checkpoint."""
+    """A node's state digest at a checkpoint (cluster/integrity.py). `index` is 0 before the first checkpoint."""
 
     index: Annotated[int, msgspec.Meta(ge=0)]
     digest: Annotated[bytes, msgspec.Meta(max_length=32)]
@@ -488,7 +491,7 @@ class TimerEntry(Record, frozen=True, kw_only=True):
 
 
 class TargetScore(Record, frozen=True, kw_only=True):
-    """A target's recent timeout score (store/slow_targets.py)."""
+    """A target's recent timeout score (store/ready_queue.py)."""
 
     target: str
     score: int = 0
@@ -639,7 +642,7 @@ class Counters(Record, frozen=True, kw_only=True):
     notifications_failed: int = 0
     """Notifications dropped after the last try, or because the outbox was full."""
     healed: dict[str, int] = msgspec.field(default_factory=dict)
-    """Repairs by type of defect (cluster/repair.py)."""
+    """Repairs by type of defect (repair/handler.py)."""
 
 
 class IdempotencyEntry(Record, frozen=True, kw_only=True):
@@ -821,3 +824,15 @@ class Calendar(Record, frozen=True, kw_only=True):
     """Sorted, disjoint (first day, last day) pairs, as `date.toordinal()` values."""
     version: int = 0
     updated_ms: int = 0
+
+
+class DiskUsage(NamedTuple):
+    """The size of the database, including the Raft log."""
+
+    file_bytes: int
+    """The high-water mark of the LMDB file, which reuses freed pages but never shrinks."""
+    live_bytes: int
+    """The pages that hold data."""
+    state_bytes: int
+    """The part of `live_bytes` that holds the replicated state, without the Raft log."""
+    max_bytes: int

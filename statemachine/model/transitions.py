@@ -1,6 +1,6 @@
 """Run states and the table of legal transitions.
 
-Every non-terminal state has a component that must advance it by a deadline; cluster/repair.py steps in if it does not.
+Every non-terminal state has a component that must advance it by a deadline; repair/handler.py steps in if it does not.
 
 scheduled   Created ahead of time for a job whose overlap must be checked at release. Indexed in `timers`; the
             bucket owner proposes Release.

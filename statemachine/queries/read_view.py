@@ -10,14 +10,14 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant, requires_tokens
-from statemachine.cluster.alarms import read_alarms
-from statemachine.cluster.digests import own_report
+from statemachine.access.idempotency import read_idempotency_entry
+from statemachine.cluster.backups import may_claim_backup, read_backup_status
+from statemachine.cluster.integrity import own_report, read_alarms
 from statemachine.dead.index import DeadList
-from statemachine.history.activity import NO_TEAM, Interval, count_queued, read_series
+from statemachine.history.activity import NO_TEAM, Interval, Resolution, count_queued, read_series
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
-from statemachine.history.outbox import read_failures, read_outbox
+from statemachine.history.notifications import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
-from statemachine.model.activity import Resolution
 from statemachine.model.health import Health, job_error_of
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
@@ -83,12 +83,9 @@ from statemachine.protocol.codec import (
 )
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.job_index import JobIndex
-from statemachine.queries.repair import RepairScan, find_stuck
 from statemachine.queries.run_index import RunIndex
-from statemachine.queries.upcoming import upcoming_ms
+from statemachine.repair.defects import RepairScan, find_stuck
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
-from statemachine.store.backup_status import may_claim_backup, read_backup_status
-from statemachine.store.idempotency import read_idempotency_entry
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
@@ -129,12 +126,13 @@ from statemachine.store.schedule_cursor import (
     recorded_ticks,
     rows_before,
     skipped_until,
+    upcoming_ms,
 )
+from statemachine.store.sessions import decode_worker, read_pools, read_worker
 from statemachine.store.snapshot import digest_of
 from statemachine.store.tables import Tables, read_applied_index
 from statemachine.store.usage import TeamUse, read_use
 from statemachine.store.version_history import read_version
-from statemachine.store.workers import decode_worker, read_pools, read_worker
 
 DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""

@@ -11,8 +11,7 @@ from heapq import merge
 
 from statemachine.model.records import RunState
 from statemachine.protocol.codec import decode_job, decode_timer
-from statemachine.runs.indexes import RUN_ID_AT
-from statemachine.runs.lifecycle import TIMER_KINDS
+from statemachine.runs.lifecycle import RUN_ID_AT, TIMER_KINDS
 from statemachine.runs.node_runs import has_unfinished_node_runs
 from statemachine.store import run_filters
 from statemachine.store.checksums import Transaction

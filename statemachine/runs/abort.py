@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from statemachine.dead.changes import list_run
 from statemachine.model.records import FINAL_STATES, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.protocol.events import RunsChanged, StopRequested, change_of
-from statemachine.runs.indexes import rows_of
-from statemachine.runs.lifecycle import count_detached, count_result, hold
+from statemachine.runs.lifecycle import count_detached, count_result, hold, rows_of
 from statemachine.runs.max_runs import refund
 from statemachine.runs.node_runs import count_node_run
 from statemachine.store.apply_context import WATCHERS, ApplyContext

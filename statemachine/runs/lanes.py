@@ -1,7 +1,7 @@
 """Assign waiting runs to lanes.
 
 A lane is a priority class (0 is priority 9) and a *need*: the kind of the target, whether the target is slow, and the
-nodes that can run it (store/selectors.py). `keys.waiting_key` turns a lane into a position in the `waiting` table.
+nodes that can run it (store/ready_queue.py). `keys.waiting_key` turns a lane into a position in the `waiting` table.
 
     Encoding: priority class (1 byte), target kind and flags (1 byte), digest of the nodes (8 bytes, only with `run_on`)
 

@@ -6,6 +6,7 @@ An unfinished run is in exactly one of `waiting`, `parked`, `claims` and `timers
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from typing import Any, Literal
 
 import msgspec
@@ -18,7 +19,7 @@ from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.max_runs import refund
-from statemachine.runs.node_runs import count_node_run, index_parent
+from statemachine.runs.node_runs import count_node_run, index_parent, pending_key
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     SEPARATOR,
@@ -31,11 +32,12 @@ from statemachine.store.keys import (
     parked_prefix,
     parse_run_id,
     session_prefix,
+    split_due_key,
     waiting_key,
 )
 from statemachine.store.run_filters import unindex_state
 from statemachine.store.schedule_cursor import notify_bucket_owner
-from statemachine.store.workers import WorkerState
+from statemachine.store.sessions import WorkerState
 
 UNCLAIMED: dict[str, Any] = {
     "node": None,
@@ -384,3 +386,58 @@ def is_held(run: Run) -> bool:
 def has_timer(run: Run) -> bool:
     """Return whether the run is indexed in `timers`."""
     return run.state is RunState.SCHEDULED or run.state is RunState.RETRYING or run.lease is not None
+
+
+def rows_of(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
+    """Yield the (table, key, value) of each index row that the run should have. A finished run has none."""
+    if run.state in FINAL_STATES:
+        return
+    yield from _state_rows(run)
+    at_ms = deadline_ms(run)
+    if at_ms is not None:
+        yield "deadlines", due_key(at_ms, bucket_of(run.job_id), run.run_id), b""
+    if run.exclusive:
+        yield "active_by_job", active_key(run), catch_up_value(run)
+    if run.kind is RunKind.BACKFILL:
+        yield "backfill_runs", outstanding_key(run), b""
+
+
+def _state_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
+    if run.fan_out is not None:
+        if (key := pending_key(run)) is not None:
+            yield "fan_outs", key, b""
+    elif is_held(run):
+        yield "claims", claim_key(run), U64.pack(run.token)
+        if run.stop is not None:
+            yield "stops", claim_key(run), U64.pack(run.token)
+    elif has_timer(run):
+        yield "timers", timer_key(run), timer_value(run)
+    elif run.parked:
+        yield "parked", parked_key(overlap_scope(run), run.release_ms, run.run_id), catch_up_value(run)
+    else:
+        assert run.state is RunState.QUEUED
+        yield "waiting", waiting_key(run.lane, run.team, run.release_ms, run.run_id), b""
+
+
+def _after_time(key: bytes) -> str:
+    return split_due_key(key)[2]
+
+
+def _after_number(key: bytes) -> str:
+    return key.partition(SEPARATOR)[2][U64.size :].decode()
+
+
+def _after_name(key: bytes) -> str:
+    return key.partition(SEPARATOR)[2].decode()
+
+
+RUN_ID_AT: dict[str, Callable[[bytes], str]] = {
+    "timers": _after_time,
+    "deadlines": _after_time,
+    "stops": _after_number,
+    "claims": _after_number,
+    "parked": _after_number,
+    "active_by_job": _after_name,
+    "backfill_runs": _after_name,
+}
+"""For each run index, the function that extracts the run id from a key."""

@@ -18,8 +18,8 @@ from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import fan_out_key, parent_id_of
+from statemachine.store.sessions import WorkerState
 from statemachine.store.tables import Tables
-from statemachine.store.workers import WorkerState
 
 _USE = Struct(">QQQ")
 

@@ -13,29 +13,34 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
-from statemachine.model.concurrency import concurrency_limit, has_concurrency_limit
 from statemachine.model.health import REPLACED
-from statemachine.model.job_spec import OverlapPolicy
+from statemachine.model.job_spec import OverlapPolicy, concurrency_limit, has_concurrency_limit
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
-from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState, SkipReason, Wait
+from statemachine.model.records import FINAL_STATES, FanOut, Job, JobError, Run, RunKind, RunState, SkipReason, Wait
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
-from statemachine.runs.blocked import note_blocked
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip, with_wait
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import (
     SEPARATOR,
     U64,
+    is_backfill_id,
+    is_tick,
     node_scopes_prefix,
     overlap_scope,
     parked_prefix,
+    parse_run_id,
     scope_prefixes,
 )
-from statemachine.store.recent_runs import is_over_budget, newest_runs
+from statemachine.store.schedule_cursor import is_over_budget, newest_runs
+
+USUAL_FACTOR = 2
+"""A run may take this many times as long as the last successful one, so that routine overlaps are not reported."""
 
 
 def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
@@ -262,3 +267,30 @@ def _existing(ctx: ApplyContext, run_id: str) -> Run:
     run = ctx.run(run_id)
     assert run is not None, "a listed run must exist"
     return run
+
+
+def note_blocked(ctx: ApplyContext, job: Job, run: Run, blocker_id: str | None) -> None:
+    """Make the job late if `run`, which was just skipped or parked, is a tick and its blocker is overdue."""
+    if ctx.version < 4 or blocker_id is None or not is_tick(run) or is_backfill_id(blocker_id):
+        return
+    blocker = ctx.run(blocker_id)
+    assert blocker is not None, "an active run must exist"
+    if blocker.claimed_ms is None:  # history/lateness.py reports a waiting run, and a retry makes the job failing.
+        return
+    running_ms = ctx.now_ms - max(blocker.claimed_ms, blocker.release_ms)
+    if running_ms >= late_after_ms(ctx, job) and running_ms > USUAL_FACTOR * _usual_ms(ctx, job):
+        detail = "this run is taking unusually long, and blocks the next ticks"
+        mark_late(
+            ctx, job, JobError(run_id=blocker_id, at_ms=ctx.now_ms, reason=SkipReason.OVERLAP.value, detail=detail)
+        )
+
+
+def _usual_ms(ctx: ApplyContext, job: Job) -> int:
+    """Return how long the job's last successful run took, or 0 if that is unknown."""
+    stats = read_stats(ctx.transaction, ctx.tables, job.job_id)
+    if stats.last_success_run_id is None or stats.last_success_ms is None:
+        return 0
+    if (run := ctx.run(stats.last_success_run_id)) is not None:
+        return stats.last_success_ms - (run.started_ms or run.release_ms)
+    key = parse_run_id(stats.last_success_run_id)  # The run was archived, but its id has its due time.
+    return 0 if key is None or key.kind is RunKind.BACKFILL else stats.last_success_ms - key.due_ms

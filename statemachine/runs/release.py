@@ -5,16 +5,16 @@ from __future__ import annotations
 import re
 
 from statemachine.access.grants import missing_grant
+from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, RunReply
-from statemachine.runs.async_completion import expire_lease
+from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
 from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)

@@ -12,7 +12,7 @@ from operator import attrgetter
 
 import msgspec
 
-from statemachine.model.concurrency import has_concurrency_limit
+from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.limits import RESERVED_SCAN_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition

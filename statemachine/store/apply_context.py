@@ -42,16 +42,13 @@ from statemachine.protocol.codec import (
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
-from statemachine.store.node_state import NodeState
 from statemachine.store.outages import note_clock_step
-from statemachine.store.ready_queue import WaitingQueue
+from statemachine.store.ready_queue import Targets, Topology, WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
-from statemachine.store.selectors import Topology
-from statemachine.store.slow_targets import Targets
+from statemachine.store.sessions import NodeState, Workers
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
 from statemachine.store.usage import Usage
-from statemachine.store.workers import Workers
 
 EVERY_NODE = "*"
 """The topic of events for all nodes. An event for one node uses its id as the topic."""
@@ -109,7 +106,7 @@ class ApplyContext:
         self.redefined: set[str] = set()
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self.history_reads: dict[str, int] = {}
-        """Runs loaded to search job histories, by team (recent_runs.py)."""
+        """Runs loaded to search job histories, by team (schedule_cursor.py)."""
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[str, Run] = {}

@@ -1,4 +1,4 @@
-"""The ready queue: runs that wait for a session with capacity.
+"""The ready queue: runs that wait for a session with capacity, and the two inputs that decide their lanes.
 
 Most runs are queued and dispatched in the same apply, so new keys stay in memory and only the remainder is written to
 `waiting`.
@@ -7,14 +7,30 @@ Most runs are queued and dispatched in the same apply, so new keys stay in memor
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from hashlib import blake2b
+from typing import Any, NamedTuple
 
-from statemachine.protocol.codec import decode_depth, encode
-from statemachine.store.keys import LANE_END, UNMATCHED_START, queue_of
+import msgspec
+
+from statemachine.model.limits import SLOW_FROM, SLOW_UNTIL, TARGET_POINTS_MAX, URL_LENGTH_MAX
+from statemachine.model.records import Job, TargetScore
+from statemachine.model.workers import WorkerPool
+from statemachine.protocol.codec import decode_depth, decode_target_score, encode
+from statemachine.store.keys import (
+    LANE_END,
+    LANE_TAGGED,
+    LANE_UNMATCHED,
+    TAGS_BYTES,
+    UNMATCHED_START,
+    pair_key,
+    queue_of,
+)
 from statemachine.store.tables import DEPTH_KEY, Tables
 
 PRIORITIES = 10
+Tag = tuple[str, str]
 
 
 class WaitingQueue:
@@ -99,3 +115,111 @@ def read_depth(transaction: Any, tables: Tables) -> list[int]:
     """Return the number of waiting runs, indexed by priority."""
     value = transaction.get(DEPTH_KEY, db=tables.meta)
     return [0] * PRIORITIES if value is None else decode_depth(value)
+
+
+class Placement(NamedTuple):
+    """The sorted nodes that match a `run_on` selector, and the flag and digest that identify them in a queue key."""
+
+    nodes: tuple[str, ...]
+    flag: int
+    digest: bytes
+
+
+class Topology:
+    """The tags of every node that ever had a session. Stopped nodes count, so that a restart moves no runs.
+
+    Runs are queued by the set of nodes that their `run_on` selector matches, not by the selector itself. Users can
+    write any number of selectors but cannot add nodes, so they cannot inflate the number of queues that the dispatcher
+    reads. A pool of stateless workers counts as one node.
+    """
+
+    def __init__(self, tags_by_node: Mapping[str, Mapping[str, str]], pools: Mapping[str, WorkerPool]) -> None:
+        tags_by_node = {**tags_by_node, **{pool_id: pool.tags for pool_id, pool in pools.items()}}
+        self._pools = pools
+        self._nodes_by_tag: dict[Tag, set[str]] = {}
+        for node, tags in tags_by_node.items():
+            for tag in tags.items():
+                self._nodes_by_tag.setdefault(tag, set()).add(node)
+        self._version = _digest(sorted((node, sorted(tags.items())) for node, tags in tags_by_node.items() if tags))
+        self._placements: dict[tuple[Tag, ...], Placement] = {}
+
+    @cached_property
+    def tag_digests(self) -> list[bytes]:
+        """The digests of all tags that some node has, sorted."""
+        return sorted(map(_digest, self._nodes_by_tag))
+
+    def place(self, selector: Mapping[str, str]) -> Placement:
+        """Return the nodes that match a non-empty selector.
+
+        If the selector has a tag that no node has, the result's digest identifies that tag. Otherwise it covers the
+        matching nodes and all nodes' tags, so that the dispatcher notices any change of tags.
+        """
+        tags = tuple(sorted(selector.items()))
+        if tags not in self._placements:
+            self._placements[tags] = self._resolve(tags)
+        return self._placements[tags]
+
+    def _resolve(self, tags: tuple[Tag, ...]) -> Placement:
+        for tag in tags:
+            if tag not in self._nodes_by_tag:
+                return Placement((), LANE_UNMATCHED, _digest(tag))
+        found, selector = set.intersection(*(self._nodes_by_tag[tag] for tag in tags)), dict(tags)
+        nodes = tuple(sorted(node for node in found if node not in self._pools or self._pools[node].matches(selector)))
+        return Placement(nodes, LANE_TAGGED, _digest((self._version, nodes)))
+
+
+def _digest(value: object) -> bytes:
+    return blake2b(encode(value), digest_size=TAGS_BYTES).digest()
+
+
+class Targets:
+    """The scores that detect slow targets, so that one that keeps timing out cannot take all of its team's slots.
+
+    A target (the host of a URL, an image, a program) has a score that rises with each attempt that timed out, or nearly
+    did, and falls with each that succeeded in time. While the score is high, its runs wait in separate lanes and hold a
+    limited share of the slots. Scores are per team: a team can make any target time out by choosing a tiny timeout.
+    """
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+        self._scores: dict[tuple[str, str], TargetScore] = {}
+        self._changed: set[tuple[str, str]] = set()
+        self._has_any: bool | None = None
+
+    def has_any(self) -> bool:
+        """Return whether any target has a score."""
+        if self._has_any is None:
+            self._has_any = self._transaction.stat(self._tables.targets)["entries"] > 0
+        return self._has_any
+
+    def is_slow(self, job: Job) -> bool:
+        """Return whether the job's target is slow for the job's team."""
+        name = job.target.destination() if self.has_any() else None
+        return name is not None and self._score(job.team, name).slow
+
+    def add(self, team: str, name: str, points: int) -> None:
+        """Add `points`, which may be negative, to a target's score."""
+        before = self._score(team, name)
+        score = min(max(before.score + points, 0), TARGET_POINTS_MAX)
+        slow = score >= SLOW_FROM or (before.slow and score > SLOW_UNTIL)
+        if (score, slow) != (before.score, before.slow):
+            self._scores[team, name] = msgspec.structs.replace(before, score=score, slow=slow)
+            self._changed.add((team, name))
+            self._has_any = True
+
+    def flush(self) -> None:
+        for team, name in sorted(self._changed):
+            score = self._scores[team, name]
+            if score.score:
+                self._transaction.put(pair_key(team, name), encode(score), db=self._tables.targets)
+            else:
+                self._transaction.delete(pair_key(team, name), db=self._tables.targets)
+
+    def _score(self, team: str, name: str) -> TargetScore:
+        score = self._scores.get((team, name))
+        if score is None:
+            value = self._transaction.get(pair_key(team, name), db=self._tables.targets)
+            score = TargetScore(target=name[:URL_LENGTH_MAX]) if value is None else decode_target_score(value)
+            self._scores[team, name] = score
+        return score

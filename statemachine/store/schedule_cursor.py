@@ -1,4 +1,4 @@
-"""Track each job's position in its schedule.
+"""Track each job's position in its schedule, and read its newest runs.
 
 The next tick is stored in the last `job_runs` row that Fire wrote, so firing does not rewrite the job. The `due` index
 has one row per job, at that tick.
@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
-from statemachine.model.limits import FIRE_AHEAD_MAX_MS
-from statemachine.model.records import DueEntry, Job, Run, SkipReason
-from statemachine.protocol.codec import decode_job, encode
+from statemachine.model.limits import FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX
+from statemachine.model.records import DueEntry, Job, Run, RunState, SkipReason
+from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.protocol.events import DueChanged
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -23,6 +23,7 @@ from statemachine.store.keys import (
     due_key,
     row_due_ms,
     row_prefix,
+    row_run_id,
     run_id_of,
     tick_row_key,
     unpack_row,
@@ -31,6 +32,9 @@ from statemachine.store.tables import Tables
 
 RunOf = Callable[[str], Run | None]
 """A function that looks up a run by id."""
+RUNS_AHEAD_MAX = 100
+"""Maximum runs scanned per job. Enough for a job that fires every second and has runs created 90 s ahead."""
+_UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
 
 class TickRow(NamedTuple):
@@ -155,3 +159,48 @@ def notify_bucket_owner(ctx: ApplyContext, job_id: str, at_ms: int) -> None:
     owner = ctx.owner_of(job_id)
     if owner is not None:
         ctx.emit(owner, DueChanged(at_ms=at_ms))
+
+
+def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
+    """Yield up to `limit` scheduled runs, then up to `limit` other runs, newest first."""
+    for scheduled in (True, False):
+        rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None)
+        for key, _ in islice(rows, limit):
+            run_id = row_run_id(job_id, key)
+            if ctx.version < 2 or ctx.run(run_id) is not None:  # otherwise it was archived
+                yield run_id
+
+
+def newest_runs(ctx: ApplyContext, job: Job, limit: int) -> Iterator[Run]:
+    """Load the runs of `newest_run_ids`, and charge them to the team's budget.
+
+    A limit per read is not enough, because one apply can contain a thousand commands that each read a job's history.
+    """
+    for run_id in newest_run_ids(ctx, job.job_id, limit):
+        run = ctx.run(run_id)
+        assert run is not None, "a row must have its run"
+        ctx.history_reads[job.team] = ctx.history_reads.get(job.team, 0) + 1
+        yield run
+
+
+def is_over_budget(ctx: ApplyContext, team: str) -> bool:
+    """Return whether the team has loaded HISTORY_READS_MAX runs in this apply."""
+    return ctx.history_reads.get(team, 0) >= HISTORY_READS_MAX
+
+
+def upcoming_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int | None:
+    """Return the due time of the job's first unstarted future run, or else its next tick. None if it has neither."""
+    if job.paused_ms is not None or job.quarantine is not None:
+        return None
+    prefix = row_prefix(job.job_id, scheduled=True)
+    cursor = transaction.cursor(db=tables.job_runs)
+    found = cursor.set_range(tick_row_key(job.job_id, now_ms + 1))
+    for _ in range(RUNS_AHEAD_MAX):
+        if not found or not cursor.key().startswith(prefix):
+            break
+        value = transaction.get(row_run_id(job.job_id, cursor.key()).encode(), db=tables.runs)
+        run: Run | None = value and decode_run(value)
+        if run is not None and run.job_version == job.version and run.state in _UNSTARTED:
+            return run.due_ms
+        found = cursor.next()
+    return next_tick(transaction, tables, job)

@@ -1,4 +1,4 @@
-"""Per-team counts of jobs and claims, maintained incrementally for quotas and fair sharing.
+"""Per-team counts for quotas and fair sharing: of jobs, of claims, and of rows in tables with a shared size limit.
 
 Every team is counted, because a quota may be set while the team holds thousands of claims.
 """
@@ -12,7 +12,7 @@ import msgspec
 
 from statemachine.model.records import ClaimCounts, Run
 from statemachine.protocol.codec import decoder_of, encode
-from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64
+from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64, team_prefix
 from statemachine.store.tables import TURN_KEY, Tables
 
 _NO_CLAIMS = (0,) * (KIND_MASK + 1)
@@ -120,3 +120,18 @@ class Usage(dict[str, TeamUse]):
 def read_use(transaction: Any, tables: Tables, team: str) -> TeamUse:
     value = transaction.get(team.encode(), db=tables.team_use)
     return TeamUse() if value is None else _decode_use(value)
+
+
+def count_of(transaction: Any, counts: Any, team: str | None) -> int:
+    """Return a team's entry in the table `counts`. None stands for rows that belong to no team."""
+    value = transaction.get(team_prefix(team or ""), db=counts)
+    return 0 if value is None else int(U64.unpack(value)[0])
+
+
+def add_to_count(transaction: Any, counts: Any, team: str | None, change: int) -> None:
+    """Change a team's entry in the table `counts`; zero is not stored."""
+    key = team_prefix(team or "")
+    if count := count_of(transaction, counts, team) + change:
+        transaction.put(key, U64.pack(count), db=counts)
+    else:
+        transaction.delete(key, db=counts)

@@ -63,7 +63,7 @@ def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
 @pytest.mark.parametrize(
     ("name", "bug", "check"),
     [
-        ("statemachine.runs.skips.create", lambda *_: None, "tables"),
+        ("statemachine.jobs.skips.create", lambda *_: None, "tables"),
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
         ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
         ("statemachine.runs.overlap._may_start", lambda *_: False, "unjustified-skipped-overlap"),

@@ -14,7 +14,7 @@ from node.base.clock import SystemClock
 from node.base.config import ClusterSettings
 from node.leader import repair
 from node.scheduling.tick_loop import TickLoop
-from statemachine.cluster import stuck
+from statemachine.repair import defects
 from tests.support.chaos.mutants import MUTANTS
 from tests.support.chaos.searching import SEARCH_SEEDS_MAX, finds_violation
 
@@ -69,7 +69,7 @@ def test_stuck_runs_are_caught_and_repair_fixes_them(
         (repair, "START_DELAY_S", 1.0),
         (repair, "REPEAT_AFTER_S", 5.0),
         (repair, "REPAIR_AFTER_MS", 2000),
-        (stuck, "REPAIR_AFTER_MS", 2000),
+        (defects, "REPAIR_AFTER_MS", 2000),
     ):
         monkeypatch.setattr(module, name, value)
     assert stuck_runs(seed) == []

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from statemachine.model.headroom import admits
+from statemachine.model.fair_share import admits
 from tests.support.chaos.mutants import MUTANTS, StaleMutant
 from tests.support.chaos.run_mutants import hunt
 from tests.support.paths import ROOT

@@ -36,7 +36,7 @@ from statemachine.protocol.commands import (
     RepairTable,
     RunNow,
 )
-from statemachine.queries.repair import RepairScan
+from statemachine.repair.defects import RepairScan
 from statemachine.store.keys import U64
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.leader import loop_of, open_session, run_step

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from statemachine.cluster.digests import CHECKPOINTS_KEPT, REPORTS_PER_CHECKPOINT
+from statemachine.cluster.integrity import CHECKPOINTS_KEPT, REPORTS_PER_CHECKPOINT
 from statemachine.model.records import DigestReport
 from statemachine.protocol.commands import RenewSession
 from tests.support.statemachine import damage

@@ -490,7 +490,7 @@ def test_quarantine_ends_the_parent_and_its_waiting_node_runs(
     cluster.apply(drain("n2"), run_now("BAD", "x"))
     parent = manual("BAD", "x")
     with monkeypatch.context() as patch:
-        plant_bug(patch, "statemachine.runs.unavailable.end_if_unavailable", "BAD")
+        plant_bug(patch, "statemachine.dispatch.unavailable.end_if_unavailable", "BAD")
         cluster.apply(run_now("BAD", "y"))
     cluster.wait(2)
     cluster.finish("n1", "w1", parent=parent)

@@ -9,8 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from statemachine.history import activity
-from statemachine.history.activity import Interval
-from statemachine.model.activity import LAST_DAY, LAST_HOUR, Activity, Resolution, activity_of, percentile_ms
+from statemachine.history.activity import (
+    LAST_DAY,
+    LAST_HOUR,
+    Activity,
+    Interval,
+    Resolution,
+    activity_of,
+    percentile_ms,
+)
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, RollupEntry, RunState
 from statemachine.protocol import commands as c

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from statemachine.history import outbox
+from statemachine.history import notifications
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NOTIFICATION_TRIES_MAX
 from statemachine.model.records import AttemptOutcome, Notification, Team
@@ -57,7 +57,7 @@ def test_delivery_backs_off_for_hours_and_then_gives_up(owned: Driver) -> None:
 
 
 def test_an_unreachable_receiver_fills_only_its_teams_share(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbox, "OUTBOX_TEAM_MAX", 2)
+    monkeypatch.setattr(notifications, "OUTBOX_TEAM_MAX", 2)
     for job_id in "ABC":
         die(owned, job_id)
     die(owned, "D", team="u")
@@ -73,7 +73,7 @@ def test_an_unreachable_receiver_fills_only_its_teams_share(owned: Driver, monke
 
 
 def test_the_outbox_size_is_limited(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbox, "OUTBOX_MAX", 2)
+    monkeypatch.setattr(notifications, "OUTBOX_MAX", 2)
     for number, job_id in enumerate("ABC"):
         die(owned, job_id, team=f"t{number}")
     owned.renew(renewal=1)
@@ -132,14 +132,14 @@ def test_each_destination_is_retried_and_reported_on_its_own(owned: Driver) -> N
 
 
 def test_a_full_outbox_is_reported_to_the_job(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbox, "OUTBOX_TEAM_MAX", 1)
+    monkeypatch.setattr(notifications, "OUTBOX_TEAM_MAX", 1)
     die(owned, "A", notify=Notify(to=TO))
     owned.renew(renewal=1)
     assert failures(owned) == [(TO[1], "too many notifications are pending", True)]
 
 
 def test_a_failing_destination_leaves_room_for_the_others(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbox, "OUTBOX_TEAM_MAX", 4)
+    monkeypatch.setattr(notifications, "OUTBOX_TEAM_MAX", 4)
     owned.put("A", max_retries=0, notify=Notify(to=TO[::-1]))
     for number in range(1, 7):
         owned.apply(run_now("A", f"x{number}"))

@@ -6,8 +6,8 @@ import pytest
 
 from statemachine.cluster import sessions
 from statemachine.history import rollup
+from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.records import AttemptOutcome, JobStats, RollupEntry, RunState
-from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol import commands as c
 from statemachine.store.rollup_queue import entries_in
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from statemachine.jobs.validation import job_error
 from statemachine.model import limits
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
 from statemachine.model.records import AttemptOutcome, Notification, RunKind, RunState
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget
-from statemachine.model.validation import job_error
 from statemachine.protocol.commands import DeleteJob, Finish, PutJob, Release, RenewSession, RunNow
 from statemachine.protocol.events import DueChanged, JobUpdated
 from statemachine.store.keys import run_id_of

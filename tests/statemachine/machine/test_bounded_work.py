@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.model.limits import OVERLAP_SCAN_MIN
 from statemachine.model.records import AttemptOutcome, RunState
-from statemachine.store import recent_runs
+from statemachine.store import schedule_cursor
 from statemachine.store.tables import COUNTERS_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver
 from tests.support.statemachine.runs import claims, finish, manual, run_now
@@ -56,7 +56,7 @@ def test_replacing_decodes_each_active_run_once(large: Driver, monkeypatch: pyte
 
 
 def test_overlap_overrides_share_a_budget(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recent_runs, "HISTORY_READS_MAX", RUNS)
+    monkeypatch.setattr(schedule_cursor, "HISTORY_READS_MAX", RUNS)
     large.put("A")
     large.apply(*map(finish, start(large, "A")[1:]))
     decoded = spy(monkeypatch, "statemachine.store.apply_context.decode_run")
@@ -66,7 +66,7 @@ def test_overlap_overrides_share_a_budget(large: Driver, monkeypatch: pytest.Mon
 
 
 def test_completion_checks_beyond_the_budget_are_deferred(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recent_runs, "HISTORY_READS_MAX", 5)
+    monkeypatch.setattr(schedule_cursor, "HISTORY_READS_MAX", 5)
     for job_id, team in (("A", "t"), ("B", "t"), ("C", "other")):
         large.put(job_id, team=team, after_completion="delete", first_due_ms=None)
         large.apply(*map(finish, start(large, job_id, 5)))

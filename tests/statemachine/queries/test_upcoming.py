@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statemachine.model.records import Job
 from statemachine.protocol import commands as c
-from statemachine.queries.upcoming import RUNS_AHEAD_MAX
+from statemachine.store.schedule_cursor import RUNS_AHEAD_MAX
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 

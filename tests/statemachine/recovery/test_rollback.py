@@ -135,7 +135,7 @@ def test_a_claim_without_a_run_is_dropped(machine: Driver) -> None:
 
 
 @pytest.mark.parametrize(
-    ("function", "counted"), [("jobs.post_run.run_post_run_actions", 1), ("model.stats.with_rollup_entry", 0)]
+    ("function", "counted"), [("jobs.post_run.run_post_run_actions", 1), ("history.rollup.with_rollup_entry", 0)]
 )
 def test_failed_maintenance_does_not_fail_the_renewal(
     machine: Driver, plant: Plant, function: str, counted: int
@@ -202,11 +202,11 @@ def test_repair_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: P
         with machine.read_view() as view:
             return view.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
 
-    plant("cluster.stuck.tick_key")
+    plant("repair.defects.tick_key")
     assert suspects() == [b"BAD"]
     machine.apply(c.Repair(now_ms=NOW_MS, items=(c.RepairItem(table="jobs", key=b"BAD"),)))
     assert (quarantined(machine), suspects()) == (["BAD"], [])
-    plant("cluster.stuck.tick_key", "Z", error=MemoryError)
+    plant("repair.defects.tick_key", "Z", error=MemoryError)
     with pytest.raises(MemoryError):
         suspects()
 
@@ -234,7 +234,7 @@ def test_a_local_error_propagates_for_a_quarantined_job(machine: Driver, plant: 
     machine.apply(FIRE_ALL)
     plant("runs.attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local error
     machine.apply(finish("BAD"))
-    plant("model.stats.with_rollup_entry", error=MemoryError)
+    plant("history.rollup.with_rollup_entry", error=MemoryError)
     with pytest.raises(MemoryError):
         machine.renew(renewal=1)
 

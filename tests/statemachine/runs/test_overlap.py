@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 
-from statemachine.model.concurrency import concurrency_limit
+from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of

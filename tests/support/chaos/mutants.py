@@ -68,9 +68,7 @@ class Mutant:
 MUTANTS: dict[str, Mutant] = {
     # Fencing and leases
     "fencing-check-removed": Mutant("statemachine.runs.attempts:held_run", "run.token != command.token or ", ""),
-    "completion-not-fenced": Mutant(
-        "statemachine.runs.async_completion:_attempted_run", "run.token != command.token or ", ""
-    ),
+    "completion-not-fenced": Mutant("statemachine.runs.attempts:_attempted_run", "run.token != command.token or ", ""),
     "token-reused": Mutant("statemachine.runs.lifecycle:next_token", "token_floor) + 1", "token_floor, 1)"),
     "lease-never-lapses": Mutant(
         "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "True", LEASES
@@ -127,7 +125,7 @@ MUTANTS: dict[str, Mutant] = {
         "in (AttemptOutcome.SUCCEEDED, AttemptOutcome.TIMED_OUT)",
     ),
     "async-attempt-never-times-out": Mutant(
-        "statemachine.runs.async_completion:expire_lease", "clock_ms < lease.until_ms", "True"
+        "statemachine.runs.attempts:expire_lease", "clock_ms < lease.until_ms", "True"
     ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
@@ -160,16 +158,16 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "backfill-drops-args": Mutant("statemachine.jobs.backfills:_create", "args=command.args", "args=None"),
     "dead-run-not-notified": Mutant(
-        "statemachine.model.notification_rules:_end_events", "consecutive_failures >=", "consecutive_failures >"
+        "statemachine.history.notifications:_end_events", "consecutive_failures >=", "consecutive_failures >"
     ),
     # Dispatch
     "quota-off-by-one": Mutant(
         "statemachine.dispatch.dispatcher:_Team.is_full", "held >= self.quota or", "held > self.quota or"
     ),
     "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._capacity_for", "len(need) > 1", "False"),
-    "capacity-exceeded": Mutant("statemachine.model.headroom:admits", "free > reserved or", "free >= 0 or"),
-    "slots-left-idle": Mutant("statemachine.model.headroom:admits", "capacity - used,", "capacity // 3 - used,"),
-    "no-headroom": Mutant("statemachine.model.headroom:admits", "headroom(capacity)", "0", HOSTILE),
+    "capacity-exceeded": Mutant("statemachine.model.fair_share:admits", "free > reserved or", "free >= 0 or"),
+    "slots-left-idle": Mutant("statemachine.model.fair_share:admits", "capacity - used,", "capacity // 3 - used,"),
+    "no-headroom": Mutant("statemachine.model.fair_share:admits", "headroom(capacity)", "0", HOSTILE),
     # The history archive
     "archived-before-replication": Mutant(
         "node.archive.manifest:Manifest._make_durable", "await self._copy_to_majority(file)", "pass"
@@ -188,7 +186,7 @@ MUTANTS: dict[str, Mutant] = {
         "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"
     ),
     "idempotency-key-forgotten": Mutant(
-        "statemachine.store.idempotency:find_idempotency_entry", "IDEMPOTENCY_KEPT_MS", "7"
+        "statemachine.access.idempotency:find_idempotency_entry", "IDEMPOTENCY_KEPT_MS", "7"
     ),
     "read-without-barrier": Mutant(
         "node.service.core.reads:Reads.read_index", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"

@@ -22,7 +22,7 @@ from statemachine.machine import Machine
 from statemachine.model.records import Attempt, AttemptOutcome
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode
-from statemachine.runs.indexes import rows_of
+from statemachine.runs.lifecycle import rows_of
 from statemachine.store.keys import dead_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.run_filters import index_runs
 from statemachine.store.tables import DATABASES_MAX, MAP_SIZE_BYTES

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from statemachine.cluster.stuck import subject_of
 from statemachine.model.limits import REPAIR_ITEMS_MAX
 from statemachine.model.records import DueEntry, TimerEntry
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import Repair, RepairItem, RepairTable
 from statemachine.queries.read_view import ReadView
+from statemachine.repair.defects import subject_of
 from statemachine.store.keys import U64, bucket_of, due_key, parked_key, parked_prefix, parse_run_id, session_prefix
 from tests.support.statemachine.driver import Driver
 

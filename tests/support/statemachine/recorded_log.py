@@ -27,6 +27,7 @@ from statemachine.model.cluster_version import VERSION_MAX, version_of, versione
 from statemachine.model.job_spec import JobRequest
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, decode_command, encode_command
+from statemachine.repair.defects import RunHead
 from statemachine.store.checksums import Ledger
 from tests.support.paths import ROOT
 from tests.support.statemachine.damage import repair_everything
@@ -152,7 +153,7 @@ def _structs() -> Iterator[Any]:
         if not module.name.startswith(("statemachine.protocol.events", "statemachine.queries")):
             for kind in vars(importlib.import_module(module.name)).values():
                 is_own = isinstance(kind, type) and kind.__module__ == module.name
-                if is_own and issubclass(kind, Struct) and kind not in (JobRequest, Ledger):
+                if is_own and issubclass(kind, Struct) and kind not in (JobRequest, Ledger, RunHead):
                     yield kind
 
 

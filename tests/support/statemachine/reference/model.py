@@ -13,7 +13,7 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
-from statemachine.model.headroom import headroom
+from statemachine.model.fair_share import headroom
 from statemachine.model.records import (
     Attempt,
     AttemptOutcome,

@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from statemachine.history.notifications import events_of, with_notified
+from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.job_spec import Notify
-from statemachine.model.notification_rules import events_of, with_notified
 from statemachine.model.records import JobStats, RollupEntry, RunState, SkipReason
-from statemachine.model.stats import with_rollup_entry
 
 ALL = ("dead", "failed", "recovered", "late", "skipped")
 DEAD, SUCCEEDED, SKIPPED = RunState.DEAD, RunState.SUCCEEDED, RunState.SKIPPED

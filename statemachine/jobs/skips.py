@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TIME_MS_MAX
-from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import SKIP_REASONS, Job, Run, RunKind, RunState
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_code
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import first_unrecorded, is_archived_tick, skipped_until
-
-SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
 
 
 def is_valid_skip(ticks: FireSkip) -> bool:

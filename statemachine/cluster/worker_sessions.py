@@ -16,6 +16,7 @@ from msgspec.structs import asdict, replace
 from statemachine.access.tokens import find_token, is_worker_token
 from statemachine.cluster.leases import adopt
 from statemachine.cluster.sessions import end_session, latest_incarnation, renewal_error, session_of
+from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
     RETRY_AFTER_MAX_S,
     TEAM_WORKER_POOLS_MAX,
@@ -24,7 +25,6 @@ from statemachine.model.limits import (
     WORKERS_MAX,
 )
 from statemachine.model.records import DISCONNECTED, Run, Token
-from statemachine.model.shared_limits import within_share
 from statemachine.model.targets import KubernetesTarget, target_types_at
 from statemachine.model.workers import WorkerPool, WorkerSession
 from statemachine.protocol import commands as c
@@ -32,8 +32,7 @@ from statemachine.protocol.codec import Undecodable, command_version, decode_com
 from statemachine.runs.supersede import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
-from statemachine.store.node_state import NodeState
-from statemachine.store.workers import WorkerState, pool_id_of
+from statemachine.store.sessions import NodeState, WorkerState, pool_id_of
 
 _Report = c.Start | c.Finish | c.Withdraw | c.Abandon | c.Detach
 _MALFORMED = c.PlainReply(code="malformed", detail="not a command that this worker may send")

@@ -1,4 +1,4 @@
-"""Compare the replicas' state digests.
+"""Compare the replicas' state digests, and keep one corruption alarm per node until an operator clears it.
 
 At a *checkpoint*, which is a log index, every replica stores the digest of its own state. Each session renewal reports
 the sender's digest at its latest checkpoint, and every replica records whether that matches its own. Equal replicas
@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from statemachine.model.records import DigestReport, ReplicaCheck
-from statemachine.protocol.codec import decode_checkpoints, decode_replica_check, encode
+from statemachine.model.limits import ALARMS_MAX
+from statemachine.model.records import Alarm, DigestReport, ReplicaCheck
+from statemachine.protocol.codec import decode_alarms, decode_checkpoints, decode_replica_check, encode
+from statemachine.protocol.commands import ClearAlarm, PlainReply, RaiseAlarm, Reply
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.tables import CHECKPOINTS_KEY, Tables, read_applied_index
+from statemachine.store.tables import ALARMS_KEY, CHECKPOINTS_KEY, Tables, read_applied_index
 
 CHECKPOINTS_KEPT = 8
 REPORTS_PER_CHECKPOINT = 3
@@ -51,3 +53,28 @@ def own_report(transaction: Any, tables: Tables) -> DigestReport:
     """Return what this node reports in its next renewal."""
     index, digest = max(read_checkpoints(transaction, tables).items(), default=(0, b""))
     return DigestReport(index=index, digest=digest, scrubbed_ms=transaction.ledger.scrubbed_ms)
+
+
+def raise_alarm(ctx: ApplyContext, command: RaiseAlarm) -> Reply:
+    """Replace the node's alarm. A late report of damage that has already been repaired changes nothing."""
+    alarms = read_alarms(ctx.transaction, ctx.tables)
+    if not any((old.node, old.raised_ms, old.rebuilt) == (command.node, command.raised_ms, True) for old in alarms):
+        alarm = Alarm(node=command.node, raised_ms=command.raised_ms, reason=command.reason, rebuilt=command.rebuilt)
+        _put(ctx, [*(old for old in alarms if old.node != command.node), alarm][-ALARMS_MAX:])
+    return PlainReply()
+
+
+def clear_alarm(ctx: ApplyContext, command: ClearAlarm) -> Reply:
+    """Delete the node's alarm, if it has one."""
+    _put(ctx, [alarm for alarm in read_alarms(ctx.transaction, ctx.tables) if alarm.node != command.node])
+    return PlainReply()
+
+
+def read_alarms(transaction: Any, tables: Tables) -> tuple[Alarm, ...]:
+    """Return the alarms, least recently changed first."""
+    value = transaction.get(ALARMS_KEY, db=tables.meta)
+    return () if value is None else decode_alarms(value)
+
+
+def _put(ctx: ApplyContext, alarms: list[Alarm]) -> None:
+    ctx.transaction.put(ALARMS_KEY, encode(tuple(alarms)), db=ctx.tables.meta)

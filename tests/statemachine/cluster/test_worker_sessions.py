@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.cluster import workers as handlers
+from statemachine.cluster import worker_sessions as handlers
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.limits import TEAM_WORKER_POOLS_MAX, TIME_MS_MAX, WORKER_INCARNATION_MAX
 from statemachine.model.records import DISCONNECTED, AttemptLease, AttemptOutcome, DigestReport, RunState, Token

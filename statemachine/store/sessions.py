@@ -1,4 +1,4 @@
-"""The stateless workers in one apply: their sessions, their pools and the index of their free slots.
+"""The sessions in one apply, and the pools and free slots of stateless workers.
 
 An apply reads only the workers that it touches, so its cost does not depend on how many there are. `free_workers` has
 one row for each target kind and kind of claim (due or ahead of time) for which a worker has room:
@@ -16,14 +16,15 @@ from heapq import merge
 from operator import add, attrgetter, sub
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
-from statemachine.model.headroom import headroom
-from statemachine.model.records import Run
+from statemachine.model.fair_share import headroom
+from statemachine.model.records import Run, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
 from statemachine.protocol.codec import decoder_of, encode
-from statemachine.store.node_state import NodeState
+from statemachine.store.keys import kind_of_lane
 from statemachine.store.tables import Tables
 from statemachine.store.usage import count_claim, without_empty
 
@@ -31,6 +32,57 @@ POOL_ID_LENGTH = 25
 
 decode_worker: Callable[[bytes], WorkerSession] = decoder_of(WorkerSession)
 _decode_pool: Callable[[bytes], WorkerPool] = decoder_of(WorkerPool)
+
+
+class NodeState:
+    """A node's session, with mutable copies of the fields that change with every run."""
+
+    __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "wall_ms")
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.held_due = session.held_due
+        self.held_ahead = session.held_ahead
+        self.kinds_due = dict(session.kinds_due)
+        self.kinds_ahead = dict(session.kinds_ahead)
+        self.wall_ms = session.wall_ms
+
+    @property
+    def takes_claims(self) -> bool:
+        return self.session.live and not self.session.draining and not self.session.suspect
+
+    def hold(self, run: Run, change: int) -> None:
+        if run.ahead:
+            self.held_ahead += change
+        else:
+            self.held_due += change
+        assert self.held_due >= 0 and self.held_ahead >= 0
+        if self.session.kind_slots:
+            self._hold_kind(run, change)
+
+    def _hold_kind(self, run: Run, change: int) -> None:
+        kind = kind_of_lane(run.lane)
+        if kind in self.session.kind_slots:
+            held = self.kinds_ahead if run.ahead else self.kinds_due
+            count = held.pop(kind, 0) + change
+            assert count >= 0
+            if count:
+                held[kind] = count
+
+    def current(self) -> Session:
+        """Return the session record to store."""
+        session = self.session
+        now = (self.held_due, self.held_ahead, self.wall_ms, self.kinds_due, self.kinds_ahead)
+        if (session.held_due, session.held_ahead, session.wall_ms, session.kinds_due, session.kinds_ahead) == now:
+            return session
+        return msgspec.structs.replace(
+            session,
+            held_due=self.held_due,
+            held_ahead=self.held_ahead,
+            wall_ms=self.wall_ms,
+            kinds_due=dict(sorted(self.kinds_due.items())),
+            kinds_ahead=dict(sorted(self.kinds_ahead.items())),
+        )
 
 
 class Room(IntEnum):
@@ -41,7 +93,7 @@ class Room(IntEnum):
     UNRESERVED = 1
     """Any team is admitted."""
     RESERVED = 2
-    """Only teams that hold few of its slots are admitted (model/headroom.py)."""
+    """Only teams that hold few of its slots are admitted (model/fair_share.py)."""
 
 
 _FULL = len(Room)

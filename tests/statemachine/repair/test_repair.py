@@ -7,12 +7,12 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.cluster.stuck import Defect
 from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode, encode_command
 from statemachine.protocol.commands import HEALTHY, RepairItem
+from statemachine.repair.defects import Defect
 from statemachine.store.keys import U64, session_prefix, split_session_key
 from statemachine.store.tables import TABLE_NAMES
 from tests.support.statemachine.damage import REPAIR_TABLES, drop, find_stuck, put, repair_everything

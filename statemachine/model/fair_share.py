@@ -1,7 +1,7 @@
-"""The headroom rule, which keeps slots free for teams that hold few of them.
+"""The rules that share slots and limits between teams (docs/limits.md).
 
 Attempts are never preempted, so a team can start promptly only if a slot was kept free for it. The dispatcher applies
-this rule to the claims of each session, and each node applies it to the attempts that it runs.
+this *headroom* rule to the claims of each session, and each node applies it to the attempts that it runs.
 """
 
 from __future__ import annotations
@@ -9,6 +9,9 @@ from __future__ import annotations
 from functools import cache
 
 from statemachine.model.limits import HEADROOM_DIVISOR, HEADROOM_MAX, HEADROOM_MIN
+
+ADMIN_RESERVE_DIVISOR = 8
+"""One eighth of a limit is reserved for cluster admins."""
 
 
 @cache
@@ -25,3 +28,13 @@ def admits(capacity: int, used: int, held: int, weight: int) -> bool:
     """
     free, reserved = capacity - used, headroom(capacity)
     return free > reserved or free > held or (2 * free > reserved + 1 and 3 * held < used * weight)
+
+
+def within_share(*, held: int, used: int, capacity: int, use_reserve: bool = False) -> bool:
+    """Return whether a team that holds `held` units may take another, when `used` of `capacity` are in use overall.
+
+    A team may grow while it holds less than remains free. So one team gets up to half, and n equally busy teams get
+    1/(n+1) each, which leaves a share for a new team. `use_reserve` includes the part reserved for cluster admins.
+    """
+    reserve = 0 if use_reserve else capacity // ADMIN_RESERVE_DIVISOR
+    return held < capacity - reserve - used

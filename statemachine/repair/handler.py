@@ -1,7 +1,7 @@
 """Repair stuck runs and inconsistent indexes left by a bug, an operator error or data corruption.
 
-The leader proposes suspicious rows (node/leader/repair.py), and each is checked again here with stuck.py. A repair uses
-the normal state transition, so fencing tokens, counts and indexes stay consistent.
+The leader proposes suspicious rows (node/leader/repair.py), and each is checked again here with defects.py. A repair
+uses the normal state transition, so fencing tokens, counts and indexes stay consistent.
 """
 
 from __future__ import annotations
@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from statemachine.cluster.sessions import reap
-from statemachine.cluster.stuck import Defect, Inspector, find_defect, subject_of
 from statemachine.model.records import BucketOwner, Job, Run, Session
 from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairReply
 from statemachine.protocol.events import BucketsMoved, StopRequested
-from statemachine.runs.async_completion import expire_lease
+from statemachine.repair.defects import Defect, Inspector, find_defect, subject_of
+from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import enforce
-from statemachine.runs.indexes import RUN_ID_AT, rows_of
-from statemachine.runs.lifecycle import count_detached, hold, is_held
+from statemachine.runs.lifecycle import RUN_ID_AT, count_detached, hold, is_held, rows_of
 from statemachine.runs.losses import revoke_claim
 from statemachine.runs.overlap import promote_freed
 from statemachine.runs.release import release_run

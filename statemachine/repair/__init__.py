@@ -1,0 +1,1 @@
+"""Detection and repair of stuck runs and inconsistent index rows."""
