@@ -17,7 +17,7 @@ import sys
 from collections.abc import MutableMapping, Sequence
 from pathlib import Path
 
-from raftlog.parent_death import die_with_parent
+from executor.base.helper_process import die_with_parent
 
 SUPERVISOR = "executor.supervisor.main"
 """Module of the process that runs commands and containers. It must not die with its parent."""

@@ -24,7 +24,6 @@ from raftlog.base.interface import Applier
 from raftlog.driver import Driver
 from raftlog.ipc.protocol import socket_path
 from raftlog.ipc.server import LogServer
-from raftlog.parent_death import die_with_parent
 from raftlog.replica.disk_pressure import DiskGauge, DiskLimits, DiskMonitor
 from raftlog.replica.node import RaftNode
 from raftlog.storage.corruption import (
@@ -87,8 +86,6 @@ class RaftProcessSettings:
     disk_limits: DiskLimits = field(default_factory=DiskLimits)
     tls: RaftTlsFiles | None = None
     """None for unencrypted peer connections. TLS must be enabled on all nodes or none."""
-    parent: int | None = None
-    """The PID of the node process, which might exit before this process has started. None means the current parent."""
 
     @property
     def identity(self) -> Identity:
@@ -117,13 +114,11 @@ def run_raft_process(
 ) -> int:
     """Run the Raft process until its node process disconnects, and return the exit code.
 
-    Call this in a dedicated child (see `start_raft_process`) after setting up logging. It takes over signal handling
-    and standard output, and dies with its parent. `monotonic` is a clock in seconds. `version_errors` are the
-    exceptions by which the applier reports a cluster version that it does not support, and `damage_errors` those by
-    which it reports damaged state.
+    Call this in a dedicated child process after setting up logging. It takes over signal handling and standard output.
+    `monotonic` is a clock in seconds. `version_errors` are the exceptions by which the applier reports a cluster
+    version that it does not support, and `damage_errors` those by which it reports damaged state.
     """
     _ignore_termination_signals()
-    die_with_parent(os.getppid() if settings.parent is None else settings.parent)
     on_database_crash(settings.data_dir, lambda reason: _report_damage(settings, reason))
     driver = None
     with (

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import socket
 import subprocess
-import sys
 from contextlib import AsyncExitStack
 from weakref import WeakValueDictionary
 
 import msgspec
 
+from executor.base.helper_process import CHANNEL, HelperProcess, module_command
 from executor.base.pacing import CURRENT_TEAM
 
 MODULE = "executor.grpc.converter"
@@ -58,7 +58,7 @@ class Converters:
     def __init__(self) -> None:
         self._slots = asyncio.Semaphore(PROCESSES_MAX)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._idle: list[_Process] = []
+        self._idle: list[HelperProcess] = []
         self._running: set[asyncio.Task[Converted]] = set()
 
     async def convert(self, conversion: Conversion) -> Converted:
@@ -78,14 +78,14 @@ class Converters:
     async def _run(self, conversion: Conversion, held: AsyncExitStack) -> Converted:
         async with held, AsyncExitStack() as on_failure:
             while self._idle and self._idle[-1].has_exited():
-                await self._idle.pop().kill()
+                await self._idle.pop().stop()
             try:
-                process = self._idle.pop() if self._idle else _Process()
+                process = self._idle.pop() if self._idle else _start_converter()
             except OSError as error:
                 return Converted(error=f"cannot start the process that converts JSON to protobuf: {error.strerror}")
-            on_failure.push_async_callback(process.kill)
+            on_failure.push_async_callback(process.stop)
             try:
-                converted = await process.convert(conversion)
+                converted = await _exchange(process.channel, conversion)
             except (OSError, msgspec.DecodeError):
                 limits = f"{MEMORY_BYTES_MAX >> 20} MiB of memory or {CPU_S_MAX:g} s of CPU time"
                 return Converted(error=f"the conversion between JSON and protobuf crashed or exceeded {limits}")
@@ -99,42 +99,25 @@ class Converters:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
         while self._idle:
-            await self._idle.pop().kill()
+            await self._idle.pop().stop()
 
 
-class _Process:
-    """One converter. It exits when its socket is closed, and so does not outlive the node."""
+def _start_converter() -> HelperProcess:
+    """Start a converter. It exits when its channel is closed, and so does not outlive the node."""
+    command = module_command(MODULE)
+    return HelperProcess(command, stdin=CHANNEL, stdout=CHANNEL, stderr=subprocess.DEVNULL, new_session=True)
 
-    def __init__(self) -> None:
-        self._socket, theirs = socket.socketpair()
-        self._socket.setblocking(False)
-        with theirs:
-            # Popen uses vfork, while the event loop's own subprocesses would copy the node's page tables.
-            self._child = subprocess.Popen(
-                [sys.executable, "-m", MODULE],
-                stdin=theirs.fileno(),
-                stdout=theirs.fileno(),
-                stderr=subprocess.DEVNULL,
-                start_new_session=True,
-            )
 
-    def has_exited(self) -> bool:
-        return self._child.poll() is not None
+async def _exchange(channel: socket.socket, conversion: Conversion) -> Converted:
+    await asyncio.get_running_loop().sock_sendall(channel, frame(conversion))
+    length = int.from_bytes(await _receive(channel, LENGTH_BYTES))
+    return msgspec.msgpack.decode(await _receive(channel, length), type=Converted)
 
-    async def convert(self, conversion: Conversion) -> Converted:
-        await asyncio.get_running_loop().sock_sendall(self._socket, frame(conversion))
-        length = int.from_bytes(await self._receive(LENGTH_BYTES))
-        return msgspec.msgpack.decode(await self._receive(length), type=Converted)
 
-    async def _receive(self, size: int) -> bytearray:
-        data = bytearray()
-        while len(data) < size:
-            if not (chunk := await asyncio.get_running_loop().sock_recv(self._socket, size - len(data))):
-                raise ConnectionResetError
-            data += chunk
-        return data
-
-    async def kill(self) -> None:
-        self._child.kill()
-        self._socket.close()
-        await asyncio.to_thread(self._child.wait)
+async def _receive(channel: socket.socket, size: int) -> bytearray:
+    data = bytearray()
+    while len(data) < size:
+        if not (chunk := await asyncio.get_running_loop().sock_recv(channel, size - len(data))):
+            raise ConnectionResetError
+        data += chunk
+    return data

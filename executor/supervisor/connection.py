@@ -8,19 +8,17 @@ import logging
 import os
 import socket
 import subprocess
-import sys
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 
+from executor.base.helper_process import HelperProcess, module_command
 from executor.supervisor import protocol
 from executor.supervisor.protocol import Hello, Key, Message, Output, Read
 from executor.supervisor.settings import Settings
 
 MODULE = "executor.supervisor.main"
-SYSTEMD_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 CLOSE_S = 1.0
 """Time to send the last requests at shutdown."""
 
@@ -56,15 +54,13 @@ class Connection:
             listener.bind(address)
             listener.listen()
             with open(settings.error_log, "ab", opener=lambda path, flags: os.open(path, flags, 0o600)) as errors:
-                process = subprocess.Popen(
-                    [sys.executable, "-m", MODULE, msgspec.json.encode(settings).decode()],
+                HelperProcess(  # It exits once the supervisor has detached, which must outlive this process.
+                    module_command(MODULE, msgspec.json.encode(settings).decode()),
                     stdin=listener.fileno(),
                     stdout=subprocess.DEVNULL,
-                    stderr=errors,
-                    env={name: value for name, value in os.environ.items() if name not in SYSTEMD_VARIABLES},
-                    start_new_session=True,  # signals sent to the node's process group must not reach it
+                    stderr=errors.fileno(),
+                    new_session=True,
                 )
-            threading.Thread(target=process.wait, daemon=True).start()  # it exits once the supervisor has detached
             return cls.to_existing(settings.socket)
 
     @property

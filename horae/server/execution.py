@@ -44,12 +44,6 @@ GC_THRESHOLDS = (50_000, 20, 100)
 They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
 collection would traverse in the middle of a burst.
 """
-IGNORE_SIGINT = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
-"""Command prefix that ignores SIGINT.
-
-Ctrl-C goes to the whole process group, but only the node process should stop its children. An ignored signal stays
-ignored across exec, which also covers interpreter start-up and keeps the PID.
-"""
 PRIVATE_SETTINGS = ("data_dir", "kubeconfig", "_file", "_key", "_store")
 """The endings of the names of the settings whose paths jobs must not reach."""
 LOG_LEVELS = ("debug", "info", "warning", "error")

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from horae.server.execution import IGNORE_SIGINT, ExecutionSettings
+from executor.base.helper_process import IGNORE_SIGINT, HelperProcess, die_with_parent, module_command
+from horae.server.execution import ExecutionSettings
 from horae.server.worker_settings import WorkerSettings
 from node.interface import HoraeError, TokenRequest, Unauthorized
 from node.interface.services import TokenService
-from raftlog.parent_death import die_with_parent
 
 if TYPE_CHECKING:
     from horae.server.settings import ServeSettings
@@ -38,7 +38,7 @@ class LocalWorkers:
         self._tokens = tokens
         self._token_file = settings.data_dir / TOKEN_FILE
         self._token_lock = asyncio.Lock()
-        self._processes: dict[str, asyncio.subprocess.Process] = {}
+        self._processes: dict[str, HelperProcess] = {}
         self._is_stopping = False
 
     async def run(self) -> None:
@@ -48,27 +48,20 @@ class LocalWorkers:
                 group.create_task(self._supervise(node))
 
     async def stop(self) -> None:
-        """Drain the workers and wait for them to exit."""
+        """Drain the workers, and kill those that take too long."""
         self._is_stopping = True
         for process in self._processes.values():
-            with contextlib.suppress(ProcessLookupError):
-                process.terminate()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._settings.shutdown_timeout + 5):
-                for process in self._processes.values():
-                    await process.wait()
+            process.terminate()
+        grace_s = self._settings.shutdown_timeout + 5
+        await asyncio.gather(*(process.stop(grace_s) for process in self._processes.values()))
 
     async def _supervise(self, node: str) -> None:
         while not self._is_stopping:
             try:
                 async with self._token_lock:
                     await self._ensure_token()
-                process = self._processes[node] = await asyncio.create_subprocess_exec(
-                    *IGNORE_SIGINT,
-                    *self._command_line(node),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    env=os.environ | {PROXY_VARIABLE: self._settings.proxy or ""},
-                )
+                environment = os.environ | {PROXY_VARIABLE: self._settings.proxy or ""}
+                process = self._processes[node] = HelperProcess(self._command_line(node), environment=environment)
                 code = await process.wait()
                 if not self._is_stopping:
                     logger.warning("local worker %s exited with code %d; restarting it", node, code)
@@ -111,7 +104,7 @@ class LocalWorkers:
             allow_loopback=member.egress_rules().allow_loopback,
         )
         encoded = msgspec.json.encode(settings, enc_hook=str).decode()
-        return [sys.executable, "-m", __name__, encoded, str(os.getpid())]
+        return [*IGNORE_SIGINT, *module_command(__name__, encoded, str(os.getpid()))]
 
 
 def main(encoded: str, parent: str) -> int:

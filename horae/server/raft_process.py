@@ -1,12 +1,14 @@
-"""Entry point of the Raft process, which `serve.py` starts with its settings as a JSON argument.
+"""The Raft process: how the node process starts and stops it, and its entry point.
 
 This module connects the Raft log to the state machine; neither package imports the other.
 """
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import os
+import signal
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,20 +16,37 @@ from typing import Any, cast
 
 import msgspec
 
-from horae.server.execution import GC_THRESHOLDS, IGNORE_SIGINT
+from executor.base.helper_process import CHANNEL, IGNORE_SIGINT, HelperProcess, die_with_parent, module_command
+from horae.server.execution import GC_THRESHOLDS
 from horae.server.settings import ServeSettings
 from node.base.clock import SystemClock
 from node.base.isolation import contain
 from node.base.keyring import KeyFile, KeyringError
 from node.telemetry.log_format import set_up_logging
 from raftlog.base.config import MIB, RaftConfig
+from raftlog.base.errors import LogClosed, LogHalted, LogStartError
 from raftlog.base.interface import Applier
-from raftlog.process import RaftProcessSettings, reject_start, run_raft_process
+from raftlog.ipc.client import LogClient
+from raftlog.process import (
+    EXIT_UNSUPPORTED_VERSION,
+    READY,
+    START_FAILED,
+    RaftProcessSettings,
+    reject_start,
+    run_raft_process,
+)
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 from statemachine.store.errors import CorruptState
+
+START_TIMEOUT_S = 60.0
+"""Time allowed for opening the log. It normally takes under a second, but can be slow on a busy disk."""
+STOP_TIMEOUT_S = 5.0
+"""Time between closing the socket and killing the child: enough for one tick and its commit."""
+START_LINE_BYTES_MAX = 64 * 1024
+"""Limit of the line that the child sends, in a single write, when it is ready or has failed."""
 
 
 class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,12 +85,68 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
         tls=None if files is None else (str(files.certificate), str(files.key), str(files.ca)),
         parent=os.getpid(),
     )
-    return (*IGNORE_SIGINT, sys.executable, "-m", __name__, msgspec.json.encode(child).decode())
+    return (*IGNORE_SIGINT, *module_command(__name__, msgspec.json.encode(child).decode()))
+
+
+async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
+    """Run `argv`, which must call `run_raft_process` for `data_dir`, and return a connected client.
+
+    Closing the client stops the child, and `client.closed` completes when the child exits. The child logs to this
+    process's standard error.
+
+    Raises LogStartError with the child's reason if it does not start, LogClosed if it exits right afterwards, and
+    LogHalted if it does either because of the cluster version.
+    """
+    process = HelperProcess(argv, stdout=CHANNEL)
+    try:
+        await _wait_ready(process)
+        client = await LogClient.connect(data_dir, config)
+    except (LogStartError, LogClosed):
+        check_halted(await process.stop(STOP_TIMEOUT_S))  # it reported the reason and is exiting
+        raise
+    except BaseException:
+        await process.stop()
+        raise
+
+    async def stop() -> str:
+        client.exit_code = await process.stop(STOP_TIMEOUT_S)
+        return _described(client.exit_code)
+
+    client.after_close(stop)
+    client.process_id = process.pid
+    return client
+
+
+def check_halted(exit_code: int | None) -> None:
+    """Raise LogHalted if the exit code of a Raft process says that it does not support the cluster version."""
+    if exit_code == EXIT_UNSUPPORTED_VERSION:
+        raise LogHalted("this release does not support the cluster version; its data is intact (see the message above)")
+
+
+async def _wait_ready(process: HelperProcess) -> None:
+    """Wait until the child reports that it is ready. Raises LogStartError."""
+    try:
+        async with asyncio.timeout(START_TIMEOUT_S):
+            output = await asyncio.get_running_loop().sock_recv(process.channel, START_LINE_BYTES_MAX)
+    except TimeoutError:
+        raise LogStartError(f"the Raft process was not ready within {START_TIMEOUT_S:g} s") from None
+    line = output.partition(b"\n")[0]
+    if line == READY:
+        return
+    if line.startswith(START_FAILED):
+        raise LogStartError(line.removeprefix(START_FAILED).decode(errors="replace"))
+    how = _described(await process.wait())
+    raise LogStartError(f"the Raft process exited before it was ready ({how}); see its log for the cause")
+
+
+def _described(code: int) -> str:
+    return f"exit code {code}" if code >= 0 else f"killed by {signal.Signals(-code).name}"
 
 
 def main(text: str) -> int:
     """Run the Raft process and return its exit code."""
     settings = msgspec.json.decode(text, type=ChildSettings)
+    die_with_parent(settings.parent)
     set_up_logging(node=settings.node, level=settings.log_level, log_format=settings.log_format)
     gc.set_threshold(*GC_THRESHOLDS)
     try:
@@ -90,7 +165,6 @@ def main(text: str) -> int:
         raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),
         map_bytes=settings.map_bytes,
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
-        parent=settings.parent,
     )
     return run_raft_process(
         log_settings,

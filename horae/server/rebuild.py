@@ -91,7 +91,7 @@ class DamageHandler:
 
     def _kill_raft_process(self) -> None:
         """Kill the Raft process, which holds the data directory's lock, unless it has already been reaped."""
-        with contextlib.suppress(ChildProcessError):
+        with contextlib.suppress(ChildProcessError, ProcessLookupError):
             if self.raft_pid is not None and os.waitpid(self.raft_pid, os.WNOHANG) == (0, 0):
                 os.kill(self.raft_pid, signal.SIGKILL)
                 os.waitpid(self.raft_pid, 0)

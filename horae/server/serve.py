@@ -26,10 +26,10 @@ from pathlib import Path
 import uvloop
 from aiohttp import web
 
-from executor import WebhookSender
 from executor.base.interface import Executor
 from executor.grpc import library as grpc_library
 from executor.http.dialer import Dialer
+from executor.http.webhook import WebhookSender
 from horae.server.bind_policy import open_probes
 from horae.server.execution import (
     GC_THRESHOLDS,
@@ -41,7 +41,7 @@ from horae.server.execution import (
     open_tracer,
 )
 from horae.server.local_workers import LocalWorkers
-from horae.server.raft_process import command_line
+from horae.server.raft_process import check_halted, command_line, start_raft_process
 from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
 from horae.server.sd_notify import Notifier
 from horae.server.settings import ServeSettings
@@ -72,7 +72,6 @@ from node.telemetry.metrics import rebuilding_metrics
 from node.worker.tracing import AttemptTracer
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogError, LogHalted
-from raftlog.child import check_halted, start_raft_process
 from raftlog.ipc.client import LogClient
 from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
 from raftlog.storage.crash_handler import on_database_crash

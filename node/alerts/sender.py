@@ -7,14 +7,13 @@ import os
 import re
 import socket
 import subprocess
-import sys
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.util import find_spec
 
 import msgspec
 
+from executor.base.helper_process import CHANNEL, HelperProcess, module_command
 from executor.base.masking import masked
 from executor.base.text import one_line
 from executor.http.connection import RequestFailed
@@ -107,19 +106,15 @@ class AlertSender:
 @contextmanager
 def _apprise_process() -> Iterator[socket.socket]:
     """Start the process, yield the socket to it, and kill it afterwards. Raise OSError."""
-    channel, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with channel:
-        with theirs:
-            process = subprocess.Popen(
-                [sys.executable, "-m", MODULE],
-                stdin=theirs.fileno(),
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                env={name: value for name, value in os.environ.items() if name.startswith(INHERITED_VARIABLES)},
-            )
-        try:
-            channel.setblocking(False)
-            yield channel
-        finally:
-            process.kill()
-            threading.Thread(target=process.wait, daemon=True).start()
+    process = HelperProcess(
+        module_command(MODULE),
+        stdin=CHANNEL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        channel_type=socket.SOCK_SEQPACKET,
+        environment={name: value for name, value in os.environ.items() if name.startswith(INHERITED_VARIABLES)},
+    )
+    try:
+        yield process.channel
+    finally:
+        process.kill()

@@ -14,8 +14,8 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from executor import check_target
 from executor.base.secret_refs import is_reference
+from executor.registry import check_target
 from node.alerts.destinations import is_masked, masked, service_of
 from node.base.names import identifier_error, label_error, name_error
 from node.cron.schedule import (

@@ -24,7 +24,6 @@ from typing import Any, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from executor import describe_missing
 from executor.base.interface import (
     Assignment,
     DirectExecutor,
@@ -39,6 +38,7 @@ from executor.base.interface import (
 )
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
+from executor.registry import describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
 from node.worker.assignment import ClaimedAttempt

@@ -46,7 +46,7 @@ class LogClient(asyncio.Protocol):
     """
 
     def __init__(self, config: RaftConfig) -> None:
-        """Create an unconnected client. Use `connect` or `start_raft_process` instead."""
+        """Create an unconnected client. Use `connect` instead."""
         self.process_id: int | None = None
         """The ID of the Raft process, if it is a child of this process."""
         self.exit_code: int | None = None

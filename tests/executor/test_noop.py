@@ -2,9 +2,9 @@
 
 import pytest
 
-from executor import build_executors
 from executor.base.interface import Assignment, InstantExecutor, OutcomeKind
 from executor.noop import NoopExecutor
+from executor.registry import build_executors
 from tests.support.executor.servers import Collected
 
 NOOP = Assignment(

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from executor import check_target
 from executor.base.environment import VALUE_CHARS_MAX, VARIABLES_MAX
 from executor.http.validation import BODY_BYTES_MAX, HEADERS_MAX, HEARTBEAT_S_MAX, HEARTBEAT_S_MIN, URL_CHARS_MAX
 from executor.process.validation import ARGUMENTS_MAX
+from executor.registry import check_target
 
 URL = "https://example.com/hook"
 

@@ -16,9 +16,9 @@ import pytest
 import uvloop
 
 from executor.process.linux import pidfd_open
+from horae.server.raft_process import start_raft_process
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
-from raftlog.child import start_raft_process
 from raftlog.ipc import protocol
 from raftlog.ipc.client import LogClient
 from raftlog.process import (
@@ -217,7 +217,7 @@ class TestShutdown:
 import asyncio, sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
 import ledger
-from raftlog.child import start_raft_process
+from horae.server.raft_process import start_raft_process
 from raftlog.base.config import RaftConfig
 from pathlib import Path
 async def main():

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from yarl import URL
 
-from executor import check_target
 from executor.base.secret_refs import expand, is_reference, is_secret_name, needs_expansion, reference_errors
+from executor.registry import check_target
 
 VALUES = {"key": "s3cret", "a.b-c_9": 'q"\n& ä/%', "x": "xyz"}
 URL_TARGET = {"type": "http", "url": "https://a.example/hook"}

@@ -8,11 +8,11 @@ from unittest.mock import Mock, patch
 import pytest
 from aiohttp import web
 
-from executor import WebhookSender
 from executor.base import pacing
 from executor.base.interface import OutcomeKind
 from executor.http.connection import HEAD_BYTES_MAX, Connection
 from executor.http.executor import HttpExecutor
+from executor.http.webhook import WebhookSender
 from tests.support.executor.floods import FLOODS, flood
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.servers import assignment, outcome_of, run, self_signed, serving_raw

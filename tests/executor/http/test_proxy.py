@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from executor import WebhookSender
 from executor.base.interface import Assignment, Outcome, OutcomeKind
 from executor.http.dialer import Dialer
 from executor.http.egress import EgressRules, parse_networks
 from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
 from executor.http.resolver import Resolver
+from executor.http.webhook import WebhookSender
 from tests.support.executor.mutual_tls import mutual_tls_server
 from tests.support.executor.proxy import PASSWORD, Tinyproxy, tinyproxy
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run_as, serving, serving_raw

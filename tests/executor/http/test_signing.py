@@ -9,10 +9,10 @@ import hmac
 import pytest
 from msgspec.structs import replace
 
-from executor import check_target
 from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
 from executor.http.signing import SECRET_MASK, signature_headers, signing_key
+from executor.registry import check_target
 from tests.support.executor.servers import STARTED_MS, Recorder, assignment, run, serving
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"

@@ -10,11 +10,11 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from executor import check_target
 from executor.base.interface import OutcomeKind
 from executor.http import tls
 from executor.http.executor import HttpExecutor
 from executor.http.keepalive import KeepaliveLimits
+from executor.registry import check_target
 from tests.support.certificates import Authority
 from tests.support.executor.mutual_tls import MutualTlsServer, mutual_tls_server
 from tests.support.executor.servers import Recorder, assignment, run, run_as, self_signed, serving

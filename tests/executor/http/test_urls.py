@@ -6,11 +6,11 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from executor import check_target
 from executor.base.secret_refs import expand
 from executor.http.redirects import RedirectRejected, redirected
 from executor.http.request import build_call
 from executor.http.urls import parse_url, plain_url
+from executor.registry import check_target
 from statemachine.model.targets import HttpTarget
 
 NOISE = st.lists(

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from executor import check_target
 from executor.base.interface import Assignment
 from executor.kubernetes.manifest import job_manifest, new_job_name
+from executor.registry import check_target
 from horae.cli.support.job_options import build_request
 from tests.support.kubectl import job_template
 

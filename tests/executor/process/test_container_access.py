@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from executor import build_executors
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM
 from executor.process.allow_list import parse_mounts
+from executor.registry import build_executors
 from tests.support.docker_engine import engine_request
 from tests.support.examples import run_example
 from tests.support.executor.containers import executor_on, shell

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from executor import build_executors, check_target
 from executor.base.interface import OutcomeKind
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM
 from executor.process.allow_list import parse_users
 from executor.process.users import User, is_allowed
+from executor.registry import build_executors, check_target
 from executor.supervisor.settings import Settings
 from tests.support.examples import run_example
 from tests.support.executor.commands import attempt, is_gone, owner, pids_in, shell, until

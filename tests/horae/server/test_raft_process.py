@@ -40,6 +40,8 @@ def test_settings_reach_the_raft_process_without_the_secret_in_arguments(
         return 0
 
     monkeypatch.setattr(raft_process, "run_raft_process", run)
+    parents: list[int] = []
+    monkeypatch.setattr(raft_process, "die_with_parent", parents.append)
     monkeypatch.setattr(raft_process, "set_up_logging", lambda **_: None)
     monkeypatch.setattr("gc.set_threshold", lambda *_: None)
     settings = settings_of(tmp_path)
@@ -47,7 +49,7 @@ def test_settings_reach_the_raft_process_without_the_secret_in_arguments(
     assert not any("0123456789abcdef" in word for word in command)
     assert raft_process.main(command[-1]) == 0
     (log,) = received
-    assert log.parent == os.getpid()
+    assert parents == [os.getpid()]
     assert (log.data_dir, log.node, log.listen, log.peers) == (tmp_path, "n1", "127.0.0.1:7101", settings.peers)
     assert (log.secrets(), log.bootstrap) == ((b"0123456789abcdef",), True)
     assert log.raft.log_keep_bytes == 2 * 1024 * 1024

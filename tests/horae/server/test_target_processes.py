@@ -10,10 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from executor import describe_missing
 from executor.base.interface import Executor
 from executor.base.owner import Owner
-from executor.registry import build_executors
+from executor.registry import build_executors, describe_missing
 from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, Run, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession

@@ -15,9 +15,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from executor import build_executors
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
+from executor.registry import build_executors
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface import (

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from horae.server.raft_process import start_raft_process
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import DiskFull, LogError, LogStartError, OutcomeUnknown
 from raftlog.base.interface import Lane
-from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from raftlog.storage.corruption import FREE_SPACE
 from tests.support.ports import free_port

@@ -13,10 +13,10 @@ from pathlib import Path
 import lmdb
 import pytest
 
+from horae.server.raft_process import start_raft_process
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogCorrupted, LogError, LogStartError
 from raftlog.base.interface import Proposal
-from raftlog.child import start_raft_process
 from raftlog.process import RaftProcessSettings
 from raftlog.replica.node import RaftNode
 from raftlog.storage import disk as disk_module

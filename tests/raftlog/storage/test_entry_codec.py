@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from horae.server.raft_process import start_raft_process
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogCorrupted, LogStartError
-from raftlog.child import start_raft_process
 from raftlog.storage import entry_codec
 from raftlog.storage.entry_codec import read, stored
 from tests.support.ports import free_port

@@ -20,7 +20,7 @@ from unittest.mock import patch
 from aiohttp import web
 from msgspec.structs import replace
 
-from executor import WebhookSender
+from executor.http.webhook import WebhookSender
 from httpapi.app import build_app
 from httpapi.web.forwarding import Peers
 from httpapi.wire.decode import build

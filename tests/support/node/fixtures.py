@@ -12,8 +12,9 @@ from typing import TypeVar
 
 import pytest
 
-from executor import WebhookSender, build_executors
 from executor.base.interface import Executor
+from executor.http.webhook import WebhookSender
+from executor.registry import build_executors
 from node.alerts.sender import AlertSender
 from node.archive.folder import ArchiveFolder
 from node.base.clock import SystemClock

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import sys
 import time
 from collections.abc import Mapping
@@ -12,6 +13,7 @@ from typing import Any
 
 import lmdb
 
+from executor.base.helper_process import die_with_parent
 from raftlog.base.config import RaftConfig
 from raftlog.consensus.snapshot_receiver import SnapshotReceiver
 from raftlog.process import RaftProcessSettings, database_path, run_raft_process
@@ -126,6 +128,7 @@ def _stall_snapshots(sender: str) -> None:
 
 
 def main() -> int:
+    die_with_parent(os.getppid())
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(levelname)s %(message)s")
     arguments = json.loads(sys.argv[1])
     if sender := arguments.get("stall_snapshot_from"):

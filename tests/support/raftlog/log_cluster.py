@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness.ports import PortBlock
+from horae.server.raft_process import start_raft_process
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role
-from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from tests.support.raftlog import ledger
 

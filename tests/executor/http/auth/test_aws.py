@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from executor import check_target
 from executor.base.interface import OutcomeKind
 from executor.http.auth import aws
 from executor.http.executor import HttpExecutor
+from executor.registry import check_target
 from tests.support.executor.authentication import AWS_KEYS, invoke_lambda
 from tests.support.executor.servers import Recorder, assignment, run, run_as, serving
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from executor import check_target
 from executor.base.interface import Assignment, OutcomeKind
 from executor.http.auth import oauth2
 from executor.http.executor import HttpExecutor
+from executor.registry import check_target
 from tests.support.executor.authentication import CLIENT_ID, CLIENT_SECRET, OAuth2Server
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, run_as, self_signed, serving
 from tests.support.executor.timeouts import HttpTimeouts
