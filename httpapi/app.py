@@ -46,7 +46,9 @@ from httpapi.web.time_slices import SLICES, TimeSlices
 from httpapi.web.token_bucket import RateLimit, loop_time_s
 from httpapi.wire.problem import problem_response
 from node.base.config import REQUESTS_PER_S_DEFAULT
-from node.interface import Rebuilding, Scheduler, SharedLimit
+from node.interface.errors import Rebuilding
+from node.interface.shared_limit import SharedLimit
+from node.service.scheduler import Scheduler
 
 ROUTE_MODULES = (
     jobs,

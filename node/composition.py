@@ -16,7 +16,6 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.ulid import UlidSource
-from node.interface import Scheduler
 from node.leader.delivery import Delivery, Sender
 from node.leader.log_tails import LogTails
 from node.policy.validation import make_plan
@@ -42,6 +41,7 @@ from node.service.overview import Overview
 from node.service.pause import Pause
 from node.service.runs import Runs
 from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
+from node.service.scheduler import Scheduler
 from node.service.secrets import Secrets
 from node.service.teams import Teams
 from node.service.tokens import Tokens

@@ -17,9 +17,9 @@ from horae.cli.job.create import create
 from horae.cli.job.update import update
 from horae.cli.support.job_options import job_flags
 from httpapi.openapi.document import described_routes, document
-from httpapi.wire import render
 from httpapi.wire.decode import build
-from node.interface import Invalid
+from httpapi.wire.job_definition import job_definition
+from node.interface.errors import Invalid
 from node.policy.validation import admit
 from statemachine.jobs.validation import job_error
 from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest, JobSpec, Notify
@@ -76,7 +76,7 @@ def test_definition_fields_are_the_request_fields() -> None:
 
 def test_every_field_is_in_the_stored_job_and_the_response() -> None:
     assert set(JobSpec.__struct_fields__) <= set(Job.__struct_fields__)
-    assert tuple(render.job_definition(admitted({}))) == DEFINITION_FIELDS
+    assert tuple(job_definition(admitted({}))) == DEFINITION_FIELDS
 
 
 @pytest.mark.parametrize("name", ["JobRequest", "JobRequestPatch", "JobResponse"])
@@ -126,7 +126,7 @@ def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
 def test_job_ranges_are_enforced_by_the_api_and_the_state_machine(field: str, least: float, most: float) -> None:
     for value in (least, most):
         assert error_paths({field: value}) == []
-        assert render.job_definition(decode_job(encode(admitted({field: value}))))[field] == value
+        assert job_definition(decode_job(encode(admitted({field: value}))))[field] == value
     for value in (least - 1, most + 1):
         assert error_paths({field: value}) == [field]
         assert str(job_error(msgspec.structs.replace(admitted({}), **{field: value}))).startswith(f"job.{field} ")

@@ -20,7 +20,6 @@ from bench.harness.errors import BenchFailed
 from bench.harness.jobs import BATCH_JOBS
 from node.base.clock import Clock
 from node.base.ulid import UlidSource
-from node.interface import JobRequest
 from node.policy.validation import admit
 from raftlog.base.interface import Proposal
 from raftlog.offline import sync_path
@@ -30,6 +29,7 @@ from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import VERSION_MAX
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import CREATED_JOBS_MAX, CreateJobs, PutJob

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from operator import attrgetter
 
 from chaos.history.events import Archived, FileListed, History, Violation
-from node.interface import FINAL_STATES
+from statemachine.model.records import FINAL_STATES
 
 FETCH_S = 15.0
 """Time for a node of a healthy cluster to fetch a file."""

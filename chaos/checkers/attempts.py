@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from chaos.history.events import Claimed, Completed, Detached, FinalState, Finished, History, Operation, Violation
 from chaos.history.queries import is_recorded, latest_state, redriven_runs
-from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
+from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
 LEASE_EXPIRY_S = 15.0
 """Time allowed to end an asynchronous attempt after its lease expires or the faults heal, whichever is later."""

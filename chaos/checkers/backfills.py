@@ -21,7 +21,7 @@ from chaos.history.events import (
 )
 from chaos.history.queries import backfill_id_of, latest_state, redriven_runs
 from chaos.history.tick_oracle import ticks_of
-from node.interface import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
 
 ADVANCE_S = 12.0
 """Time for a backfill to advance after faults heal and its last run finishes."""

@@ -17,7 +17,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import leased_claims
-from node.interface import RunState
+from statemachine.model.records import RunState
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 REASSIGN_S = 13.0

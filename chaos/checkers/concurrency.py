@@ -28,7 +28,7 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import jobs_with_constant, latest_state, redriven_runs
-from node.interface import Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
 HELD = (RunState.CLAIMED, RunState.RUNNING)

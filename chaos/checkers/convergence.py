@@ -10,7 +10,7 @@ from chaos.history.events import FinalState, History, Operation, SessionEnded, S
 from chaos.history.queries import latest_state, redriven_runs
 from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
-from node.interface import FINAL_STATES
+from statemachine.model.records import FINAL_STATES
 
 SETTLED_S = 35.0
 """Time for a run to finish after its release or after healing.

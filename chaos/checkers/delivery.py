@@ -23,7 +23,8 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import is_recorded, latest_state, requested_definitions, requested_retries
-from node.interface import JobRequest, RunState
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
 
 LOSSES_MAX = 10
 """The documented number of lost attempts after which a run ends dead."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from chaos.history.events import Archived, FinalState, History, Operation, Redriven, Violation
-from node.interface import Run
+from statemachine.model.records import Run
 
 
 def indexes_match_records(history: History) -> Iterator[Violation]:

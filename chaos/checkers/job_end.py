@@ -19,7 +19,7 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import first_deliveries, is_recorded, latest_state, requested_definitions, runs_of
-from node.interface import FINAL_STATES, Job, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, Job, RunKind, RunState
 
 AUTO_ACTION_S = 15.0
 """Time allowed for an auto-delete or auto-pause after its cause or after healing. It waits for a session renewal."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from chaos.checkers.cluster import KILL_NOTICE_S, RESUME_KILL_S
 from chaos.history.events import Claimed, Completed, Detached, Finished, History, LeaseExpired, Violation
 from chaos.history.queries import latest_state, leased_claims, redriven_runs
-from node.interface import RunState
+from statemachine.model.records import RunState
 
 RUN_TIMEOUT = "run_timeout"
 

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from chaos.history.events import FinalState, History, Notification, Violation
 from chaos.history.queries import latest_state, runs_of
-from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Job, Notify, Run, RunState, SkipReason
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunState, SkipReason
 
 DELIVERY_S = 15.0
 """Time to deliver a notification after its event or after healing.

@@ -19,7 +19,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import first_deliveries, latest_state
-from node.interface import FINAL_STATES, Job, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
 IN_FLIGHT_S = 1.0

@@ -15,7 +15,7 @@ from typing import Literal
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
 from chaos.history.events import OBSERVATION_LAG_S, History, JobAutoChanged, Operation, Pruned, Violation
-from node.interface import FINAL_STATES, RunState
+from statemachine.model.records import FINAL_STATES, RunState
 
 DRIFT = 0.01
 """Maximum relative drift of the clock with which a node measures its staleness."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from chaos.history.events import Claimed, FinalState, History, Pruned, Violation
 from chaos.history.queries import latest_state
-from node.interface import FINAL_STATES, Job, Run, RunKind
+from statemachine.model.records import FINAL_STATES, Job, Run, RunKind
 
 DAY_MS = 86_400_000
 KEEP_DAYS_DEFAULT = 90.0

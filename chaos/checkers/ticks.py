@@ -18,7 +18,8 @@ from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import CalendarSet, Defined, FinalState, Fired, History, Operation, Violation
 from chaos.history.queries import backfill_id_of, latest_state, requested_definitions, requested_retries
 from chaos.history.tick_oracle import ticks_of
-from node.interface import Job, JobRequest, Run, RunKind, RunState, SkipReason
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 
 BOUND_MS = 10_000
 """Ticks that were due at least this long before the end must have a record."""

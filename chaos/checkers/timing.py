@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
 from chaos.history.queries import first_deliveries, jobs_with_constant, latest_state
 from chaos.history.slots import SlotUsage
-from node.interface import FINAL_STATES, SkipReason
+from statemachine.model.records import FINAL_STATES, SkipReason
 
 BOUND_MS = 6_000
 """Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""

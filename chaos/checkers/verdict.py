@@ -47,7 +47,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import leased_claims
-from node.interface import RunState
+from statemachine.model.records import RunState
 
 Checker = Callable[[History], Iterator[Violation]]
 Count = Callable[[History], int]

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from aiohttp import web
 
 from httpapi.app import build_app
-from node.interface import Scheduler
+from node.service.scheduler import Scheduler
 
 
 class Response(NamedTuple):

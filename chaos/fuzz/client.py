@@ -10,7 +10,7 @@ from chaos.fuzz.api import Api, Response
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import REFERENCE, Json, Step, unix_ms
-from node.interface import JobRequest
+from statemachine.model.job_spec import JobRequest
 
 SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
 from chaos.history.events import CalendarSet, History
-from node.interface import Job
+from statemachine.model.records import Job
 
 
 class CalendarOracle:

@@ -11,7 +11,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from node.interface import Backfill, Job, JobRequest, Run
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Backfill, Job, Run
 
 HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
 """The teams of the hostile-tenant workload, and the names of their clients."""

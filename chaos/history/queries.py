@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from chaos.history.events import Claimed, FinalState, History, Redriven, Started, TargetCall
-from node.interface import Job, JobRequest, Run
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Job, Run
 
 _EMPTY = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
 

@@ -10,36 +10,17 @@ import msgspec
 
 from chaos.live.http import Json, NodeHttp, format_instant, unix_ms
 from chaos.workload.workload import Client
-from node.interface import (
-    Backfill,
-    BackfillPlan,
-    BackfillView,
-    Calendar,
-    CalendarRequest,
-    Consistency,
-    DeadFilter,
-    DeadGroup,
-    DeadGroups,
-    HttpTarget,
-    Job,
-    JobChanged,
-    JobCreated,
-    JobPage,
-    JobRequest,
-    JobView,
-    NoopTarget,
-    OverlapPolicy,
-    Page,
-    Read,
-    Redriven,
-    ResumeFrom,
-    Run,
-    RunCancelled,
-    RunKind,
-    RunPage,
-    RunState,
-    TeamRequest,
-)
+from node.interface.dead_runs import DeadFilter, DeadGroups
+from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView, ResumeFrom
+from node.interface.paging import Consistency, Page, Read
+from node.interface.runs import Redriven, RunCancelled, RunPage
+from node.service.backfills import BackfillPlan, BackfillView
+from node.service.calendars import CalendarRequest
+from node.service.teams import TeamRequest
+from statemachine.dead.index import DeadGroup
+from statemachine.model.job_spec import JobRequest, OverlapPolicy
+from statemachine.model.records import Backfill, Calendar, Job, Run, RunKind, RunState
+from statemachine.model.targets import HttpTarget, NoopTarget
 
 LIMIT = 500
 APPLIED_INDEX = "Horae-Applied-Index"
@@ -70,7 +51,7 @@ class LiveClient(Client):
 
 
 class HttpScheduler(NodeHttp):
-    """The part of node.interface.Scheduler that the workload uses, over HTTP.
+    """The part of node.service.scheduler.Scheduler that the workload uses, over HTTP.
 
     Records contain only the fields that the workload reads. Every method can raise NodeUnreachable or HoraeError.
     """

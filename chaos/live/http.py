@@ -10,7 +10,7 @@ import aiohttp
 import msgspec
 
 from chaos.workload.requests import NodeUnreachable
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 
 CONNECT_S = 3.0
 Json = dict[str, Any]

@@ -28,7 +28,7 @@ from chaos.live.rotation import rotate_secret
 from chaos.live.supervisor import kill_supervisor
 from chaos.live.workers import kill_gateway, kill_worker, partition_worker, pause_worker, revoke_token
 from chaos.workload.requests import NodeUnreachable
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster

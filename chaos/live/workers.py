@@ -13,7 +13,7 @@ from chaos.live.network import both_ways
 from chaos.live.node import LiveNode
 from chaos.live.plan import FaultFailed, PlannedFault
 from chaos.workload.requests import NodeUnreachable
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster

@@ -10,9 +10,10 @@ import msgspec
 
 from chaos.history.events import Archived, FileListed, FinalState, Truth
 from node.archive.folder import ArchiveFolder
-from node.interface import HistoryFile, Run, RunState
 from raftlog.base.interface import Applied, Proposal
 from statemachine.machine import Machine
+from statemachine.model.history_files import HistoryFile
+from statemachine.model.records import Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.queries.read_view import ReadView

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.history.events import FinalState, Pruned, Truth
-from node.interface import Job, Run
 from raftlog.base.interface import Applied, Proposal
 from statemachine.machine import Machine
+from statemachine.model.records import Job, Run
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event

@@ -10,8 +10,9 @@ from typing import Protocol
 from chaos.history.events import HOSTILE_TEAM, FinalState
 from chaos.recording.archived import archived_runs, missing_files
 from node.archive.folder import ArchiveFolder
-from node.interface import FINAL_STATES, HEALTHS, Job, Run, RunState
 from statemachine.dead.causes import is_summary
+from statemachine.model.health import HEALTHS
+from statemachine.model.records import FINAL_STATES, Job, Run, RunState
 from statemachine.queries.read_view import ReadView
 from statemachine.store.job_health import INDEXED_HEALTHS
 

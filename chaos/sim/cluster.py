@@ -34,8 +34,8 @@ from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
 from node.base.isolation import error_counts
-from node.interface import HistoryFile
 from raftlog.base.interface import LogStatus
+from statemachine.model.history_files import HistoryFile
 from statemachine.queries.read_view import ReadView
 
 CLIENTS = 2

@@ -6,7 +6,8 @@ from chaos.history.events import BackfillRange
 from chaos.history.tick_oracle import period_ms_of
 from chaos.workload.client_state import ClientState
 from chaos.workload.requests import Requests, as_json
-from node.interface import HttpTarget, JobRequest, OverlapPolicy
+from statemachine.model.job_spec import JobRequest, OverlapPolicy
+from statemachine.model.targets import HttpTarget
 
 CANCELLED_AT_ONCE = 0.3
 """Fraction of backfills that are cancelled immediately. Most would finish before a later cancellation."""

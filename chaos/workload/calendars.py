@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from chaos.workload.requests import Requests
-from node.interface import CalendarRequest
+from node.service.calendars import CalendarRequest
 
 CALENDARS = ("closed-0", "closed-1")
 """Calendar names, shared by all clients."""

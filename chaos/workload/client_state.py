@@ -6,7 +6,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from node.interface import JobRequest
+from statemachine.model.job_spec import JobRequest
 
 CREATED_KEPT = 20
 """Number of recent creates whose idempotency keys are kept."""

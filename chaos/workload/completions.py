@@ -11,7 +11,7 @@ from typing import Any
 
 from chaos.history.events import Operation
 from chaos.workload.requests import Requests
-from node.interface import Completion, CompletionOutcome
+from node.interface.runs import Completion, CompletionOutcome
 
 DONE, FAILED, SILENT, LATE, DOUBLED, EARLY = "done", "failed", "silent", "late", "doubled", "early"
 BEHAVIOURS = (DONE, DONE, DONE, FAILED, SILENT, LATE, DOUBLED, EARLY)

@@ -10,7 +10,9 @@ from typing import Any
 import msgspec
 
 from chaos.workload.policies import LEASE_S, PolicyJobGenerator
-from node.interface import CommandTarget, HttpTarget, JobRequest, NoopTarget, Notify, TeamRequest
+from node.service.teams import TeamRequest
+from statemachine.model.job_spec import JobRequest, Notify
+from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
 
 PERIODS_S = (1, 2, 3, 5)
 LATER = "later"

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from chaos.workload.hostile import STALL
 from chaos.workload.policies import LEASE_S
 from chaos.workload.workload import Client
-from node.interface import CommandTarget, HttpTarget, JobRequest
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import CommandTarget, HttpTarget
 
 LONG_ATTEMPT_S = 15.0
 """Attempt duration. It exceeds the attempt lease plus an election, so a partitioned node must kill the attempt."""

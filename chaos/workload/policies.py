@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from chaos.workload.calendars import CALENDARS, ZONES
-from node.interface import HttpTarget, JobRequest, NoopTarget, Target
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import HttpTarget, NoopTarget, Target
 
 ATTEMPT_S = 4.0
 ALWAYS_FAILS = "broken"

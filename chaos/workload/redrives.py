@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from chaos.workload.client_state import ClientState
 from chaos.workload.requests import Call, Requests
-from node.interface import DeadFilter, RunState
+from node.interface.dead_runs import DeadFilter
+from statemachine.model.records import RunState
 
 SINGLE_DISMISSALS = 0.5
 

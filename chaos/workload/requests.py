@@ -10,23 +10,13 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.history.events import BackfillPlanned, Observation, Operation, OperationKind
-from node.interface import (
-    BackfillPlan,
-    BackfillView,
-    Calendar,
-    Heartbeat,
-    HoraeError,
-    JobChanged,
-    JobCreated,
-    JobPage,
-    JobView,
-    OutcomeUnknown,
-    Read,
-    Redriven,
-    Run,
-    RunCancelled,
-    Scheduler,
-)
+from node.interface.errors import HoraeError, OutcomeUnknown
+from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView
+from node.interface.paging import Read
+from node.interface.runs import Heartbeat, Redriven, RunCancelled
+from node.service.backfills import BackfillPlan, BackfillView
+from node.service.scheduler import Scheduler
+from statemachine.model.records import Calendar, Run
 
 RETRIES_MAX = 4
 REQUEST_TIMEOUT_S = 8.0

@@ -13,17 +13,11 @@ from chaos.workload.client_state import ClientState, CreatedJob
 from chaos.workload.jobs import LIMITED_TEAM, JobGenerator
 from chaos.workload.redrives import Redrives
 from chaos.workload.requests import Requests, Send, as_json
-from node.interface import (
-    FINAL_STATES,
-    LIST_LIMIT_MAX,
-    Consistency,
-    JobPage,
-    JobRequest,
-    OverlapPolicy,
-    ResumeFrom,
-    RunState,
-    TeamRequest,
-)
+from node.interface.jobs import JobPage, ResumeFrom
+from node.interface.paging import LIST_LIMIT_MAX, Consistency
+from node.service.teams import TeamRequest
+from statemachine.model.job_spec import JobRequest, OverlapPolicy
+from statemachine.model.records import FINAL_STATES, RunState
 
 LIFTS_MAX = 5
 """Maximum number of tries to remove the team's quota when a client stops."""

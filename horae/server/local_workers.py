@@ -16,8 +16,8 @@ import msgspec
 from executor.base.helper_process import IGNORE_SIGINT, HelperProcess, die_with_parent, module_command
 from horae.server.execution import ExecutionSettings
 from horae.server.worker_settings import WorkerSettings
-from node.interface import HoraeError, TokenRequest, Unauthorized
-from node.interface.services import TokenService
+from node.interface.errors import HoraeError, Unauthorized
+from node.service.tokens import TokenRequest, Tokens
 
 if TYPE_CHECKING:
     from horae.server.settings import ServeSettings
@@ -33,7 +33,7 @@ logger = logging.getLogger(__name__)
 class LocalWorkers:
     """The supervisor of a member's workers. They are killed if the member dies."""
 
-    def __init__(self, settings: ServeSettings, tokens: TokenService) -> None:
+    def __init__(self, settings: ServeSettings, tokens: Tokens) -> None:
         self._settings = settings
         self._tokens = tokens
         self._token_file = settings.data_dir / TOKEN_FILE

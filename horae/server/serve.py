@@ -59,7 +59,7 @@ from node.base.config import ConfigError, split_address
 from node.base.keyring import KeyFile, KeyringError
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
-from node.interface import Rebuilding
+from node.interface.errors import Rebuilding
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
 from node.runlogs.s3 import open_store

@@ -15,7 +15,9 @@ from httpapi.client.errors import BadAddress, BadHeader, ClientError, NoQuorum, 
 from httpapi.client.transport import Transport, parse_addresses
 from httpapi.wire.operations import NDJSON
 from httpapi.wire.sse import Event, piece_of, read_events
-from node.interface import LIST_LIMIT_MAX, Consistency, LogPiece, ResumeFrom
+from node.interface.jobs import ResumeFrom
+from node.interface.paging import LIST_LIMIT_MAX, Consistency
+from node.interface.runs import LogPiece
 
 __all__ = ["BadAddress", "BadHeader", "Client", "ClientError", "LogEvent", "NoQuorum", "Refused", "Unreachable"]
 

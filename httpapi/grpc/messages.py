@@ -18,7 +18,7 @@ from httpapi.grpc.methods import MESSAGES, METHODS, SERVICE
 from httpapi.grpc.schema import PACKAGE, PROTO_FILE, TIMESTAMP, Field, Message, has_optional_label, numbered
 from httpapi.web.parsing import decode_json
 from httpapi.wire.decode import did_you_mean, shorten
-from node.interface import FieldError, Invalid, Malformed
+from node.interface.errors import FieldError, Invalid, Malformed
 
 ITEMS_MAX = 1024
 """Entries of a repeated field or map in a request. It only bounds the conversion: every field has a lower limit."""

@@ -14,7 +14,9 @@ from httpapi.routes import dead_runs, jobs, logs, overview, runs
 from httpapi.web import parameters
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import Operation, Parameter, operation_of
-from node.interface import AttemptOutcome, JobRequest, RunState, doc
+from statemachine.model.fields import doc
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import AttemptOutcome, RunState
 
 SERVICE = "Horae"
 JOB = Field(key="job", type=message_of(JobRequest), doc="The job's definition.")

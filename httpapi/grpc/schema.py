@@ -17,7 +17,7 @@ import msgspec
 from msgspec import inspect
 
 from httpapi.wire.responses import JobResponse, RunResponse
-from node.interface import DEFINITION_FIELDS, JobRequest
+from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest
 
 PROTO_FILE = Path(__file__).with_name("horae.proto")
 PACKAGE = "horae.v1"

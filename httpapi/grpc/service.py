@@ -25,7 +25,8 @@ from httpapi.routes.logs import ATTEMPT_HEADER, CUT_HEADER
 from httpapi.web.parsing import BODY_BYTES_MAX
 from httpapi.web.respond import READ_HEADERS
 from httpapi.wire import sse
-from node.interface import FieldError, Invalid, Malformed, NotFound, SharedLimit, TooLarge, Unavailable
+from node.interface.errors import FieldError, Invalid, Malformed, NotFound, TooLarge, Unavailable
+from node.interface.shared_limit import SharedLimit
 
 HORAE = f"{PACKAGE}.{SERVICE}"
 HEALTH = "grpc.health.v1.Health"

@@ -16,7 +16,10 @@ from aiohttp.typedefs import Handler, Middleware
 from httpapi.web.proxy import client_address
 from httpapi.web.routing import RouteRole, endpoint_of
 from httpapi.wire.problem import Forbidden
-from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Scheduler, TokenRole, Unauthorized, Unavailable
+from node.interface.access import CALLER, Caller
+from node.interface.errors import HoraeError, Unauthorized, Unavailable
+from node.service.scheduler import Scheduler
+from statemachine.model.records import ANONYMOUS, TokenRole
 
 SCHEME = "bearer"
 OPEN_DEFAULT = ("healthz", "readyz")

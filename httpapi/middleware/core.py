@@ -21,7 +21,7 @@ from httpapi.wire.problem import (
     problem_response,
     unreadable_body,
 )
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 
 PATH_LENGTH_COMPARED = 100
 """Characters of an unknown path that are compared when suggesting a known one."""

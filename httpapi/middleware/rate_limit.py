@@ -17,7 +17,8 @@ from httpapi.middleware.request_limits import UNCOUNTED_PATHS
 from httpapi.web.proxy import PROXY, client_address
 from httpapi.web.token_bucket import RateLimit, loop_time_s
 from httpapi.wire.problem import TooMany
-from node.interface import TENANT, Unauthorized
+from node.interface.errors import Unauthorized
+from node.interface.shared_limit import TENANT
 
 V6_PREFIX = 64
 """IPv6 prefix length that identifies a client, which usually controls the whole subnet."""

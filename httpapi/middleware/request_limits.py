@@ -14,7 +14,10 @@ from httpapi.web.respond import WRITE_S
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.problem import SAFE_METHODS
 from node.base.worker_protocol import CONNECT_PATH
-from node.interface import CALLER, TENANT, UNAUTHENTICATED, NotFound, Overloaded, Scheduler, SharedLimit, Tenant
+from node.interface.access import CALLER
+from node.interface.errors import NotFound, Overloaded
+from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Tenant
+from node.service.scheduler import Scheduler
 
 REQUESTS_MAX = 2_048
 """Concurrent requests on a node, including streams and forwarded requests."""

@@ -8,7 +8,8 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from httpapi.middleware.authorization import is_still_authorized
-from node.interface import CALLER, CLUSTER_KEY, Unauthorized
+from node.interface.access import CALLER, CLUSTER_KEY
+from node.interface.errors import Unauthorized
 
 RECHECK_S = 1.0
 BACKUP_PATH = "/v1/cluster/snapshot"

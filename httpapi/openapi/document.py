@@ -13,7 +13,7 @@ from aiohttp import web
 from httpapi.wire.operations import BINARY, EVENTS, HTML, NDJSON, TEXT, Operation, Parameter, Response, operation_of
 from httpapi.wire.problem import CONTENT_TYPE, SAFE_METHODS
 from httpapi.wire.responses import Problem
-from node.interface import DEFINITION_FIELDS
+from statemachine.model.job_spec import DEFINITION_FIELDS
 
 Json = dict[str, Any]
 

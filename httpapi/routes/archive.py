@@ -13,7 +13,8 @@ from httpapi.web.respond import json_response, stream_bytes
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import BINARY, Response
 from httpapi.wire.responses import LostHistoryResponse
-from node.interface import Scheduler, doc
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
 
 route = Routes(tag="cluster")
 

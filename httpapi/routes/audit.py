@@ -19,7 +19,9 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import AuditPageResponse
-from node.interface import AUDIT_VERBS, AuditFilter, Scheduler
+from node.interface.access import AUDIT_VERBS
+from node.service.audit import AuditFilter
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="audit")
 

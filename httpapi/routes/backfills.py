@@ -23,7 +23,10 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import BackfillPageResponse, BackfillPlanResponse, BackfillResponse
-from node.interface import FieldError, Invalid, OverlapPolicy, Scheduler, doc
+from node.interface.errors import FieldError, Invalid
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
+from statemachine.model.job_spec import OverlapPolicy
 
 route = Routes(tag="backfills")
 

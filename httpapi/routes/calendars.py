@@ -21,7 +21,8 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import CalendarPageResponse, CalendarResponse
-from node.interface import CalendarRequest, Scheduler
+from node.service.calendars import CalendarRequest
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="calendars")
 

@@ -35,7 +35,10 @@ from httpapi.wire.responses import (
     PurgeResponse,
     WorkerPageResponse,
 )
-from node.interface import Consistency, NotFound, Scheduler, Unavailable, doc
+from node.interface.errors import NotFound, Unavailable
+from node.interface.paging import Consistency
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
 
 route = Routes(tag="cluster")
 

@@ -21,18 +21,13 @@ from httpapi.wire.responses import (
     RunPageResponse,
     RunResponse,
 )
-from node.interface import (
-    CAUSE_LENGTH_MAX,
-    STAMP_MAX,
-    TEAM_LENGTH_MAX,
-    Consistency,
-    DeadFilter,
-    FieldError,
-    Invalid,
-    Scheduler,
-    doc,
-    identifier_error,
-)
+from node.base.names import identifier_error
+from node.interface.dead_runs import DeadFilter
+from node.interface.errors import FieldError, Invalid
+from node.interface.paging import Consistency
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
+from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX
 
 route = Routes(tag="runs")
 

@@ -20,7 +20,7 @@ from httpapi.wire.operations import Response
 from httpapi.wire.problem import PeerUnreachable
 from httpapi.wire.responses import DiagnosticsResponse, UnrunnableJobsResponse
 from node.base.clock import SystemClock
-from node.interface import Scheduler
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="cluster")
 

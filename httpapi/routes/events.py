@@ -19,7 +19,10 @@ from httpapi.web.parameters import (
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import EVENTS, Response
 from httpapi.wire.sse import Event
-from node.interface import ENTRY_END, EventGap, EventPlace, Malformed, RunChange, RunEvent, Scheduler
+from node.interface.errors import Malformed
+from node.interface.runs import ENTRY_END, EventGap, EventPlace, RunEvent
+from node.service.scheduler import Scheduler
+from statemachine.protocol.events import RunChange
 
 route = Routes(tag="events")
 

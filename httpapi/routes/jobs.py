@@ -38,7 +38,7 @@ from httpapi.web.routing import Routes
 from httpapi.web.time_slices import SLICES
 from httpapi.wire import examples, render
 from httpapi.wire.decode import build
-from httpapi.wire.merge_patch import merged
+from httpapi.wire.job_definition import merged
 from httpapi.wire.operations import NDJSON, Response
 from httpapi.wire.problem import UnsupportedMediaType
 from httpapi.wire.responses import (
@@ -51,30 +51,16 @@ from httpapi.wire.responses import (
     LabelListResponse,
     RunResponse,
 )
-from node.interface import (
-    HEALTHS,
-    NAME_LENGTH_MAX,
-    REASON_LENGTH_MAX,
-    SOURCE_LENGTH_MAX,
-    FieldError,
-    Health,
-    Invalid,
-    JobChanged,
-    JobFilter,
-    JobRequest,
-    JobSort,
-    JobState,
-    Malformed,
-    OverlapPolicy,
-    PreconditionFailed,
-    ResumeFrom,
-    Scheduler,
-    SharedLimit,
-    TargetType,
-    TooLarge,
-    Unavailable,
-    doc,
-)
+from node.interface.errors import FieldError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
+from node.interface.jobs import JobChanged, JobFilter, JobSort, JobState, ResumeFrom
+from node.interface.runs import REASON_LENGTH_MAX
+from node.interface.shared_limit import SharedLimit
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
+from statemachine.model.health import HEALTHS, Health
+from statemachine.model.job_spec import SOURCE_LENGTH_MAX, JobRequest, OverlapPolicy
+from statemachine.model.limits import NAME_LENGTH_MAX
+from statemachine.model.targets import TargetType
 
 route = Routes(tag="jobs")
 

@@ -19,17 +19,10 @@ from httpapi.web.routing import Routes
 from httpapi.wire.operations import EVENTS, TEXT, Response
 from httpapi.wire.problem import PeerUnreachable
 from httpapi.wire.sse import START, Position, parse_position
-from node.interface import (
-    HoraeError,
-    LogElsewhere,
-    LogOnMembers,
-    LogStoreUnavailable,
-    Malformed,
-    NotFound,
-    RunLog,
-    Scheduler,
-    SharedLimit,
-)
+from node.interface.errors import HoraeError, LogElsewhere, LogOnMembers, LogStoreUnavailable, Malformed, NotFound
+from node.interface.runs import RunLog
+from node.interface.shared_limit import SharedLimit
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="logs")
 

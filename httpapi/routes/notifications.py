@@ -15,7 +15,10 @@ from httpapi.web.token_bucket import RateLimit
 from httpapi.wire.operations import Response
 from httpapi.wire.problem import TooMany
 from httpapi.wire.responses import NotificationTestResponse
-from node.interface import TENANT, Invalid, Scheduler, doc
+from node.interface.errors import Invalid
+from node.interface.shared_limit import TENANT
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
 
 route = Routes(tag="notifications")
 

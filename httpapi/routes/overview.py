@@ -14,7 +14,9 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.overview import ForecastResponse, OverviewResponse, render_forecast, render_interval
-from node.interface import OVERVIEW_LISTED_MAX, JobFilter, JobView, Period, Scheduler
+from node.interface.jobs import JobFilter, JobView
+from node.service.overview import OVERVIEW_LISTED_MAX, Period
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="overview")
 

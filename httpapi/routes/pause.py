@@ -14,7 +14,9 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import ClusterPausedResponse, ResumePreviewResponse
-from node.interface import DETAIL_LENGTH_MAX, Scheduler, doc
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
+from statemachine.model.limits import DETAIL_LENGTH_MAX
 
 route = Routes(tag="cluster")
 

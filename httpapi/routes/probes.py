@@ -13,7 +13,8 @@ from httpapi.web.respond import (
 from httpapi.web.routing import Routes
 from httpapi.wire.operations import TEXT, Response
 from httpapi.wire.responses import StatusResponse
-from node.interface import Scheduler, Unavailable
+from node.interface.errors import Unavailable
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="probes")
 

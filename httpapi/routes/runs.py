@@ -35,14 +35,10 @@ from httpapi.wire.responses import (
     RunPageResponse,
     RunResponse,
 )
-from node.interface import (
-    CALLER,
-    Completion,
-    CompletionOutcome,
-    RunFilter,
-    Scheduler,
-    doc,
-)
+from node.interface.access import CALLER
+from node.interface.runs import Completion, CompletionOutcome, RunFilter
+from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
 
 route = Routes(tag="runs")
 

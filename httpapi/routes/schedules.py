@@ -23,11 +23,13 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Parameter, Response
 from httpapi.wire.responses import PreviewResponse, UpcomingPageResponse
-from node.interface import PREVIEW_TICKS_MAX, SCHEDULES_MAX, Scheduler
+from node.service.scheduler import Scheduler
+from statemachine.model.limits import SCHEDULES_MAX
 
 route = Routes(tag="schedules")
 
 ZONE_LENGTH_MAX = 64
+PREVIEW_TICKS_MAX = 100
 WITHIN_S_MAX = 7 * 86_400
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 

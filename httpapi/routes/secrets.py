@@ -26,7 +26,8 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import SecretPageResponse, SecretResponse
-from node.interface import Scheduler, SecretRequest
+from node.service.scheduler import Scheduler
+from node.service.secrets import SecretRequest
 
 route = Routes(tag="secrets")
 

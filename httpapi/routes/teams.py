@@ -21,7 +21,10 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import TeamPageResponse, TeamResponse
-from node.interface import NotFound, Page, Scheduler, TeamRequest
+from node.interface.errors import NotFound
+from node.interface.paging import Page
+from node.service.scheduler import Scheduler
+from node.service.teams import TeamRequest
 
 route = Routes(tag="teams")
 

@@ -19,7 +19,9 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import CallerResponse, TokenCreatedResponse, TokenPageResponse
-from node.interface import CALLER, Scheduler, TokenRequest
+from node.interface.access import CALLER
+from node.service.scheduler import Scheduler
+from node.service.tokens import TokenRequest
 
 route = Routes(tag="tokens")
 

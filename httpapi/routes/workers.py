@@ -8,7 +8,9 @@ from httpapi.web import scopes
 from httpapi.web.routing import Routes
 from httpapi.wire.websocket import WebSocketChannel
 from node.base.worker_protocol import CONNECT_PATH, WORKER_FRAME_BYTES_MAX
-from node.interface import CALLER, Malformed, Scheduler
+from node.interface.access import CALLER
+from node.interface.errors import Malformed
+from node.service.scheduler import Scheduler
 
 route = Routes(tag="cluster")
 

@@ -25,7 +25,7 @@ from httpapi.web.parsing import has_undecoded_body
 from httpapi.web.proxy import PROXY
 from httpapi.wire.decode import shorten
 from httpapi.wire.problem import ExpectationFailed, Unexpected, problem_response
-from node.interface import Malformed
+from node.interface.errors import Malformed
 
 READ_BUFFER_BYTES = 4 * 1024
 """Maximum body data that aiohttp decodes ahead of the handler. That work is not charged to any time slice."""

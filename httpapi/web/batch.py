@@ -22,7 +22,11 @@ from httpapi.web.time_slices import SLICE_S, TimeSlices
 from httpapi.wire import render
 from httpapi.wire.decode import build
 from httpapi.wire.problem import TooSlow, Unexpected, problem, unreadable_body
-from node.interface import CREATED_JOBS_MAX, HoraeError, JobCreated, JobRequest, NewJob, Overloaded, Scheduler, TooLarge
+from node.interface.errors import HoraeError, Overloaded, TooLarge
+from node.interface.jobs import JobCreated, NewJob
+from node.service.scheduler import Scheduler
+from statemachine.model.job_spec import JobRequest
+from statemachine.protocol.commands import CREATED_JOBS_MAX
 
 BATCH_LINES_MAX = 10_000
 TRAILING_BLANKS_MAX = 100

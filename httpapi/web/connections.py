@@ -7,7 +7,7 @@ import resource
 
 from aiohttp import web
 
-from node.interface import UNAUTHENTICATED, Tenant
+from node.interface.shared_limit import UNAUTHENTICATED, Tenant
 
 CONNECTIONS_MAX = 4_096
 

@@ -16,7 +16,8 @@ from httpapi.web.respond import write_chunk
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.problem import problem
 from httpapi.wire.sse import HEARTBEAT, Event, encoded
-from node.interface import HoraeError, SharedLimit
+from node.interface.errors import HoraeError
+from node.interface.shared_limit import SharedLimit
 
 STREAMS_MAX = 512
 """Concurrent streams on a node. Further requests get 429. Each log stream polls the state twice a second."""

@@ -13,7 +13,8 @@ import msgspec
 from aiohttp import web
 
 from httpapi.wire.problem import PeerResponseLost, PeerUnreachable
-from node.interface import CALLER, NotFound
+from node.interface.access import CALLER
+from node.interface.errors import NotFound
 
 FORWARDED_HEADER = "Horae-Forwarded-By"
 ARCHIVE_PEER_PATH = "/internal/archive"

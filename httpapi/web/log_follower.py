@@ -13,19 +13,10 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from httpapi.web.forwarding import Peers
 from httpapi.wire.problem import PeerUnreachable
 from httpapi.wire.sse import Event, PieceEncoder, Position, piece_of, read_events
-from node.interface import (
-    FINAL_STATES,
-    HoraeError,
-    LogElsewhere,
-    LogOnMembers,
-    LogPiece,
-    LogStoreUnavailable,
-    NotFound,
-    Run,
-    RunState,
-    Scheduler,
-    Unavailable,
-)
+from node.interface.errors import HoraeError, LogElsewhere, LogOnMembers, LogStoreUnavailable, NotFound, Unavailable
+from node.interface.runs import LogPiece
+from node.service.scheduler import Scheduler
+from statemachine.model.records import FINAL_STATES, Run, RunState
 
 POLL_S = 0.5
 """Interval between checks of the run's state."""

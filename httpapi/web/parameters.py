@@ -10,16 +10,10 @@ from typing import Annotated, Any, get_args, get_origin
 from httpapi.web.parsing import IDEMPOTENCY_KEY_LENGTH_MAX, IDENTIFIER_LENGTH_MAX, expected_version, idempotency_key
 from httpapi.web.query import Query, parse_instant_ms
 from httpapi.wire.operations import Parameter
-from node.interface import (
-    CURSOR_LENGTH_MAX,
-    LABEL_FILTERS_MAX,
-    LIST_LIMIT_DEFAULT,
-    LIST_LIMIT_MAX,
-    TEAM_LENGTH_MAX,
-    Consistency,
-    PageOptions,
-    RunState,
-)
+from node.interface.jobs import LABEL_FILTERS_MAX
+from node.interface.paging import CURSOR_LENGTH_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, Consistency, PageOptions
+from statemachine.model.limits import TEAM_LENGTH_MAX
+from statemachine.model.records import RunState
 
 
 def text(name: str, description: str, length_max: int = IDENTIFIER_LENGTH_MAX) -> Parameter:

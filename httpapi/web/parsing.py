@@ -14,16 +14,9 @@ from aiohttp import web
 
 from httpapi.wire.decode import build, shorten
 from httpapi.wire.problem import TooSlow, UnsupportedMediaType, unreadable_body
-from node.interface import (
-    REASON_LENGTH_MAX,
-    TEAM_LENGTH_MAX,
-    FieldError,
-    Invalid,
-    Malformed,
-    NotFound,
-    PreconditionFailed,
-    TooLarge,
-)
+from node.interface.errors import FieldError, Invalid, Malformed, NotFound, PreconditionFailed, TooLarge
+from node.interface.runs import REASON_LENGTH_MAX
+from statemachine.model.limits import TEAM_LENGTH_MAX
 
 BODY_BYTES_MAX = 1024 * 1024
 BODY_TIMEOUT_S = 30.0

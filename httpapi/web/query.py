@@ -10,7 +10,10 @@ from aiohttp import web
 
 from httpapi.wire.decode import ERRORS_MAX, did_you_mean, shorten, wrong_choice
 from httpapi.wire.operations import Parameter
-from node.interface import TEAM_LENGTH_MAX, FieldError, Malformed, RunState, identifier_error
+from node.base.names import identifier_error
+from node.interface.errors import FieldError, Malformed
+from statemachine.model.limits import TEAM_LENGTH_MAX
+from statemachine.model.records import RunState
 
 TEXT_LENGTH_MAX = 1024
 _INSTANT = re.compile(

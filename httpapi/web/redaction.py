@@ -6,7 +6,8 @@ from typing import Any
 
 from httpapi.web.scopes import caller_team
 from httpapi.wire import render
-from node.interface import CALLER, ClusterView
+from node.interface.access import CALLER
+from node.interface.cluster import ClusterView
 
 TEAM_FIELDS = frozenset((
     "cluster_id", "node", "leader", "term", "applied_index", "quorum", "stale_s", "requires_tokens", "cluster_version",

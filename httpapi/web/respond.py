@@ -13,7 +13,10 @@ from aiohttp import web
 
 from httpapi.wire import render
 from httpapi.wire.operations import BINARY
-from node.interface import HoraeError, Page, Read, Run, Scheduler
+from node.interface.errors import HoraeError
+from node.interface.paging import Page, Read
+from node.service.scheduler import Scheduler
+from statemachine.model.records import Run
 
 Item = TypeVar("Item")
 

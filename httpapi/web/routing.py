@@ -29,7 +29,8 @@ from httpapi.web.parsing import path_id, path_name, read_json, read_json_or_empt
 from httpapi.web.query import Query
 from httpapi.web.scopes import Scope, caller_team
 from httpapi.wire.operations import Operation, Parameter
-from node.interface import ROLES, Role, Scheduler
+from node.service.scheduler import Scheduler
+from statemachine.model.records import ROLES, Role
 
 RouteRole = Role | Literal["public", "probe", "attempt", "worker"]
 """The minimum role, or one of these. `public`: no token needed. `probe`: public if the node is configured so, otherwise

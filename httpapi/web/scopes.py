@@ -12,7 +12,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from httpapi.wire.problem import Forbidden
-from node.interface import CALLER, Consistency, NotFound, Scheduler
+from node.interface.access import CALLER
+from node.interface.errors import NotFound
+from node.interface.paging import Consistency
+from node.service.scheduler import Scheduler
 
 Arguments = Mapping[str, Any]
 Scope = Callable[[Scheduler, Arguments], Awaitable[None]]

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
-from node.interface import TENANT, Tenant
+from node.interface.shared_limit import TENANT, Tenant
 
 T = TypeVar("T")
 

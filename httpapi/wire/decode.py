@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import inspect
 
-from node.interface import FieldError, Invalid
+from node.interface.errors import FieldError, Invalid
 
 T = TypeVar("T", bound=msgspec.Struct)
 

@@ -7,7 +7,8 @@ from typing import Annotated
 from httpapi.wire.render import Json
 from httpapi.wire.responses import ClusterResponse, Count, Instant, JobResponse, ResponseBody, RunResponse
 from node.base.clock import rfc3339
-from node.interface import FORECAST_STEP_MS, Forecast, IntervalView, doc
+from node.service.overview import FORECAST_STEP_MS, Forecast, IntervalView
+from statemachine.model.fields import doc
 
 HOUR_MINUTES = 60
 

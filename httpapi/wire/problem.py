@@ -14,7 +14,7 @@ import msgspec
 from aiohttp import web
 
 from httpapi.wire.decode import ERRORS_MAX
-from node.interface import HoraeError, Malformed
+from node.interface.errors import HoraeError, Malformed
 
 CONTENT_TYPE = "application/problem+json"
 RETRY_AFTER_S = 1

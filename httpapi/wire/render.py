@@ -10,50 +10,34 @@ from typing import Any
 import msgspec
 
 from httpapi.wire import responses
+from httpapi.wire.job_definition import instant_or_null, job_definition, with_secrets_masked
 from node.base.clock import rfc3339
-from node.interface import (
-    DEFINITION_FIELDS,
+from node.interface.access import Caller
+from node.interface.cluster import ClusterView, NodeView
+from node.interface.dead_runs import DeadGroups
+from node.interface.explanations import Explanation
+from node.interface.jobs import JobCreated, JobView, LabelsInUse, Preview, Upcoming, job_state
+from node.interface.runs import Heartbeat, RunCancelled
+from node.service.backfills import BackfillPlan, BackfillView
+from node.service.pause import ResumePreview
+from node.service.secrets import SecretView
+from node.service.teams import TeamView
+from statemachine.dead.causes import cause_of
+from statemachine.model.records import (
     Attempt,
     AuditEntry,
-    BackfillPlan,
-    BackfillView,
     Calendar,
-    Caller,
     ClusterPause,
-    ClusterView,
-    DeadGroups,
-    Explanation,
-    Heartbeat,
-    Job,
-    JobCreated,
     JobStats,
-    JobView,
-    LabelsInUse,
-    NodeView,
-    Notify,
-    Preview,
-    ResumePreview,
     Run,
-    RunCancelled,
     RunKind,
     RunState,
-    SecretView,
-    Target,
-    TeamView,
     Token,
-    Upcoming,
-    WorkerSession,
-    cause_of,
-    job_state,
-    parent_id_of,
 )
-from node.interface.signing import SECRET_MASK, is_reference, masked_destination
+from statemachine.model.workers import WorkerSession
+from statemachine.store.keys import parent_id_of
 
 Json = dict[str, Any]
-
-
-def instant_or_null(unix_ms: int | None) -> str | None:
-    return None if unix_ms is None else rfc3339(unix_ms)
 
 
 def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
@@ -75,19 +59,6 @@ def _fields(kind: type[msgspec.Struct]) -> list[tuple[str, str | None]]:
         for field in msgspec.structs.fields(kind)
         if field.default is not msgspec.UNSET
     ]
-
-
-def _masked(part: Target | Notify | None) -> Json | None:
-    """Return a target or notification settings with literal signing secrets and Apprise URLs masked."""
-    if part is None:
-        return None
-    shown: Json = msgspec.to_builtins(part)
-    secret = shown.get("signing_secret")
-    if secret is not None and not is_reference(secret):
-        shown["signing_secret"] = SECRET_MASK
-    if isinstance(part, Notify):
-        shown["to"] = [masked_destination(destination) for destination in part.to]
-    return shown
 
 
 def job_created(created: JobCreated) -> Json:
@@ -126,22 +97,6 @@ def labels(found: LabelsInUse) -> Json:
 def explanation(found: Explanation) -> Json:
     findings = [_fill(responses.FindingResponse, finding) for finding in found.findings]
     return _fill(responses.ExplanationResponse, found, findings=findings)
-
-
-def job_definition(record: Job) -> Json:
-    """Return a job's definition with every default filled in and secrets masked."""
-    schedules = record.expressions
-    converted = {
-        "schedule": schedules[0] if len(schedules) == 1 else list(schedules) or None,
-        "run_at": instant_or_null(record.run_at_ms),
-        "starts_at": instant_or_null(record.starts_at_ms),
-        "ends_at": instant_or_null(record.ends_at_ms),
-        "args": msgspec.json.decode(record.args),
-        "source": msgspec.to_builtins(record.source),
-        "target": _masked(record.target),
-        "notify": _masked(record.notify),
-    }
-    return {name: converted[name] if name in converted else getattr(record, name) for name in DEFINITION_FIELDS}
 
 
 def _stats(stats: JobStats) -> Json:
@@ -249,7 +204,7 @@ def team(view: TeamView) -> Json:
     return {"team": record.team} | _fill(  # the name comes first
         responses.TeamResponse,
         record,
-        notify=_masked(record.notify),
+        notify=with_secrets_masked(record.notify),
         jobs=view.jobs,
         claims=view.held,
         updated_at=rfc3339(record.updated_ms) if record.version else None,

@@ -8,24 +8,14 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from node.interface import (
-    AttemptOutcome,
-    FindingCode,
-    Health,
-    JobRequest,
-    JobSpec,
-    JobState,
-    NotifyEvent,
-    OverlapPolicy,
-    RunKind,
-    RunState,
-    Severity,
-    TeamRequest,
-    TokenRequest,
-    TokenRole,
-    doc,
-    field_doc,
-)
+from node.interface.explanations import FindingCode, Severity
+from node.interface.jobs import JobState
+from node.service.teams import TeamRequest
+from node.service.tokens import TokenRequest
+from statemachine.model.fields import doc, field_doc
+from statemachine.model.health import Health
+from statemachine.model.job_spec import JobRequest, JobSpec, NotifyEvent, OverlapPolicy
+from statemachine.model.records import AttemptOutcome, RunKind, RunState, TokenRole
 
 Item = TypeVar("Item")
 

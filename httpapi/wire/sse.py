@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from node.interface import LogPiece
+from node.interface.runs import LogPiece
 
 HEARTBEAT = b": still here\n\n"
 EVENT_BYTES_MAX = 1024 * 1024

@@ -19,7 +19,7 @@ from node.archive.selection import Batch, Selection
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from node.runlogs.remote import StoreError
 from node.runlogs.store import RunLogs
 from raftlog.base.interface import Log, Role

@@ -13,7 +13,7 @@ from contextlib import aclosing
 import msgspec
 
 from node.base.keyring import KeyStore
-from node.interface import Unauthorized
+from node.interface.errors import Unauthorized
 from statemachine.model.history_files import HistoryFile
 from statemachine.reader import StateReader
 

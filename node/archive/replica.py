@@ -12,7 +12,8 @@ from node.archive.manifest import read_manifest
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import ArchiveSettings
-from node.interface import ArchiveStatus, Unavailable
+from node.interface.cluster import ArchiveStatus
+from node.interface.errors import Unavailable
 from raftlog.base.interface import Log, Role
 from statemachine.model.history_files import HistoryFile
 from statemachine.reader import StateReader

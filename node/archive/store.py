@@ -12,7 +12,7 @@ from typing import BinaryIO
 from node.archive.bucket import ArchiveBucket
 from node.archive.folder import ArchiveFolder
 from node.archive.peers import COPIED, ArchivePeers, Copy, Download, Inventory
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from statemachine.model.history_files import HistoryFile
 
 PART_BYTES = 1024 * 1024

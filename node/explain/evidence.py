@@ -10,7 +10,7 @@ from typing import get_args
 from node.base.clock import rfc3339
 from node.base.shell import job_arguments
 from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
-from node.interface import Finding, Severity
+from node.interface.explanations import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import next_allowed
 from node.policy.plans import excluded_days_of

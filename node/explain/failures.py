@@ -13,7 +13,7 @@ import msgspec
 from executor.base.secret_refs import expand
 from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
-from node.interface import Finding, FindingCode
+from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Run, Secret
 

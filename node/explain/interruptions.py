@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from node.explain.evidence import Evidence, duration, instant
-from node.interface import Finding, FindingCode
+from node.interface.explanations import Finding, FindingCode
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.records import Interruption
 

@@ -10,7 +10,7 @@ from node.explain.interruptions import current_interruptions
 from node.explain.runs import explain_run, is_waiting
 from node.explain.ticks import not_started, overdue, why_no_next_tick
 from node.explain.waits import ready_at_ms, wait_finding
-from node.interface import Explanation, Finding, Severity
+from node.interface.explanations import Explanation, Finding, Severity
 from node.policy.pending_reasons import obstacles_in
 from statemachine.model.records import FINAL_STATES, Job, JobError, Run, RunKind, RunState
 from statemachine.queries.read_view import ReadView

@@ -9,7 +9,7 @@ from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, 
 from node.explain.failures import attempt_finding, why_dead
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.waits import first_start_ms, jitter, overlap_finding, ready_at_ms, why_late, why_waiting
-from node.interface import Explanation, Finding, Severity
+from node.interface.explanations import Explanation, Finding, Severity
 from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState, SkipReason
 from statemachine.store.keys import is_tick, parse_run_id
 

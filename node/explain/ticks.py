@@ -9,7 +9,7 @@ from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, 
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.runs import calendar_finding, deleted_finding, explain_run
 from node.explain.waits import jitter
-from node.interface import Explanation, Finding
+from node.interface.explanations import Explanation, Finding
 from statemachine.history.retention import RetentionRule
 from statemachine.model.records import Job, Run, RunKind
 from statemachine.queries.read_view import ReadView

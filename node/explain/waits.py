@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, sentence
 from node.explain.interruptions import current_interruptions, interruptions_between
-from node.interface import Finding, Severity
+from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
 from statemachine.dispatch.obstacles import format_tags
 from statemachine.model.job_spec import has_concurrency_limit

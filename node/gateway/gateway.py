@@ -51,7 +51,7 @@ logger = logging.getLogger(__name__)
 
 
 class Gateway:
-    """The workers that are connected to this member. Implements WorkerService."""
+    """The workers that are connected to this member."""
 
     def __init__(
         self,

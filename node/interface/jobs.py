@@ -89,14 +89,6 @@ class JobView:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class DeliveryResult:
-    """The result of a test notification. `destination` is masked, and `error` is None on success."""
-
-    destination: str
-    error: str | None
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class LabelValues:
     """A label name in use, with some of its values in order."""
 

@@ -13,6 +13,8 @@ RunPage = Page[Run]
 CompletionOutcome = Literal["succeeded", "failed"]
 COMPLETION_TEXT_LENGTH_MAX = 1000
 """A completion's detail and a heartbeat's progress are truncated to this length."""
+REASON_LENGTH_MAX = 500
+"""Length limit for the reason given for a pause or cancellation."""
 ENTRY_END = 2**62
 """An `EventPlace.number` above all real ones, which marks the position after a whole Raft log entry."""
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 import msgspec
 
 from node.archive.peers import ArchivePeers, ReadLogTail
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 from node.runlogs.store import RunLogs
 from node.runlogs.truncated import TruncatedLog
 

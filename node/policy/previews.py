@@ -11,9 +11,11 @@ from node.cron.schedule import (
     stable_jitter_ms,
 )
 from node.cron.zones import LAST_S
-from node.interface import Invalid, Job, Preview
+from node.interface.errors import Invalid
+from node.interface.jobs import Preview
 from node.policy.excluded_days import ExcludedDays
 from node.policy.validation import field_error
+from statemachine.model.records import Job
 
 UNKNOWN_JOB = "preview"
 """Placeholder job id that seeds H fields when there is no job. The resulting ticks are only an example."""

@@ -27,7 +27,7 @@ from node.cron.schedule import (
     parse_run_at,
     stable_jitter_ms,
 )
-from node.interface import FieldError, Invalid
+from node.interface.errors import FieldError, Invalid
 from node.policy.plans import Plan
 from statemachine.model.fields import ErrorAt, limit_errors
 from statemachine.model.job_spec import JobRequest, JobSpec, Notify

@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
 
-from node.interface import LogPiece
+from node.interface.runs import LogPiece
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
 

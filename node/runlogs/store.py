@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from node.interface import HoraeError, LogPiece, LogStoreUnavailable, NotFound
+from node.interface.errors import HoraeError, LogStoreUnavailable, NotFound
+from node.interface.runs import LogPiece
 from node.runlogs.archiver import ArchiveStats, LogArchive
 from node.runlogs.batcher import SMALL_BYTES_MAX, LogBatcher
 from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog

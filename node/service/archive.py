@@ -13,18 +13,20 @@ from node.archive.manifest import read_manifest
 from node.archive.peers import ReadLogTail
 from node.archive.replica import Replica
 from node.base.config import NodeConfig
-from node.interface import ArchiveStatus, Conflict, HistoryFile, NotFound, Unavailable
+from node.interface.cluster import ArchiveStatus
+from node.interface.errors import Conflict, NotFound, Unavailable
 from node.leader.log_tails import local_tail
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
 from raftlog.base.interface import Lane
+from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import HISTORY_FILES_REMOVED_MAX
 from statemachine.protocol.commands import ChangeHistoryFiles
 
 
 class Archive(BaseService):
-    """Implements ArchiveService. The caller runs the loops of `archiver` and `replica`."""
+    """The files of the history archive. The caller runs the loops of `archiver` and `replica`."""
 
     def __init__(self, deps: Dependencies, config: NodeConfig, run_logs: RunLogs) -> None:
         super().__init__(deps)
@@ -34,6 +36,7 @@ class Archive(BaseService):
         self.replica = Replica(config.archive, deps.archive, deps.log, deps.reads.reader, deps.clock)
 
     async def serve_peer(self, signed: bytes) -> AsyncGenerator[bytes]:
+        """Stream the response to another node's signed request. Raise Unauthorized or Unavailable."""
         request = self._store.peers.verify(signed)
         if isinstance(request, ReadLogTail):
             yield msgspec.msgpack.encode(await local_tail(self._run_logs, request.run_id, request.attempt))
@@ -47,6 +50,7 @@ class Archive(BaseService):
         return replace(self.replica.status, lag_s=lag_s, last_error=self.archiver.last_error)
 
     async def download(self, name: str) -> AsyncGenerator[bytes]:
+        """Stream the file with this `HistoryFile.name`. Raise NotFound or Unavailable."""
         file = next((file for file in await self._files() if file.name == name), None)
         if file is None:
             raise NotFound(f"The archive has no file {name}. It may have been merged into another.")
@@ -74,6 +78,7 @@ class Archive(BaseService):
             )
 
     async def forget_lost(self, *, dry_run: bool = False) -> tuple[Sequence[HistoryFile], Sequence[str]]:
+        """Remove the files that have no reachable copy. Return them, and the members that did not respond."""
         await self._reads.read_index()
         sequence, files = await read_manifest(self._reads.reader)
         nodes = sorted({*self._deps.log.status.members, self._deps.identity.node})

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from itertools import islice
 from typing import Unpack
 
-from node.interface import (
-    ANY_CHANGE,
-    AuditFilter,
-    Page,
-    PageOptions,
-)
+from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
 from node.service.core.cursors import encode_cursor, invalid_cursor
 from statemachine.model.limits import INT_MAX
@@ -22,10 +18,36 @@ SCAN_MAX = 10_000
 """Entries scanned per page, so a selective filter yields short pages."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class AuditFilter:
+    """Criteria for listing audit entries. An entry must match all that are set. `to_ms` is exclusive."""
+
+    team: str | None = None
+    caller_id: str | None = None
+    verb: str | None = None
+    about: str | None = None
+    from_ms: int | None = None
+    to_ms: int | None = None
+
+    def fits(self, entry: AuditEntry) -> bool:
+        return (
+            self.team in (None, entry.team)
+            and self.caller_id in (None, entry.caller_id)
+            and self.verb in (None, entry.verb)
+            and self.about in (None, entry.about, entry.name)
+            and (self.from_ms is None or entry.at_ms >= self.from_ms)
+            and (self.to_ms is None or entry.at_ms < self.to_ms)
+        )
+
+
+ANY_CHANGE = AuditFilter()
+
+
 class Audit(BaseService):
-    """Implements AuditService."""
+    """The audit log."""
 
     async def list(self, *, where: AuditFilter = ANY_CHANGE, **page: Unpack[PageOptions]) -> Page[AuditEntry]:
+        """List entries, newest first. A short or empty page can still have a next cursor."""
         index, before, limit = await self._reads.start_page("audit", page)
         if before is not None and not before.isdigit():
             raise invalid_cursor()

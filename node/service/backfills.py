@@ -3,21 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any, Unpack
 
 from node.cron.schedule import instant_text
-from node.interface import (
-    REASON_LENGTH_MAX,
-    BackfillPlan,
-    BackfillView,
-    Conflict,
-    FieldError,
-    Invalid,
-    NotFound,
-    OverlapPolicy,
-    Page,
-    PageOptions,
-)
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound
+from node.interface.paging import Page, PageOptions
+from node.interface.runs import REASON_LENGTH_MAX
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan, parse_args
@@ -26,6 +18,7 @@ from node.service.core.idempotency import request_digest
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
+from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import BACKFILLS_ACTIVE_MAX
 from statemachine.model.records import (
     Backfill,
@@ -37,10 +30,28 @@ PLAN_PART_MS = 366 * 86_400_000
 """Length of the time range whose ticks a dry run counts before yielding to the event loop."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillPlan:
+    """The number of ticks that a backfill would run, and the first and last of them."""
+
+    count: int
+    first_ms: int | None
+    last_ms: int | None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillView:
+    """A backfill and the number of its unfinished runs."""
+
+    backfill: Backfill
+    outstanding: int
+
+
 class Backfills(BaseService):
-    """Implements BackfillService."""
+    """Backfills, which run a job for its ticks in the past range [from_ms, to_ms)."""
 
     async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
+        """Count the ticks that `start` would run, without changing anything."""
         _check_range(from_ms, to_ms, self._clock.wall_ms())
         with await self._reads.open() as (view, _):
             job = live_job(view, job_id)
@@ -65,6 +76,7 @@ class Backfills(BaseService):
         overlap_policy: OverlapPolicy | None = None,
         idempotency_key: str | None = None,
     ) -> BackfillView:
+        """Start a backfill. `overlap_policy` defaults to `allow` if the job uses `allow`, otherwise to `queue_all`."""
         own_args = None if args is None else parse_args(args)
         now_ms = self._clock.wall_ms()
         _check_range(from_ms, to_ms, now_ms)
@@ -95,6 +107,7 @@ class Backfills(BaseService):
         return await read_after_commit("The backfill was started", self.get(reply.backfill_id))
 
     async def get(self, backfill_id: str) -> BackfillView:
+        """Return a backfill, or raise NotFound."""
         with await self._reads.open() as (view, _):
             found = view.backfill(backfill_id)
             if found is None:
@@ -102,6 +115,8 @@ class Backfills(BaseService):
             return _backfill_view(view, found)
 
     async def list(self, job_id: str, **page: Unpack[PageOptions]) -> Page[BackfillView]:
+        """List a job's backfills, oldest first."""
+
         def items_after(view: ReadView, after: str | None) -> Iterator[BackfillView]:
             if view.job(job_id) is None:
                 raise NotFound.of("job", job_id)
@@ -112,6 +127,7 @@ class Backfills(BaseService):
         )
 
     async def cancel(self, backfill_id: str, *, reason: str | None = None) -> BackfillView:
+        """Stop a backfill and cancel its unfinished runs. Raise Conflict if it has completed."""
         if len(reason or "") > REASON_LENGTH_MAX or not (reason or "").isprintable():
             message = f"must be at most {REASON_LENGTH_MAX} printable characters"
             raise Invalid(errors=[FieldError(path="reason", message=message)])

@@ -28,7 +28,7 @@ import msgspec
 
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
-from node.interface import Overloaded
+from node.interface.errors import Overloaded
 from raftlog.base.interface import LogStatus
 from raftlog.offline import STORAGE_ERRORS, sync_path
 from raftlog.process import database_path

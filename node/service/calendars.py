@@ -4,24 +4,18 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Sequence
-from typing import Unpack
+from typing import Annotated, Unpack
+
+import msgspec
 
 from node.base.names import identifier_error
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import InvalidSchedule
-from node.interface import (
-    CalendarRequest,
-    Conflict,
-    Consistency,
-    FieldError,
-    Invalid,
-    NotFound,
-    Page,
-    PageOptions,
-    Read,
-)
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound
+from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok, read_after_commit
+from statemachine.model.fields import doc
 from statemachine.model.limits import CALENDAR_NAME_LENGTH_MAX, CALENDAR_SPANS_MAX, CALENDARS_MAX
 from statemachine.model.records import (
     Calendar,
@@ -32,10 +26,20 @@ from statemachine.queries.read_view import ReadView
 Span = tuple[int, int]
 
 
+class CalendarRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to create or replace a calendar."""
+
+    days: Annotated[
+        list[str], doc("Dates such as 2026-12-25, or inclusive ranges such as 2026-12-24/2027-01-01.", "Days")
+    ]
+    tz: Annotated[str | None, doc("Time zone of the days. Defaults to each job's own time zone.", "Time zone")] = None
+
+
 class Calendars(BaseService):
-    """Implements CalendarService."""
+    """Calendars: named sets of days on which jobs do not run."""
 
     async def get(self, name: str, *, consistency: Consistency = "linearizable") -> tuple[Calendar, Read]:
+        """Return a calendar, or raise NotFound."""
         with await self._reads.open(consistency) as (view, read):
             found = view.calendar(name)
         if found is None:
@@ -43,9 +47,11 @@ class Calendars(BaseService):
         return found, read
 
     async def list(self, **page: Unpack[PageOptions]) -> Page[Calendar]:
+        """List calendars by name."""
         return await self._reads.page("calendars", ReadView.calendars, lambda calendar: calendar.name, page)
 
     async def put(self, name: str, request: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
+        """Create or replace a calendar. The change applies to every tick that has not fired yet."""
         calendar = calendar_of(name, request)
         command = PutCalendar(now_ms=self._clock.wall_ms(), calendar=calendar, expected_version=expected_version)
         reply = await self._proposer.propose(command)
@@ -55,6 +61,7 @@ class Calendars(BaseService):
         return (await read_after_commit("The calendar was saved", self.get(name)))[0]
 
     async def delete(self, name: str, *, expected_version: int | None = None) -> None:
+        """Delete a calendar. Raise Conflict if a job uses it."""
         command = DeleteCalendar(now_ms=self._clock.wall_ms(), name=name, expected_version=expected_version)
         reply = await self._proposer.propose(command)
         if reply.code == "unknown_calendar":

@@ -15,26 +15,14 @@ from itertools import islice
 from operator import attrgetter
 from typing import Unpack
 
-from node.interface import (
-    ClusterView,
-    Conflict,
-    Consistency,
-    FieldError,
-    Invalid,
-    NodeView,
-    NotFound,
-    OutcomeUnknown,
-    Page,
-    PageOptions,
-    Unavailable,
-    UnrunnableJobs,
-)
-from node.interface.cluster import KeyUse
+from node.interface.cluster import ClusterView, KeyUse, NodeView
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound, OutcomeUnknown, Unavailable
+from node.interface.paging import Consistency, Page, PageOptions
 from node.service.archive import Archive
 from node.service.backup import Backups
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
-from node.service.core.unrunnable import find_unrunnable
+from node.service.core.unrunnable import UnrunnableJobs, find_unrunnable
 from node.session.alarms import current_alarms
 from node.session.clock_skew import ClockSkews
 from node.session.quorum_probe import QUORUM_LOST_S
@@ -56,7 +44,7 @@ POLL_S = 0.05
 
 
 class Cluster(BaseService):
-    """Implements ClusterService."""
+    """Cluster status and administration, and this node's health."""
 
     def __init__(
         self,
@@ -78,9 +66,12 @@ class Cluster(BaseService):
         self._drain_worker = drain_worker
         self._backups = Backups(clock=deps.clock)
         self.ready = not_ready
+        """Return None if this node reaches a quorum and is scheduling, otherwise the reason why not."""
         self.metrics_text = metrics_text
+        """Return the Prometheus exposition and its content type."""
 
     async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
+        """Return the cluster and its nodes."""
         with await self._reads.open(consistency) as (view, read):
             status = self._log.status
             quorum = status.quorum or consistency == "linearizable"
@@ -121,6 +112,7 @@ class Cluster(BaseService):
         )
 
     async def workers(self, *, prefix: str = "", **page: Unpack[PageOptions]) -> Page[WorkerSession]:
+        """List the stateless workers by node id, including those that have stopped recently."""
         return await self._reads.page(
             "workers", lambda view, after: view.workers(after or "", prefix), attrgetter("node"), page
         )
@@ -133,9 +125,11 @@ class Cluster(BaseService):
         return None if clock_ms is None else max(self._clock.wall_ms() - clock_ms, 0) / 1000
 
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
+        """Check a bounded number of jobs for those that no live node can run. Raise Malformed or Unavailable."""
         return await find_unrunnable(self._reads, cursor)
 
     async def clear_alarm(self, node: str) -> None:
+        """Clear a node's corruption alarm. Raise NotFound, or Conflict while the node is rebuilding."""
         alarms = {alarm.node: alarm for alarm in (await self.status()).alarms}
         if node not in alarms:
             raise NotFound(f"Node {node!r} has no alarm. See `horae cluster alarm list`.")
@@ -144,10 +138,12 @@ class Cluster(BaseService):
         expect_ok(await self._proposer.propose(ClearAlarm(now_ms=self._clock.wall_ms(), node=node), lane=Lane.WORK))
 
     def node_addresses(self) -> Mapping[str, str]:
+        """Return the HTTP address of each node with a live session."""
         with self._reads.open_at(0) as (view, _):
             return {session.node: session.http for session in view.sessions() if session.live}
 
     async def backup(self) -> AsyncGenerator[bytes]:
+        """Stream a backup with every write acknowledged so far. Raise Overloaded if this node is streaming another."""
         await self._proposer.audit("backup")
         await self._reads.read_index()
         async with aclosing(self._backups.stream(self._reads.reader, self._log.status)) as chunks:
@@ -155,6 +151,11 @@ class Cluster(BaseService):
                 yield chunk
 
     async def drain(self, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
+        """Drain this node, or with `undo` return it to service. Wait a few seconds for its buckets to move.
+
+        After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
+        Raise Conflict if no other node can take the buckets. A restart ends the drain.
+        """
         await self._proposer.audit("undrain" if undo else "drain", self._node)
         with await self._reads.open() as (view, _):
             eligible = {
@@ -177,6 +178,7 @@ class Cluster(BaseService):
         return next(member for member in (await self.status()).nodes if member.node == self._node)
 
     async def drain_worker(self, node: str, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
+        """Like `drain`, for a worker that is connected to this node. Raise Unavailable if it is not."""
         await self._proposer.audit("undrain" if undo else "drain", node)
         if not self._drain_worker(node, not undo, deadline_s):
             raise Unavailable(f"Worker {node} is not connected to node {self._node}; it may be moving. Retry shortly.")
@@ -189,11 +191,16 @@ class Cluster(BaseService):
         return views[0]
 
     def worker_gateway(self, node: str) -> str | None:
+        """Return the API address of the member that a worker is connected to, or None if it is not a live worker."""
         with self._reads.open_at(0) as (view, _):
             session = view.session(node)
         return session.http if isinstance(session, WorkerSession) and session.live else None
 
     async def purge(self, node: str) -> int:
+        """Revoke the claims of a node whose machine is off, without waiting for their leases. Return their number.
+
+        Raise NotFound for an unknown node, and Conflict if the node has a live session.
+        """
         session = await self._session_of(node)
         if session is None:
             raise NotFound(f"There is no node {node!r}. See `horae cluster status`.")
@@ -228,6 +235,10 @@ class Cluster(BaseService):
                 return revoked
 
     async def transfer_leadership(self, *, to: str | None = None) -> str:
+        """Transfer leadership to `to`, or to the most up-to-date member, and return the new leader.
+
+        Raise Unavailable if this node is not the leader, or if no member takes over in time.
+        """
         members, leader = self._log.status.members, self._log.status.leader
         if to is not None and to not in members:
             message = f"is not a member of this cluster; the members are {', '.join(members)}"
@@ -246,6 +257,10 @@ class Cluster(BaseService):
         return self._log.status.leader or ""
 
     async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
+        """Promote the learner that listens on `raft` to a voter, and return the members.
+
+        Raise Conflict if the node is not ready, and Unavailable on a follower or during another membership change.
+        """
         session = await self._session_of(node)
         if node not in self._log.status.members:
             _check_learner(node, raft, session)
@@ -253,6 +268,7 @@ class Cluster(BaseService):
         return await self._change_member(node, raft)
 
     async def remove_member(self, node: str) -> Sequence[str]:
+        """Remove another voter and return the members. Raise NotFound for an unknown node, or as `add_member` does."""
         session, members = await self._session_of(node), self._log.status.members
         if session is None and node not in members:
             raise NotFound(f"There is no node {node!r}; the members are {', '.join(members)}.")

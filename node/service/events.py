@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import AsyncIterator, Sequence
 from itertools import islice
 
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from node.interface.runs import ENTRY_END, EventGap, EventPlace, RunEvent
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Log, LogStatus
@@ -43,7 +43,7 @@ class _Entry:
 
 
 class RunEvents:
-    """Implements EventService."""
+    """State changes of all runs in the cluster."""
 
     def __init__(self, log: Log, *, kept_bytes_max: int = KEPT_BYTES_MAX) -> None:
         self._log = log
@@ -58,6 +58,10 @@ class RunEvents:
         self._snapshots_received = log.status.snapshots_received
 
     async def follow(self, *, after: EventPlace | None = None) -> AsyncIterator[RunEvent | EventGap]:
+        """Yield changes endlessly, from `after` or from now. Raise Unavailable if the stream cannot start.
+
+        An EventGap comes first if there is no `after`, and wherever events have expired before they were read.
+        """
         await self._start()
         if after is None:
             after = EventPlace(self._last_index(), ENTRY_END)

@@ -10,7 +10,10 @@ from node.explain.job import current_error, explain_job, notable_runs
 from node.explain.runs import explain_run, related_run_ids
 from node.explain.ticks import explain_time, record_of, tick_before
 from node.history.selection import Selection, bound_at
-from node.interface import CALLER, Consistency, Explanation, NotFound, Read
+from node.interface.access import CALLER
+from node.interface.errors import NotFound
+from node.interface.explanations import Explanation
+from node.interface.paging import Consistency, Read
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.history import RunHistory
 from statemachine.model.health import WAITING
@@ -24,7 +27,7 @@ RECENT_RUNS_MAX = 200
 
 
 class Explanations(BaseService):
-    """Implements ExplanationService."""
+    """Explanations of late, skipped and failed runs, with remedies."""
 
     def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
         super().__init__(deps)
@@ -38,6 +41,7 @@ class Explanations(BaseService):
         run_id: str | None = None,
         consistency: Consistency = "linearizable",
     ) -> tuple[Explanation, Read]:
+        """Explain one of a job's runs, its last tick up to a time, or else its present state. Raise NotFound."""
         with await self._reads.open(consistency) as (view, read):  # Later views are at least as recent.
             _job(view, job_id)
         if run_id is not None:

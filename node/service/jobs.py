@@ -14,35 +14,32 @@ from msgspec.structs import replace
 
 from node.base.isolation import contain
 from node.cron.schedule import ScheduleSpec, cluster_version_for
-from node.interface import (
-    ANY_JOB,
+from node.interface.errors import (
     Conflict,
-    Consistency,
     FieldError,
     HoraeError,
     Invalid,
+    NotFound,
+    PreconditionFailed,
+    Quarantined,
+    TooLarge,
+    Unavailable,
+)
+from node.interface.jobs import (
+    ANY_JOB,
     JobChanged,
     JobCreated,
     JobFilter,
     JobPage,
-    JobRequest,
     JobSort,
     JobView,
     LabelsInUse,
     NewJob,
-    NotFound,
-    OverlapPolicy,
-    Page,
-    PageOptions,
-    PreconditionFailed,
     Preview,
-    Quarantined,
-    Read,
     ResumeFrom,
-    TooLarge,
-    Unavailable,
     Upcoming,
 )
+from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.policy import previews
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
@@ -62,6 +59,7 @@ from node.service.notifications import failures_of, with_destinations
 from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
 from statemachine.model.cluster_version import VERSION_FIRST, version_of
+from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
@@ -105,7 +103,7 @@ _SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_
 
 
 class Jobs(BaseService):
-    """Implements JobService."""
+    """Job definitions and their schedules."""
 
     def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
         super().__init__(deps)
@@ -115,12 +113,17 @@ class Jobs(BaseService):
     # --- Reads
 
     async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
+        """Return a job. Raise NotFound if it does not exist or was deleted."""
         with await self._reads.open(consistency) as (view, read):
             return _job_view(view, live_job(view, job_id)), read
 
     async def list(
         self, *, where: JobFilter = ANY_JOB, sort: JobSort | None = None, **page: Unpack[PageOptions]
     ) -> JobPage:
+        """List jobs, by default in creation order. A short or empty page can still have a next cursor.
+
+        `next_run_at` sorts by the next unfired tick, which can be a few seconds after a run that was created ahead.
+        """
         index, after, limit = await self._reads.start_page(listing_of(sort), page)
         async with self._reads.scan_at(index) as (view, read):
             found = await find_jobs(view, where, sort, after, limit)
@@ -131,12 +134,14 @@ class Jobs(BaseService):
     async def labels(
         self, *, team: str | None = None, consistency: Consistency = "linearizable"
     ) -> tuple[LabelsInUse, Read]:
+        """Return label names and values of the live jobs of a team, or of all. The result is bounded."""
         async with self._reads.scan_at(await self._reads.read_index(consistency)) as (view, read):
             return await labels_in_use(view, team), read
 
     async def upcoming(
         self, *, within_s: float, from_ms: int | None = None, team: str | None = None, **page: Unpack[PageOptions]
     ) -> Page[Upcoming]:
+        """List the starts within `within_s` of `from_ms` or now, in order. Raise Invalid if too many jobs are due."""
         index, place, limit = await self._reads.start_page(UPCOMING, page)
         after, now_ms = key_of(place), self._clock.wall_ms()
         start_ms = now_ms if from_ms is None else from_ms - 1
@@ -155,6 +160,7 @@ class Jobs(BaseService):
         count: int = 10,
         job_id: str | None = None,
     ) -> Preview:
+        """Describe a schedule and its next ticks. With `job_id`, apply that job's H values, jitter and calendars."""
         spec = ScheduleSpec(expressions=tuple(schedule), tz=tz)
         from_ms = self._clock.wall_ms() if from_ms is None else from_ms
         if job_id is None:
@@ -177,11 +183,13 @@ class Jobs(BaseService):
     # --- New jobs and manual runs
 
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+        """Create a job. Repeating the request with the same key returns the first job."""
         new = self.prepare(request, idempotency_key=idempotency_key)
         reply = await self._create_groups.add(_command(new, new.job)) if isinstance(new.job, Job) else None
         return await self._create(new, reply)
 
     def prepare(self, request: JobRequest, *, idempotency_key: str | None = None) -> NewJob:
+        """Validate a request for `create_many`, and choose its job ID and first tick."""
         key, job_id, now_ms = idempotency_key or request.idempotency_key, self._deps.new_id(), self._clock.wall_ms()
         job: Job | Invalid
         try:
@@ -204,6 +212,7 @@ class Jobs(BaseService):
         return job
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
+        """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""
         creates = {number: _command(new, new.job) for number, new in enumerate(jobs) if isinstance(new.job, Job)}
         replies: dict[int, AnyReply | HoraeError]
         try:
@@ -276,6 +285,7 @@ class Jobs(BaseService):
         overlap_policy: OverlapPolicy | None = None,
         idempotency_key: str | None = None,
     ) -> Run:
+        """Create a manual run that is due now. `args` and `overlap_policy` override the job's."""
         own_args = None if args is None else parse_args(args)
         command = RunNow(
             now_ms=self._clock.wall_ms(),
@@ -294,6 +304,8 @@ class Jobs(BaseService):
     # --- Changes
 
     async def update(self, job_id: str, request: JobRequest, *, expected_version: int | None = None) -> JobChanged:
+        """Replace a job's definition. A paused job stays paused, and an identical definition changes nothing."""
+
         def command(before: Before) -> PutJob | None:
             if expected_version not in (None, before.job.version):
                 raise PreconditionFailed
@@ -314,6 +326,8 @@ class Jobs(BaseService):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
+        """Pause a job's schedule and skip its runs that have not been attempted. Idempotent."""
+
         def command(before: Before) -> PauseJob:
             return PauseJob(
                 now_ms=self._clock.wall_ms(),
@@ -334,6 +348,8 @@ class Jobs(BaseService):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
+        """Resume a job from `now`, skipping ticks missed while paused, or `paused_at`, treating them as misfires."""
+
         def command(before: Before) -> ResumeJob:
             now_ms = self._clock.wall_ms()
             point = _resume_point(before, since, now_ms)
@@ -350,12 +366,14 @@ class Jobs(BaseService):
         return await self._change(job_id, expected_version, command, "The job was resumed")
 
     async def release(self, job_id: str) -> JobView:
+        """Release a job from quarantine. Idempotent."""
         _new_version(
             job_id, await self._proposer.propose(ReleaseQuarantine(now_ms=self._clock.wall_ms(), job_id=job_id))
         )
         return await read_after_commit("The job was released", self._read_back(job_id))
 
     async def delete(self, job_id: str, *, expected_version: int | None = None) -> bool:
+        """Delete a job. Return True if none of its runs can still start, or False if that is not confirmed yet."""
         command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job_id, expected_version=expected_version)
         # Deleting frees disk space, so it must work while client writes are rejected for lack of it.
         lane = Lane.WORK if self._deps.log.status.rejects_clients else Lane.CLIENT

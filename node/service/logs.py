@@ -4,16 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from node.interface import (
-    LogElsewhere,
-    LogLost,
-    LogOnMembers,
-    LogPiece,
-    LogStoreUnavailable,
-    NotFound,
-    RunLog,
-    Unavailable,
-)
+from node.interface.errors import LogElsewhere, LogLost, LogOnMembers, LogStoreUnavailable, NotFound, Unavailable
+from node.interface.runs import LogPiece, RunLog
 from node.runlogs.store import RunLogs, iter_pieces
 from node.runlogs.truncated import TruncatedLog
 from node.service.core.base import BaseService, Dependencies
@@ -28,7 +20,12 @@ from statemachine.store.keys import kind_of_lane
 
 
 class Logs(BaseService):
-    """Implements LogService."""
+    """The run logs on this node or, with `archived`, in the log store.
+
+    Both methods raise LogElsewhere if another node has the log, NotFound for an unknown attempt or an expired log,
+    and LogStoreUnavailable if the log store is needed and fails. For a worker's attempt they raise LogOnMembers,
+    unless this node has the whole log or `local` asks for whatever it has.
+    """
 
     def __init__(self, deps: Dependencies, *, history: RunHistory, logs: RunLogs) -> None:
         super().__init__(deps)
@@ -38,6 +35,7 @@ class Logs(BaseService):
     async def read(
         self, run_id: str, *, attempt: int | None = None, archived: bool = False, local: bool = False
     ) -> RunLog:
+        """Return an attempt's output. The default is the running attempt, or else the latest."""
         run = await self._run(run_id)
         latest = run.attempts[-1].attempt if run.attempts and run.state is not RunState.RUNNING else run.attempt
         attempt = attempt or latest
@@ -49,6 +47,7 @@ class Logs(BaseService):
     async def follow(
         self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False, local: bool = False
     ) -> AsyncIterator[LogPiece]:
+        """Yield an attempt's output from byte `offset` until it ends. Errors are raised before the first piece."""
         run = await self._run(run_id)
         is_live = False
         if not archived and (self._logs.is_live(run_id, attempt) or not self._ran_on_worker(run, attempt)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import msgspec
 from msgspec.structs import replace
@@ -14,13 +15,15 @@ from node.alerts.destinations import is_masked, masked, unmasked
 from node.alerts.message import Message
 from node.base.clock import rfc3339
 from node.base.names import identifier_error
-from node.interface import TEAM_LENGTH_MAX, Conflict, DeliveryResult, FieldError, Invalid, SharedLimit
+from node.interface.errors import Conflict, FieldError, Invalid
+from node.interface.shared_limit import SharedLimit
 from node.leader.delivery import Delivery
 from node.policy.validation import field_errors, notify_errors
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.reads import live_job
 from statemachine.model.fields import limit_errors
 from statemachine.model.job_spec import Notify
+from statemachine.model.limits import TEAM_LENGTH_MAX
 from statemachine.model.records import Job, NotificationFailure
 from statemachine.queries.read_view import ReadView
 
@@ -28,8 +31,16 @@ TEST_DELIVERIES_MAX = 16
 """Concurrent deliveries of test messages."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DeliveryResult:
+    """The result of a test notification. `destination` is masked, and `error` is None on success."""
+
+    destination: str
+    error: str | None
+
+
 class Notifications(BaseService):
-    """Implements NotificationService."""
+    """Test notifications. This node sends them once, without the outbox."""
 
     def __init__(self, deps: Dependencies, delivery: Delivery) -> None:
         super().__init__(deps)
@@ -37,12 +48,14 @@ class Notifications(BaseService):
         self._tests = SharedLimit("test notifications", TEST_DELIVERIES_MAX)
 
     async def test_job(self, job_id: str) -> Sequence[DeliveryResult]:
+        """Send a test message to each of the job's destinations. Raises NotFound, or Conflict if it has none."""
         with await self._reads.open() as (view, _):
             job = live_job(view, job_id)
             notify = _notify_of(view, job)
         return await self._test(job.team, job, notify)
 
     async def test_team(self, team: str, to: Sequence[str] = ()) -> Sequence[DeliveryResult]:
+        """Send a test message to `to`, or else to the team's default destinations. Raises Invalid or Conflict."""
         notify = Notify(to=tuple(to)) if to else None
         errors = [(path.removeprefix("notify."), text) for path, text in notify_errors(notify, allow_link_local=False)]
         if (name_error := identifier_error(team, TEAM_LENGTH_MAX)) is not None:

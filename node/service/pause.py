@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import islice
 
 from node.cron.schedule import InvalidSchedule
-from node.interface import ResumePreview, ResumePreviewJob
 from node.policy.misfire import account_ticks
 from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan
@@ -18,27 +19,56 @@ from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
 from statemachine.model.clock import is_clock_skewed
-from statemachine.model.records import DISCONNECTED, Job, Run, RunState
+from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
 from statemachine.queries.read_view import ReadView
 
 CLOCK_WAIT_S = 8.0
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ResumePreviewJob:
+    """The missed ticks and waiting runs of one job."""
+
+    job_id: str
+    name: str
+    team: str
+    misfire_policy: str
+    missed_to_run: int
+    missed_to_skip: int
+    waiting_runs: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ResumePreview:
+    """The effect of resuming the cluster now. `complete` is False if only part of the backlog was counted."""
+
+    pause: ClusterPause | None
+    complete: bool
+    jobs_affected: int
+    missed_to_run: int
+    missed_to_skip: int
+    waiting_runs: int
+    jobs: Sequence[ResumePreviewJob]
+
+
 class Pause(BaseService):
-    """Implements PauseService. Its commands use the work lane, so that overload or a full disk cannot block them."""
+    """Cluster-wide pause and resume. Both use the work lane, so that overload or a full disk cannot block them."""
 
     async def pause(self, *, reason: str | None = None) -> bool:
+        """Pause the cluster. Return True once no node can start an attempt, or False if that is not yet certain."""
         command = PauseCluster(now_ms=self._clock.wall_ms(), reason=reason)
         expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
         return await read_after_commit("The cluster was paused", self._wait_effective())
 
     async def resume(self, *, skip_missed: bool = False) -> None:
+        """Resume the cluster. With `skip_missed`, skip the ticks that are due and have not started."""
         await self._wait_for_cluster_clock()
         command = ResumeCluster(now_ms=self._clock.wall_ms(), skip_missed=skip_missed)
         expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
 
     async def preview(self, *, limit: int) -> ResumePreview:
+        """Count what a resume would start now, and list the `limit` jobs with the most runs."""
         now_ms = self._clock.wall_ms()
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
             return await _preview(view, now_ms, limit)

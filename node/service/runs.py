@@ -17,27 +17,18 @@ import msgspec
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_TEAM, write_paced
 from node.history.selection import END, Newest, Selection, bound_at
-from node.interface import (
+from node.interface.dead_runs import DeadFilter
+from node.interface.errors import Conflict, Fenced, FieldError, HoraeError, Invalid, NotFound, Unavailable
+from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.interface.runs import (
+    COMPLETION_TEXT_LENGTH_MAX,
     REASON_LENGTH_MAX,
     Completion,
-    Conflict,
-    Consistency,
-    DeadFilter,
-    Fenced,
-    FieldError,
     Heartbeat,
-    HoraeError,
-    Invalid,
-    NotFound,
-    Page,
-    PageOptions,
-    Read,
     Redriven,
     RunCancelled,
     RunFilter,
-    Unavailable,
 )
-from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
@@ -75,7 +66,7 @@ NEVER_AHEAD = frozenset({RunState.RUNNING, RunState.RETRYING, RunState.SUCCEEDED
 
 
 class Runs(BaseService):
-    """Implements RunService."""
+    """Runs, and the reports of asynchronous targets."""
 
     def __init__(self, deps: Dependencies, *, history: RunHistory, logs: RunLogs, secrets: TargetSecrets) -> None:
         super().__init__(deps)
@@ -84,6 +75,7 @@ class Runs(BaseService):
         self._secrets = secrets
 
     async def get(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
+        """Return a run, or raise NotFound."""
         return await self._history.get(run_id, consistency)
 
     async def list(
@@ -95,14 +87,17 @@ class Runs(BaseService):
         to_ms: int | None = None,
         **page: Unpack[PageOptions],
     ) -> Page[Run]:
+        """List a job's runs that are due in [from_ms, to_ms), newest first. The job may have been deleted."""
         from_id, before_id = bound_at(from_ms or 0), END if to_ms is None else bound_at(to_ms)
         selection = Selection(job_id=job_id, states=frozenset(states), from_id=from_id, before_id=before_id)
         return await self._page(f"runs of {job_id}", selection, page)
 
     async def list_nodes(self, parent: Run, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the node runs of a run of an `all_nodes` job. Any other run has none."""
         return await self._page(f"node runs of {parent.run_id}", node_runs_of(parent), page)
 
     async def search(self, where: RunFilter, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the runs of all jobs, newest first. A slow search returns a short page that still has a cursor."""
         index, before_id, limit = await self._reads.start_page("runs", page)
         selection = Selection(
             job_id=where.job_id,
@@ -126,6 +121,7 @@ class Runs(BaseService):
             return bound_at(max(self._clock.wall_ms(), view.clock_ms() or 0) + 1)
 
     def job_names(self, runs: Iterable[Run]) -> dict[str, str]:
+        """Return the names of the runs' jobs by job id. A deleted job is missing once its history is gone."""
         with self._reads.open_at(0) as (view, _):
             return {job.job_id: job.name for job in map(view.job, {run.job_id for run in runs}) if job is not None}
 
@@ -137,6 +133,7 @@ class Runs(BaseService):
     # --- Cancellation
 
     async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
+        """Cancel a run and wait briefly for it to stop. Idempotent. Raise Conflict if it has finished otherwise."""
         if reason is not None and len(reason) > REASON_LENGTH_MAX:
             raise Invalid(errors=[FieldError(path="reason", message=f"must be at most {REASON_LENGTH_MAX} characters")])
         reply = await self._proposer.propose(CancelRun(now_ms=self._clock.wall_ms(), run_id=run_id, reason=reason))
@@ -166,6 +163,8 @@ class Runs(BaseService):
     # --- Redrive
 
     async def redrive(self, run_id: str) -> Run:
+        """Retry a dead run with the job's current definition. Raise Conflict if that is not possible."""
+
         async def read() -> Newest:
             return Newest([(await self.get(run_id))[0]])
 
@@ -200,6 +199,7 @@ class Runs(BaseService):
     async def redrive_dead(
         self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
     ) -> Redriven:
+        """Redrive up to 1,000 runs of the dead list, newest first. Skip and count those that are rejected."""
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
         listing, where = f"dead runs of {job_id or team} to redrive", DeadFilter(team=team, job_id=job_id, cause=cause)
@@ -252,6 +252,7 @@ class Runs(BaseService):
     # --- Reports from targets. Secrets are masked before anything is replicated or stored.
 
     async def complete(self, run_id: str, *, token: int, completion: Completion) -> Run:
+        """Record an attempt's result. Idempotent. Raise Fenced if `token` is not the active attempt's."""
         output = await self._masked_output(run_id, completion.output)
         detail = await self._masked_text(run_id, completion.detail)
         now_ms, node = self._clock.wall_ms(), self._deps.identity.node
@@ -276,6 +277,10 @@ class Runs(BaseService):
         return run
 
     async def heartbeat(self, run_id: str, *, token: int, progress: str | None = None) -> Heartbeat:
+        """Report that an asynchronous attempt is still running, which resets its heartbeat timeout.
+
+        Raise Fenced if the attempt has ended.
+        """
         progress = await self._masked_text(run_id, progress)
         now_ms = self._clock.wall_ms()
         command = commands.Heartbeat(now_ms=now_ms, run_id=run_id, token=_clamped(token), progress=progress)

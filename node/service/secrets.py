@@ -3,29 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Unpack
+from dataclasses import dataclass
+from typing import Annotated, Unpack
+
+import msgspec
 
 from executor.base.secret_refs import NAME_RULE, is_secret_name
 from node.base.encryption import MissingKey, SecretCipher
 from node.base.names import identifier_error
-from node.interface import (
-    TEAM_LENGTH_MAX,
-    Conflict,
-    Consistency,
-    FieldError,
-    Invalid,
-    NotFound,
-    Page,
-    PageOptions,
-    Read,
-    SecretRequest,
-    SecretView,
-    Unavailable,
-)
-from node.interface.secrets import SECRET_VALUE_BYTES_MAX, SECRET_VALUE_CHARS_MIN
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
+from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.session.key_check import newer_reports
+from statemachine.model.fields import doc
+from statemachine.model.limits import TEAM_LENGTH_MAX
 from statemachine.model.records import (
     Secret,
 )
@@ -36,9 +28,48 @@ DEFAULT_TEAM = "default"
 TRIES_MAX = 5
 """Maximum tries to save a secret. Encryption is bound to the version, so a concurrent change forces a retry."""
 
+SECRET_VALUE_CHARS_MIN = 4
+"""Shorter values cannot be masked reliably in attempt output."""
+SECRET_VALUE_BYTES_MAX = 16 * 1024
+
+
+class SecretRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to create or replace a secret."""
+
+    value: Annotated[
+        str,
+        doc(
+            "Secret value. The API never returns it.",
+            "Value",
+            min_length=SECRET_VALUE_CHARS_MIN,
+            max_length=SECRET_VALUE_BYTES_MAX,
+        ),
+    ]
+    team: Annotated[
+        str | None,
+        doc(
+            "Owning team. Defaults to the token's team, or `default`.", "Team", min_length=1, max_length=TEAM_LENGTH_MAX
+        ),
+    ] = None
+
+    def __repr__(self) -> str:
+        """Omit the value, so that it cannot leak into logs."""
+        return f"SecretRequest(team={self.team!r})"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SecretView:
+    """A secret's metadata."""
+
+    name: str
+    team: str
+    version: int
+    created_ms: int
+    updated_ms: int
+
 
 class Secrets(BaseService):
-    """Implements SecretService."""
+    """Team secrets. Values are write-only. A `team` of None means 'default', or all teams in `list`."""
 
     def __init__(self, deps: Dependencies, *, cipher: SecretCipher) -> None:
         super().__init__(deps)
@@ -47,6 +78,7 @@ class Secrets(BaseService):
     async def get(
         self, name: str, *, team: str | None = None, consistency: Consistency = "linearizable"
     ) -> tuple[SecretView, Read]:
+        """Return a secret's metadata, or raise NotFound."""
         team = team or DEFAULT_TEAM
         with await self._reads.open(consistency) as (view, read):
             found = view.secret(team, name)
@@ -55,6 +87,8 @@ class Secrets(BaseService):
         return _metadata(found), read
 
     async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[SecretView]:
+        """List secrets by team and name."""
+
         def items_after(view: ReadView, after: str | None) -> Iterator[SecretView]:
             after_team, _, after_name = (after or "").partition("\0")
             return map(_metadata, view.secrets(team, None if after is None else (after_team, after_name)))
@@ -63,6 +97,7 @@ class Secrets(BaseService):
         return await self._reads.page(listing, items_after, lambda secret: f"{secret.team}\0{secret.name}", page)
 
     async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretView:
+        """Create or replace a secret. Attempts that start later use the new value."""
         team = DEFAULT_TEAM if request.team is None else request.team
         _validate(name, team, request.value)
         await self._check_key()
@@ -77,6 +112,7 @@ class Secrets(BaseService):
         raise Unavailable("The secret was modified concurrently; no change was applied. Retry the request.")
 
     async def delete(self, name: str, *, team: str | None = None, expected_version: int | None = None) -> None:
+        """Delete a secret, or raise NotFound. Later attempts that refer to it fail."""
         team = team or DEFAULT_TEAM
         if not is_secret_name(name) or identifier_error(team, TEAM_LENGTH_MAX) is not None:
             raise _not_found(team, name)

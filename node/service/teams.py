@@ -3,45 +3,78 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Unpack
+from dataclasses import dataclass
+from typing import Annotated, Unpack
 
 import msgspec
 
 from executor.http.signing import SECRET_MASK
 from executor.kubernetes.validation import NAMESPACE, NAMESPACE_RULE
 from node.base.names import identifier_error
-from node.interface import (
-    TEAM_LENGTH_MAX,
-    Conflict,
-    Consistency,
-    FieldError,
-    Invalid,
-    NotFound,
-    Page,
-    PageOptions,
-    Read,
-    TeamRequest,
-    TeamView,
-)
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound
+from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.policy.validation import field_errors, notify_errors
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.notifications import with_destinations
 from statemachine.access.grants import ALL_NAMESPACES
-from statemachine.model.fields import limit_errors
-from statemachine.model.job_spec import Notify
-from statemachine.model.limits import TEAMS_MAX
+from statemachine.model.fields import doc, limit_errors
+from statemachine.model.job_spec import KeepDays, KeepRuns, Notify
+from statemachine.model.limits import INT_MAX, TEAM_LENGTH_MAX, TEAMS_MAX, WEIGHT_MAX
 from statemachine.model.records import (
     Team,
 )
+from statemachine.model.targets import TargetType
 from statemachine.protocol.commands import DeleteTeam, PutTeam
 from statemachine.queries.read_view import ReadView
 
 
+class TeamRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A team's settings. Omitted fields are reset to their defaults."""
+
+    max_concurrent: Annotated[
+        int | None,
+        doc("Maximum number of runs claimed at once. Unlimited by default.", "Concurrent run quota", ge=0, le=INT_MAX),
+    ] = None
+    weight: Annotated[int, doc("Share of contended slots, relative to other teams.", "Weight", ge=1, le=WEIGHT_MAX)] = 1
+    max_jobs: Annotated[
+        int | None, doc("Maximum number of jobs. Unlimited by default.", "Job quota", ge=0, le=INT_MAX)
+    ] = None
+    notify: Annotated[Notify | None, doc("Default notification settings for the team's jobs.", "Notifications")] = None
+    keep_runs: KeepRuns = None
+    keep_days: KeepDays = None
+    target_types: Annotated[
+        tuple[TargetType, ...] | None,
+        doc(
+            "Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types.",
+            "Target types",
+        ),
+    ] = None
+    namespaces: Annotated[
+        tuple[str, ...] | None,
+        doc(
+            "Kubernetes namespaces allowed, or `*` for all. Defaults to none if tokens are required, otherwise all.",
+            "Namespaces",
+            max_items=256,
+            item_length=63,
+        ),
+    ] = None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TeamView:
+    """A team's settings (version 0 for the defaults), its number of jobs, and its number of claimed runs."""
+
+    team: Team
+    jobs: int
+    held: int
+
+
 class Teams(BaseService):
-    """Implements TeamService."""
+    """Team settings and usage."""
 
     async def get(self, team: str, *, consistency: Consistency = "linearizable") -> tuple[TeamView, Read]:
+        """Return a team. Raise NotFound if it has no settings, jobs or claims."""
         with await self._reads.open(consistency) as (view, read):
             found = _team_view(view, team)
         if not (found.team.version or found.jobs or found.held):
@@ -49,12 +82,15 @@ class Teams(BaseService):
         return found, read
 
     async def list(self, **page: Unpack[PageOptions]) -> Page[TeamView]:
+        """List teams by name."""
+
         def items_after(view: ReadView, after: str | None) -> Iterator[TeamView]:
             return (_team_view(view, name) for name in view.team_names(after))
 
         return await self._reads.page("teams", items_after, lambda item: item.team.team, page)
 
     async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
+        """Replace a team's settings."""
         stored = await self._stored_notify(team) if request.notify is not None else None
         request = _with_current_secret(request, stored)
         if errors := _validation_errors(team, request, allow_link_local=self._deps.allow_link_local):
@@ -69,6 +105,7 @@ class Teams(BaseService):
         return (await read_after_commit("The team was saved", self.get(team)))[0]
 
     async def delete(self, team: str, *, expected_version: int | None = None) -> None:
+        """Reset a team's settings to the defaults. Raise NotFound if it has no saved settings."""
         command = DeleteTeam(now_ms=self._clock.wall_ms(), team=team, expected_version=expected_version)
         reply = await self._proposer.propose(command)
         if reply.code == "unknown_team":

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Unpack
+from dataclasses import dataclass, field
+from typing import Annotated, Unpack
+
+import msgspec
 
 from node.base.access_keys import (
     SECRET_BYTES,
@@ -18,25 +21,16 @@ from node.base.access_keys import (
 from node.base.names import identifier_error, label_error, name_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
-from node.interface import (
-    CLUSTER_KEY,
-    TEAM_LENGTH_MAX,
-    Caller,
-    Conflict,
-    FieldError,
-    Invalid,
-    NotFound,
-    Page,
-    PageOptions,
-    TokenRequest,
-    Unauthorized,
-)
-from node.interface.access import TokenCreated
+from node.interface.access import CLUSTER_KEY, Caller
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unauthorized
+from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok
-from statemachine.model.limits import RUN_ON_MAX, TIME_MS_MAX, TOKENS_MAX
+from statemachine.model.fields import doc
+from statemachine.model.limits import RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
     Token,
+    TokenRole,
 )
 from statemachine.protocol.commands import CreateToken, RevokeToken
 from statemachine.queries.read_view import ReadView
@@ -44,13 +38,49 @@ from statemachine.queries.read_view import ReadView
 TOKEN_NAME_LENGTH_MAX = 100
 
 
+class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to create an API token."""
+
+    name: Annotated[str, doc("Unique name that identifies the token's holder.", "Name")]
+    role: Annotated[
+        TokenRole,
+        doc(
+            "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, "
+            "redrives and backfills. `editor` changes jobs, calendars and secrets. "
+            "`admin` manages teams, tokens and the cluster. "
+            "`worker` is separate: it only lets `horae worker` join.",
+            "Role",
+        ),
+    ]
+    team: Annotated[
+        str | None, doc("The only team that the token can access, or null for cluster-wide access.", "Team")
+    ] = None
+    expires_at: Annotated[str | None, doc("Token expiry time, or null if it never expires.", "Expiry")] = None
+    tags: Annotated[
+        dict[str, str],
+        doc(
+            "For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them.",
+            "Tags",
+        ),
+    ] = {}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TokenCreated:
+    """A new token and its value, which is never stored."""
+
+    token: Token
+    text: str = field(repr=False)
+
+
 class Tokens(BaseService):
-    """Implements TokenService."""
+    """API tokens and authentication."""
 
     _required: tuple[int | None, bool] = (None, False)
     """The commit at which the replica was last asked whether tokens are required, and its answer."""
 
     async def create(self, request: TokenRequest) -> TokenCreated:
+        """Create a token. Raise Conflict if the name is taken."""
         now_ms = self._clock.wall_ms()
         token_id = self._deps.new_id()
         text = new_token(token_id, self._deps.random_bytes(SECRET_BYTES))
@@ -76,18 +106,25 @@ class Tokens(BaseService):
         return TokenCreated(token=token, text=text)
 
     async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Token]:
+        """List tokens, including expired ones, oldest first."""
+
         def items_after(view: ReadView, after: str | None) -> Iterator[Token]:
             return (token for token in view.tokens(after) if team in (None, token.team))
 
         return await self._reads.page("tokens", items_after, lambda token: token.token_id, page)
 
     async def revoke(self, token_id: str, *, team: str | None = None) -> None:
+        """Revoke a token. Raise NotFound if it does not exist, or if `team` is given and does not own it.
+
+        Each node rejects the token as soon as it applies the change, normally within milliseconds.
+        """
         reply = await self._proposer.propose(RevokeToken(now_ms=self._clock.wall_ms(), token_id=token_id, team=team))
         if reply.code == "unknown_token":
             raise NotFound.of("token with the ID", token_id)
         expect_ok(reply)
 
     async def are_required(self) -> bool:
+        """Return whether the cluster requires tokens. Raise Unavailable if this node has never caught up."""
         reader = self._reads.reader
         commit_id = None if reader.closed else reader.commit_id()
         if commit_id is None or commit_id != self._required[0]:
@@ -101,6 +138,7 @@ class Tokens(BaseService):
             return view.requires_tokens()
 
     async def authenticate(self, text: str) -> Caller:
+        """Return a token's caller. Raise Unauthorized, or Unavailable for an unknown token when there is no quorum."""
         now_ms = self._clock.wall_ms()
         if any(is_cluster_token(secret, text, now_ms / 1000) for secret in self._deps.keys.cluster_secrets()):
             return Caller(caller_id=CLUSTER_KEY, name=CLUSTER_KEY, role="admin")
@@ -115,6 +153,7 @@ class Tokens(BaseService):
         )
 
     def verify_completion_token(self, run_id: str, text: str) -> int | None:
+        """Return the fencing token of the attempt that a completion token was issued for, or None if it is invalid."""
         return verify_completion_token(self._completion_keys(run_id), run_id, text)
 
     def _completion_keys(self, run_id: str) -> Iterator[bytes]:

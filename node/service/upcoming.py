@@ -9,7 +9,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from node.cron.schedule import InvalidSchedule
-from node.interface import Invalid, Upcoming
+from node.interface.errors import Invalid
+from node.interface.jobs import Upcoming
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, excluded_days_of
 from node.policy.validation import make_plan

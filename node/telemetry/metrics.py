@@ -16,7 +16,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, gen
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from node.base.isolation import error_counts
-from node.interface import ArchiveStatus
+from node.interface.cluster import ArchiveStatus
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role

@@ -9,9 +9,9 @@ import msgspec
 
 from bench.large_table.generate import MEMBERS, TARGET, generate_cluster, job_name, team_of
 from node.base.clock import SystemClock
-from node.interface import JobRequest
 from node.policy.validation import admit
 from raftlog.process import database_path
+from statemachine.model.job_spec import JobRequest
 from statemachine.reader import StateReader
 
 

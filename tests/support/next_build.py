@@ -20,7 +20,7 @@ import sys
 from importlib.metadata import version
 from pathlib import Path
 
-from node.interface import VERSION_MAX
+from statemachine.model.cluster_version import VERSION_MAX
 from tests.support.paths import ROOT
 
 NEXT_VERSION = VERSION_MAX + 1

@@ -13,7 +13,8 @@ from chaos.sim.environment.network import NO_PROCESS, Link, Network
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
 from chaos.workload.requests import Call, NodeUnreachable
 from node.base.worker_protocol import ChannelClosed
-from node.interface import HoraeError, Scheduler
+from node.interface.errors import HoraeError
+from node.service.scheduler import Scheduler
 
 RETRANSMIT_S = 0.2
 """Interval at which a frame on a cut link is sent again."""

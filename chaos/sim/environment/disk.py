@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
-from node.interface import HistoryFile
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.local import LogFolder
 from node.runlogs.truncated import TruncatedLog
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
+from statemachine.model.history_files import HistoryFile
 
 MAP_BYTES = 256 * 1024 * 1024
 PAGE_BYTES = 4096

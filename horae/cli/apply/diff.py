@@ -10,14 +10,15 @@ from typing import Any
 import click
 import msgspec
 
+from executor.http.signing import SECRET_MASK
 from horae.cli.support.output import CELL_LENGTH_MAX, cell, sanitize
 from horae.cli.support.times import with_durations
 from httpapi.wire.decode import build
-from httpapi.wire.render import job_definition
+from httpapi.wire.job_definition import job_definition
 from node.cron.schedule import ScheduleSpec
-from node.interface import FieldError, Invalid, JobRequest
-from node.interface.signing import SECRET_MASK
+from node.interface.errors import FieldError, Invalid
 from node.policy.validation import admit, spec_of
+from statemachine.model.job_spec import JobRequest
 
 Json = Mapping[str, Any]
 

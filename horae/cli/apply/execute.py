@@ -11,7 +11,7 @@ from typing import Any, Literal
 from horae.cli.apply.diff import Change, DesiredJob, build_patch, diff_job, job_key, read_desired
 from horae.cli.support.manifests import Document
 from httpapi.client.client import Client, ClientError, NoQuorum, Refused
-from node.interface import FieldError, Invalid
+from node.interface.errors import FieldError, Invalid
 
 Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
 

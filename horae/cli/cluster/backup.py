@@ -16,8 +16,8 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.output import fields, format_time, output_option, plural, sanitize, show
 
 if TYPE_CHECKING:
-    from node.interface import HistoryFile
     from node.service.backup import BackupHeader, ReadHistory
+    from statemachine.model.history_files import HistoryFile
 
 endpoint_option = click.option(
     "--endpoint",

@@ -17,7 +17,7 @@ from horae.cli.support.output import sanitize
 from node.base.clock import SystemClock
 from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
 from node.cron.zones import LAST_S
-from node.interface import Invalid
+from node.interface.errors import Invalid
 
 TICKS_SHOWN = 2
 

@@ -14,7 +14,9 @@ from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
 from httpapi.client.client import Client, ClientError, NoQuorum, Refused
-from node.interface import NAME_LENGTH_MAX, FieldError, Invalid, Notify
+from node.interface.errors import FieldError, Invalid
+from statemachine.model.job_spec import Notify
+from statemachine.model.limits import NAME_LENGTH_MAX
 
 Json = Mapping[str, Any]
 

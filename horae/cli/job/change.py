@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from executor.http.signing import SECRET_MASK
 from horae.cli.apply.diff import Change, changes_as_json, diff_job, format_diff, read_desired
 from horae.cli.apply.execute import update_job
 from horae.cli.job.bulk import warn_not_effective
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from httpapi.client.client import Client
-from node.interface import FieldError
-from node.interface.signing import SECRET_MASK
+from node.interface.errors import FieldError
 
 VERSION_CONFLICT = 412
 

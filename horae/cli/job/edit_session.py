@@ -19,7 +19,7 @@ from horae.cli.support.api import TARGET_NOT_GRANTED, CommandFailed, call
 from horae.cli.support.manifests import dump_yaml, read_manifests
 from horae.cli.support.output import Json, sanitize
 from httpapi.client.client import Client, Refused
-from node.interface import Invalid
+from node.interface.errors import Invalid
 
 HEADER = (
     "Edit the job and save the file. An empty file cancels the edit.",

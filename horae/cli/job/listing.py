@@ -27,7 +27,7 @@ from horae.cli.support.times import format_duration, format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
 
 HEALTHS = ("failing", "late", "paused", "quarantined", "new", "healthy")
-"""Copy of `node.interface.HEALTHS`, which is too slow to import for --help."""
+"""Copy of `statemachine.model.health.HEALTHS`, which is too slow to import for --help."""
 
 
 def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:

@@ -9,8 +9,8 @@ from horae.cli.apply.diff import MISSING, SECRET_FIELDS, Change, has_masked_secr
 from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json
 from node.alerts.destinations import is_masked
-from node.interface import DEFINITION_FIELDS
 from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
+from statemachine.model.job_spec import DEFINITION_FIELDS
 
 
 def definition_of(job: Json) -> dict[str, Any]:

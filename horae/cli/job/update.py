@@ -64,7 +64,7 @@ def update(
     from horae.cli.apply.execute import TRIES_MAX
     from horae.cli.job.change import VERSION_CONFLICT, change_job, format_errors, show_outcome
     from httpapi.client.client import Refused
-    from node.interface import Invalid
+    from node.interface.errors import Invalid
 
     given = given_flags(options)
     if not given and not unset:

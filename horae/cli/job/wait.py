@@ -8,7 +8,7 @@ from horae.cli.run.logs import LogPrinter
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, cell, sanitize
 from httpapi.client.client import RESUME_AFTER_S, Client, ClientError, NoQuorum, Unreachable
-from node.interface import FINAL_STATES
+from statemachine.model.records import FINAL_STATES
 
 POLL_S = 1.0
 OUTAGE_S_MAX = 120.0

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 LIMIT_DEFAULT = 50
 LIMIT_MAX = 500
-"""Copy of `node.interface.LIST_LIMIT_MAX`, which is too slow to import for --help."""
+"""Copy of `node.interface.paging.LIST_LIMIT_MAX`, which is too slow to import for --help."""
 
 
 def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callable[[Command], Command]:

@@ -14,7 +14,7 @@ from typing import BinaryIO
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.history.selection import Newest, Selection
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from node.service.core.scans import PAGE_BYTES_MAX, SEARCH_S
 from statemachine.model.history_files import HistoryFile
 

@@ -46,7 +46,7 @@ class Dependencies:
 
 
 class BaseService:
-    """A service with shortcuts to the most used dependencies. Its protocol documents the public methods."""
+    """A service with shortcuts to the most used dependencies."""
 
     def __init__(self, deps: Dependencies) -> None:
         self._deps = deps

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from node.interface import CALLER, CREATED_JOBS_MAX, Caller
-from statemachine.protocol.commands import AnyReply, PutJob
+from node.interface.access import CALLER, Caller
+from statemachine.protocol.commands import CREATED_JOBS_MAX, AnyReply, PutJob
 
 LINGER_S = 0.25
 """Longest wait of a create for the result of the caller's previous group."""

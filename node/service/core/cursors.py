@@ -10,7 +10,8 @@ import base64
 import binascii
 from hashlib import blake2b
 
-from node.interface import CURSOR_LENGTH_MAX, FieldError, Malformed
+from node.interface.errors import FieldError, Malformed
+from node.interface.paging import CURSOR_LENGTH_MAX
 
 CHECK_BYTES = 6
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from node.history.selection import FIRST, Newest, Selection, bound_at
-from node.interface import DeadFilter, FieldError, Invalid, NotFound, Read
+from node.interface.dead_runs import DeadFilter
+from node.interface.errors import FieldError, Invalid, NotFound
+from node.interface.paging import Read
 from node.service.core.base import Dependencies
 from node.service.core.history import RunHistory
 from node.service.core.scans import SEARCH_S, in_turns, take_page

@@ -12,7 +12,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
 from node.history.selection import END, FIRST, Newest, Selection
-from node.interface import Consistency, NotFound, Read, SharedLimit, Unavailable
+from node.interface.errors import NotFound, Unavailable
+from node.interface.paging import Consistency, Read
+from node.interface.shared_limit import SharedLimit
 from node.policy.pending_reasons import with_pending_reason
 from node.service.core.archive_search import SEARCHES_MAX, search
 from node.service.core.base import BaseService, Dependencies

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from node.interface import JobFilter, JobSort, LabelsInUse, LabelValues
+from node.interface.jobs import JobFilter, JobSort, LabelsInUse, LabelValues
 from node.service.core.cursors import invalid_cursor
 from node.service.core.scans import PAGE_BYTES_MAX, in_turns, stored_bytes
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX

@@ -8,9 +8,8 @@ from contextlib import nullcontext
 from typing import TypeVar
 
 from node.base.clock import Clock
-from node.interface import (
-    CALLER,
-    AuditAction,
+from node.interface.access import CALLER, AuditAction
+from node.interface.errors import (
     Conflict,
     DiskFull,
     FieldError,
@@ -20,12 +19,13 @@ from node.interface import (
     Overloaded,
     PreconditionFailed,
     Quarantined,
-    SharedLimit,
+    TargetNotGranted,
     TooLarge,
     Unauthorized,
     Unavailable,
+    UpgradeRequired,
 )
-from node.interface.errors import TargetNotGranted, UpgradeRequired
+from node.interface.shared_limit import SharedLimit
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
 from statemachine.access.grants import denied_field

@@ -18,7 +18,8 @@ from operator import attrgetter
 
 from node.base.clock import Clock
 from node.history.selection import FIRST, Newest, Selection
-from node.interface import JobFilter, SharedLimit
+from node.interface.jobs import JobFilter
+from node.interface.shared_limit import SharedLimit
 from node.service.core.scans import SEARCH_S, in_turns
 from statemachine.model.records import FINAL_STATES, Run, RunState
 from statemachine.protocol.codec import decode_run

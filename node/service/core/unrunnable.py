@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import islice
 
-from node.interface import UnrunnableJob, UnrunnableJobs
 from node.policy.pending_reasons import describe_wait, obstacles_in, unplaceable
 from node.service.core.cursors import decode_cursor, encode_cursor
 from node.service.core.reads import Reads
@@ -13,6 +14,26 @@ from node.service.core.scans import in_turns
 LISTING = "unrunnable jobs"
 JOBS_CHECKED_MAX = 10_000
 EXAMPLES_MAX = 10
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UnrunnableJob:
+    job_id: str
+    team: str
+    name: str
+    reason: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UnrunnableJobs:
+    """The result of checking one page of jobs. See UnrunnableJobsResponse for the fields."""
+
+    checked: int
+    total: int
+    unrunnable: int
+    examples: Sequence[UnrunnableJob]
+    queued_runs: int
+    next_cursor: str | None
 
 
 async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:

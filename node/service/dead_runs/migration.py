@@ -6,7 +6,7 @@ import asyncio
 import logging
 
 from node.history.selection import Selection
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.dead_list import DEAD
 from node.service.core.history import RunHistory

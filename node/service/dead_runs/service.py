@@ -8,17 +8,9 @@ from itertools import islice
 from typing import Unpack
 
 from node.history.selection import Selection
-from node.interface import (
-    Conflict,
-    DeadFilter,
-    DeadGroups,
-    Dismissed,
-    FieldError,
-    Invalid,
-    Page,
-    PageOptions,
-    Unavailable,
-)
+from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
+from node.interface.errors import Conflict, FieldError, Invalid, Unavailable
+from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.cursors import decode_cursor, encode_cursor, invalid_cursor
 from node.service.core.dead_list import DEAD, listed_runs, with_team
@@ -39,13 +31,14 @@ TRIES_MAX = 5
 
 
 class DeadRuns(BaseService):
-    """Implements DeadRunService."""
+    """The dead list. Methods raise NotFound for an unknown job. Bulk redrive is in RunService."""
 
     def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
         super().__init__(deps)
         self._history = history
 
     async def groups(self, where: DeadFilter, **page: Unpack[PageOptions]) -> DeadGroups:
+        """List the groups by job and cause, last failure first."""
         listing = "dead run groups"
         index, after, limit = await self._reads.start_page(listing, page)
         before = None if after is None else _key_in_cursor(after)
@@ -80,6 +73,7 @@ class DeadRuns(BaseService):
         return [run for run in runs if run.death is None and not is_summary(run)]
 
     async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the runs, newest first."""
         listing = "dead runs" if where.team is None else f"dead runs of {where.team}"
         index, after, limit = await self._reads.start_page(listing, page)
         before_id = before_cursor(Selection(), after).before_id
@@ -87,12 +81,14 @@ class DeadRuns(BaseService):
         return Page(items=runs, next_cursor=cut_at and encode_cursor(listing, cut_at), read=read)
 
     def is_dismissed(self, run: Run) -> bool:
+        """Return whether a dead run has left the dead list, according to this node's replica."""
         if run.state is not RunState.DEAD or is_summary(run):
             return False
         with self._reads.open_at(0) as (view, _):
             return not view.dead_list.is_listed(run)
 
     async def dismiss(self, run_id: str, *, as_of: int | None = None) -> Run:
+        """Dismiss a run, or the node runs of a parent. Idempotent. Raise Conflict unless it was dead at `as_of`."""
         for _ in range(TRIES_MAX):
             with await self._reads.open() as (view, _read):
                 sequence = view.history_status().sequence
@@ -120,6 +116,7 @@ class DeadRuns(BaseService):
                 return runs
 
     async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> Dismissed:
+        """Dismiss runs of a team or a job that were dead at `as_of`, for a second or so. Idempotent."""
         with await self._reads.open() as (view, _):
             where = with_team(view, where)
         if where.team is None:

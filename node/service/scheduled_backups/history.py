@@ -7,10 +7,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 
-from node.interface import HistoryFile, Unavailable
+from node.interface.errors import Unavailable
 from node.runlogs.remote import StoreError
 from node.service.backup import BadBackup, history_folder_of, read_header
 from node.service.scheduled_backups.stores import BackupStore
+from statemachine.model.history_files import HistoryFile
 
 Read = Callable[[HistoryFile], AsyncIterator[bytes]]
 

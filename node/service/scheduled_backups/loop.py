@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from node.archive.manifest import read_manifest
 from node.base.clock import rfc3339
-from node.interface import HoraeError
+from node.interface.errors import HoraeError
 from node.runlogs.remote import StoreError
 from node.service.backup import Backups, history_folder_of, read_header
 from node.service.core.base import BaseService, Dependencies

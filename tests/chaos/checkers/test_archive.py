@@ -9,7 +9,7 @@ import pytest
 from chaos.checkers.archive import archived_runs_are_kept, files_are_durable, members_have_all_files
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Archived, FileListed, History
-from node.interface import Run, RunState
+from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
 from tests.support.chaos.histories import GOOD, run, state
 

@@ -21,7 +21,8 @@ from chaos.checkers.attempts import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Operation, TargetCallEnd
-from node.interface import Attempt, AttemptOutcome, HttpTarget, Lease, Run, RunState
+from statemachine.model.records import Attempt, AttemptOutcome, Lease, Run, RunState
+from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import (
     ASYNC_RUN_ID,
     FIRST_CLAIM,

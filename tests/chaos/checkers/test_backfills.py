@@ -31,7 +31,7 @@ from chaos.history.events import (
     Operation,
     Redriven,
 )
-from node.interface import Backfill, RunKind, RunState
+from statemachine.model.records import Backfill, RunKind, RunState
 from tests.support.chaos.cases import (
     MANUAL_RUN_ID,
     InvalidCase,

@@ -21,7 +21,7 @@ from chaos.checkers.verdict import Checker
 from chaos.history.events import BucketsAssigned, Fault, History, Outage, Sample, SessionOpened, TokenChanged, VoteSent
 from chaos.sim.faults import LEARNER, tags_of
 from chaos.sim.plan import Plan
-from node.interface import Lease, Run, RunState
+from statemachine.model.records import Lease, Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params, paused
 from tests.support.chaos.histories import (
     EPOCH_MS,

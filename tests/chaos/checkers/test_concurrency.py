@@ -21,7 +21,7 @@ from chaos.checkers.concurrency import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Claimed, History, QuotaSet, Redriven, Released, SessionEnded, Withdrawn
-from node.interface import Run, RunKind, RunState
+from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
     MANUAL_RUN_ID,

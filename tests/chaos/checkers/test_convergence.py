@@ -21,7 +21,7 @@ from chaos.checkers.convergence import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, LeaderObserved, Outage, SessionOpened
-from node.interface import RunState
+from statemachine.model.records import RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
     LATE_FAILURE,

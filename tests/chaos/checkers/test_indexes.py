@@ -10,8 +10,7 @@ import pytest
 from chaos.checkers.indexes import dismissals_are_durable, indexes_match_records, no_unrequested_dismissals
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Archived, History, Operation, Redriven, Truth
-from node.interface import RunState
-from statemachine.model.records import Death
+from statemachine.model.records import Death, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, checkers_in, params
 from tests.support.chaos.histories import GOOD, JOB, job, run, state
 

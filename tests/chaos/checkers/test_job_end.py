@@ -15,7 +15,7 @@ from chaos.checkers.job_end import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Completed, History, JobAutoChanged
-from node.interface import RunState
+from statemachine.model.records import RunState
 from tests.support.chaos.cases import (
     AUTO_PAUSED,
     THREE_RUNS,

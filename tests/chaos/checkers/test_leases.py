@@ -10,7 +10,7 @@ import pytest
 from chaos.checkers.cluster import ended_sessions_kill_attempts
 from chaos.checkers.leases import commands_survive, lost_leases_kill_attempts
 from chaos.history.events import Finished, History, LeaseExpired, Outage, SessionEnded, Started
-from node.interface import RunState
+from statemachine.model.records import RunState
 from tests.support.chaos.histories import GOOD, claimed, run, state, target_call, target_call_end
 
 RUN_ID = run(2).run_id

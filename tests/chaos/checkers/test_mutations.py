@@ -14,7 +14,7 @@ from chaos.history.events import (
 )
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
-from node.interface import FINAL_STATES, RunState
+from statemachine.model.records import FINAL_STATES, RunState
 from tests.support.chaos.mutations import MUTATIONS, Mutation, NothingToMutate, runs_of
 
 PICKS = 3

@@ -10,7 +10,8 @@ import pytest
 from chaos.checkers.notifications import every_notification_arrives, no_spurious_notifications, recoveries_are_notified
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Notification
-from node.interface import Attempt, AttemptOutcome, Notify, Run, RunState
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, job, operation, run, state
 

@@ -22,7 +22,7 @@ from chaos.checkers.operations import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Completed, History, Operation, Outage
-from node.interface import Attempt, AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
     LATE_FAILURE,

@@ -10,7 +10,7 @@ import pytest
 from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, pruned_runs_stay_deleted
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Pruned
-from node.interface import Run, RunKind, RunState
+from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state
 

@@ -20,7 +20,7 @@ from chaos.checkers.ticks import (
 from chaos.checkers.verdict import Checker
 from chaos.history.calendar_oracle import is_excluded
 from chaos.history.events import CalendarSet, Defined, Fired, History, Operation
-from node.interface import Run, RunState
+from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import (
     THREE_RUNS,
     InvalidCase,

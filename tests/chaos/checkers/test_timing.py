@@ -17,7 +17,7 @@ from chaos.checkers.timing import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Fault, Fired, History, SessionEnded, SessionOpened
-from node.interface import Run, RunState
+from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
 from tests.support.chaos.histories import (
     EPOCH_MS,

@@ -15,8 +15,8 @@ from chaos.fuzz.runner import run_scenario, run_seed
 from chaos.fuzz.scenario import parse_scenario
 from executor.noop import SUCCEEDED
 from horae.cli.tools.chaos_fuzz import fuzz
-from node.interface import JobRequest
 from node.policy.misfire import Ticks, without_recorded
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FanOut, Run, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from chaos.history.events import Redriven
 from chaos.history.queries import latest_state, redriven_runs, runs_of
-from node.interface import RunKind
+from statemachine.model.records import RunKind
 from tests.support.chaos.histories import GOOD, JOB, claimed, run, state
 
 

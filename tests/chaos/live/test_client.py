@@ -6,7 +6,7 @@ from aiohttp.test_utils import TestServer
 
 from chaos.live.client import HttpScheduler
 from chaos.live.http import open_session
-from node.interface import DeadFilter
+from node.interface.dead_runs import DeadFilter
 from tests.support.httpapi.backend import open_backend
 
 

@@ -18,8 +18,9 @@ from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
 from chaos.workload.requests import Call
-from node.interface import HttpTarget, JobRequest
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parent_id_of

@@ -18,9 +18,11 @@ from chaos.workload.calendars import ZONES, Calendars
 from chaos.workload.jobs import CRON_SCHEDULES, INVALID_CHANGES, JobGenerator
 from chaos.workload.policies import PolicyJobGenerator
 from chaos.workload.requests import Requests
-from node.interface import Calendar, CalendarRequest, Invalid, JobRequest
+from node.interface.errors import Invalid
 from node.policy.validation import admit
-from node.service.calendars import calendar_of
+from node.service.calendars import CalendarRequest, calendar_of
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Calendar
 
 SOON_MS = 90_000
 

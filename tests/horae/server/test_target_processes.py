@@ -13,7 +13,9 @@ import pytest
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.registry import build_executors, describe_missing
-from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, Run, RunState
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import AttemptOutcome, Run, RunState
+from statemachine.model.targets import CommandTarget, ContainerTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.cluster.conditions import RARE_SCHEDULE

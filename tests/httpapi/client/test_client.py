@@ -12,7 +12,7 @@ from aiohttp.typedefs import Handler
 
 from httpapi.client.client import BadAddress, BadHeader, Client, NoQuorum, Refused, Unreachable
 from httpapi.client.transport import parse_addresses
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from statemachine.protocol.commands import DeleteJob
 from tests.support.dying_server import dying_server
 from tests.support.httpapi.backend import JOB, NOW_MS, Backend

@@ -20,12 +20,8 @@ from httpapi.middleware.authorization import Access
 from httpapi.web import event_stream
 from node.base.access_keys import completion_token
 from node.base.keyring import Keyring
-from node.interface import (
-    ROLES,
-    Run,
-    Unauthorized,
-    Unavailable,
-)
+from node.interface.errors import Unauthorized, Unavailable
+from statemachine.model.records import ROLES, Run
 from statemachine.protocol.commands import DeleteJob, RevokeToken
 from tests.support.httpapi.backend import CLUSTER_SECRET, NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve

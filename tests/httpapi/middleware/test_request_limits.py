@@ -18,7 +18,8 @@ from httpapi.web.parsing import VALUES_MAX, decode_json
 from httpapi.web.time_slices import SLICE_S, TimeSlices
 from httpapi.wire.decode import ERRORS_MAX
 from node.cron.schedule import ScheduleSpec, compile_schedule
-from node.interface import TENANT, Malformed, Tenant
+from node.interface.errors import Malformed
+from node.interface.shared_limit import TENANT, Tenant
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 

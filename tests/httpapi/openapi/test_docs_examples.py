@@ -17,8 +17,8 @@ import yaml
 from horae.cli.apply.diff import read_desired
 from httpapi.wire.decode import build
 from httpapi.wire.responses import JobStatsResponse
-from node.interface import JobRequest
 from node.policy.validation import admit
+from statemachine.model.job_spec import JobRequest
 from tests.support.httpapi.backend import NOW_MS
 from tests.support.paths import ROOT
 

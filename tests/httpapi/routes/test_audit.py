@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp.test_utils import TestClient
 
 from httpapi.middleware.authorization import Access
-from node.interface import AUDIT_VERBS
+from node.interface.access import AUDIT_VERBS
 from statemachine.protocol import commands
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve

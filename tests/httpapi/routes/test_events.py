@@ -11,7 +11,9 @@ from aiohttp.test_utils import TestClient
 
 from httpapi.routes import events
 from httpapi.web import event_stream
-from node.interface import ENTRY_END, EventGap, EventPlace, RunChange, RunEvent, RunKind, RunState
+from node.interface.runs import ENTRY_END, EventGap, EventPlace, RunEvent
+from statemachine.model.records import RunKind, RunState
+from statemachine.protocol.events import RunChange
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.event_reader import EventReader
 

@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.routes.notifications import TESTS_BURST
-from node.interface import DEFINITION_FIELDS
+from statemachine.model.job_spec import DEFINITION_FIELDS
 from tests.support.httpapi.backend import Backend
 
 URLS = ["slack://a/b/hunter2", "slack://a/b/hunter3"]

@@ -19,7 +19,8 @@ from node.base.worker_protocol import (
     JoinRejected,
     encode_frame,
 )
-from node.interface import RunState, TokenRequest
+from node.service.tokens import TokenRequest
+from statemachine.model.records import RunState
 from tests.support.node.remote_workers import Member, open_member
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from httpapi.web.parsing import read_body
-from node.interface import Malformed
+from node.interface.errors import Malformed
 
 
 async def test_client_disconnect_is_a_malformed_request() -> None:

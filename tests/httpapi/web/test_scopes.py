@@ -14,7 +14,11 @@ from httpapi.app import ROUTE_MODULES
 from httpapi.middleware.authorization import Access
 from httpapi.web.routing import endpoint_of
 from httpapi.wire.operations import NDJSON, operation_of
-from node.interface import ROLES, CalendarRequest, SecretRequest, TeamRequest, TokenRequest
+from node.service.calendars import CalendarRequest
+from node.service.secrets import SecretRequest
+from node.service.teams import TeamRequest
+from node.service.tokens import TokenRequest
+from statemachine.model.records import ROLES
 from tests.support.httpapi.backend import JOB, NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 

@@ -11,7 +11,8 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.wire.problem import problem
-from node.interface import JobCreated, OutcomeUnknown, Overloaded, Unavailable
+from node.interface.errors import OutcomeUnknown, Overloaded, Unavailable
+from node.interface.jobs import JobCreated
 from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.problems import assert_field_error, problem_of

@@ -20,7 +20,7 @@ from httpapi.wire.sse import (
     piece_of,
     read_events,
 )
-from node.interface import LogPiece
+from node.interface.runs import LogPiece
 
 TEXT = "grüße, 世界 🌍\n".encode()
 

@@ -15,7 +15,8 @@ from httpapi.web.query import parse_instant_ms
 from httpapi.wire.decode import ERRORS_MAX, build, unknown_names
 from httpapi.wire.problem import problem_type
 from node.base.clock import rfc3339
-from node.interface import HoraeError, Invalid, JobRequest, OutcomeUnknown
+from node.interface.errors import HoraeError, Invalid, OutcomeUnknown
+from statemachine.model.job_spec import JobRequest
 
 YEAR_1_MS = -62_135_596_800_000
 YEAR_10000_MS = 253_402_300_800_000

@@ -11,8 +11,9 @@ from node.agent.clock import MemberClock
 from node.agent.output import FINISHED_BYTES_MAX, AttemptOutput, OutputQueue
 from node.base.clock import rfc3339
 from node.base.worker_protocol import JoinRejected
-from node.interface import RunState, SecretRequest
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX
+from node.service.secrets import SecretRequest
+from statemachine.model.records import RunState
 from tests.support.node.fixtures import ShiftedClock
 from tests.support.node.remote_workers import Member, eventually, open_member
 

@@ -12,7 +12,7 @@ from chaos.sim.hosts.node import SimulatedClock
 from node.agent.agent import Agent
 from node.base.config import NodeConfig
 from node.base.worker_protocol import ChannelClosed
-from node.interface import TokenRequest
+from node.service.tokens import TokenRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
 

@@ -20,10 +20,11 @@ from node.archive.replica import SCRUB_EVERY_S
 from node.archive.store import ArchiveStore
 from node.base.keyring import Keyring
 from node.history.parquet import read_runs
-from node.interface import Conflict, HistoryFile
+from node.interface.errors import Conflict
 from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
 from node.service.scheduled_backups.stores import FolderBackupStore
 from raftlog.base.errors import OutcomeUnknown
+from statemachine.model.history_files import HistoryFile
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
 from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of, finish_runs

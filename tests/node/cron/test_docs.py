@@ -13,7 +13,7 @@ from node.cron.dates import SEARCH_YEARS_MAX
 from node.cron.hashing import JITTER_S_MAX
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule, instant_text, parse_run_at
 from node.cron.syntax.parser import EVERY_S_MAX, EXPRESSION_CHARACTERS_MAX
-from node.interface import SCHEDULES_MAX
+from statemachine.model.limits import SCHEDULES_MAX
 from tests.support.paths import ROOT
 
 TEXT = (ROOT / "docs" / "schedules.md").read_text()

@@ -21,7 +21,7 @@ from node.cron.search import CronTicks
 from node.cron.syntax.parser import Cron
 from node.cron.validate import validate_expression
 from node.cron.zones import LAST_S, zone, zone_names
-from node.interface import SCHEDULES_MAX
+from statemachine.model.limits import SCHEDULES_MAX
 from tests.support.node.schedule_oracle import EPOCH, random_sample
 
 DAY_MS = 86_400_000

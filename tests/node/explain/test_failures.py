@@ -9,7 +9,8 @@ from typing import Any
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from node.interface import HttpTarget, RunState
+from statemachine.model.records import RunState
+from statemachine.model.targets import HttpTarget
 from tests.support.certificates import Authority
 from tests.support.node.explanations import codes
 from tests.support.node.fixtures import LiveNode

@@ -10,7 +10,11 @@ from pathlib import Path
 import pytest
 
 from node.explain.evidence import duration, instant
-from node.interface import CalendarRequest, Caller, Notify, RunState, TeamRequest
+from node.interface.access import Caller
+from node.service.calendars import CalendarRequest
+from node.service.teams import TeamRequest
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import RunState
 from tests.support.node.explanations import ExplainedCluster, codes, finding
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import EPOCH_MS

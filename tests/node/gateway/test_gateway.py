@@ -10,7 +10,9 @@ import pytest
 from node.base import worker_protocol as wire
 from node.base.isolation import error_counts
 from node.gateway.connection import URGENT_BURST
-from node.interface import AttemptOutcome, LogLost, RunState, TokenRequest
+from node.interface.errors import LogLost
+from node.service.tokens import TokenRequest
+from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands
 from statemachine.protocol.codec import decode_reply, encode_command
 from tests.support.node.remote_workers import Member, QueueChannel, eventually, open_member

@@ -7,7 +7,9 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from node.interface import TENANT, Overloaded, SharedLimit, Tenant, shared_limit
+from node.interface import shared_limit
+from node.interface.errors import Overloaded
+from node.interface.shared_limit import TENANT, SharedLimit, Tenant
 
 
 def fill(limit: SharedLimit, tenant: Tenant, stack: ExitStack) -> int:

@@ -20,10 +20,10 @@ from node.archive.peers import ArchivePeers
 from node.base.config import NodeConfig
 from node.base.isolation import error_counts
 from node.base.keyring import Keyring, KeyStore
-from node.interface import SecretRequest
 from node.leader.delivery import Delivery
 from node.leader.log_tails import LogTails
 from node.leader.notifier import ALERTS_MAX, DELIVERIES_MAX, RECEIVER_MAX, Notifier
+from node.service.secrets import SecretRequest
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role

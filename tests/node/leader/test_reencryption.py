@@ -14,8 +14,9 @@ import pytest
 from horae.cli.cluster.rotation import promote, remove, stage
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
-from node.interface import SecretRequest, Unavailable
+from node.interface.errors import Unavailable
 from node.leader.reencryption import ReencryptionLoop
+from node.service.secrets import SecretRequest
 from node.session.key_check import KeyCheck
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from node.interface import NoopTarget
 from node.leader.retention import JOB_COST, STEP_COST_MAX, RetentionLoop, RetentionScan
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import Job, Team
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import DeleteJob, PauseJob, PruneItem, RenewSession
 from tests.support.node.fixtures import CONFIG, LiveNode

@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 
 from executor.registry import build_executors
-from node.interface import AttemptOutcome, HttpTarget, Invalid, RunState, TeamRequest
+from node.interface.errors import Invalid
+from node.service.teams import TeamRequest
+from statemachine.model.records import AttemptOutcome, RunState
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Finish, OpenSession
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node

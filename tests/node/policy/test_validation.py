@@ -7,11 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.interface import ARGS_BYTES_MAX, HttpTarget, Invalid, JobRequest, NoopTarget, Notify
+from node.interface.errors import Invalid
 from node.policy.validation import admit, make_plan, parse_args
 from statemachine.jobs.validation import job_error
-from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.targets import KubernetesTarget
+from statemachine.model.job_spec import TIMEOUT_S_MAX, JobRequest, Notify
+from statemachine.model.limits import ARGS_BYTES_MAX
+from statemachine.model.targets import HttpTarget, KubernetesTarget, NoopTarget
 
 NOW_MS = 1_796_004_000_000  # 2026-11-30T02:00:00Z
 JOB_ID = "01JDAAAAAAAAAAAAAAAAAAAAAA"

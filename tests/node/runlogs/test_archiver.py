@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import LogStoreUnavailable, NotFound
+from node.interface.errors import LogStoreUnavailable, NotFound
 from node.runlogs import archiver
 from node.runlogs.archiver import ArchiveStats, LogArchive
 from node.runlogs.local import FOLDER_SHIFT, LogFolder

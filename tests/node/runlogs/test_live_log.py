@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.interface import LogPiece
+from node.interface.runs import LogPiece
 from node.runlogs import live_log
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import FLUSH_BYTES, LiveLog

@@ -12,8 +12,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from node.interface import HttpTarget, JobRequest, RunState
 from node.runlogs.s3 import open_store
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import HttpTarget
 from tests.support.node.fixtures import LiveNode, open_node
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from node.interface import NotFound
+from node.interface.errors import NotFound
 from node.runlogs import batcher
 from node.runlogs.batcher import SMALL_BYTES_MAX
 from node.runlogs.live_log import LiveLog

@@ -16,8 +16,10 @@ from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
 from chaos.sim.environment.targets import RecordingTarget
 from executor.base.interface import Assignment, Executor, Outcome, OutputSink
 from node.base.config import NodeConfig
-from node.interface import CommandTarget, Conflict, HttpTarget, JobRequest, Run
-from statemachine.model.targets import KubernetesTarget
+from node.interface.errors import Conflict
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Run
+from statemachine.model.targets import CommandTarget, HttpTarget, KubernetesTarget
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
 HOLDER = "n3"

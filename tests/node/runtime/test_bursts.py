@@ -12,10 +12,12 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.clock import rfc3339
-from node.interface import HttpTarget, JobRequest, RunState
 from node.worker import slots, worker
 from node.worker.assignment import MemberCallbacks
 from node.worker.reporter import BURST_HOLD_S
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster, Target
 
 DUE_S = 10

@@ -9,8 +9,11 @@ from typing import Any
 import pytest
 
 from chaos.recording.replica_state import runs_of
-from node.interface import HttpTarget, JobRequest, Run, RunState, TeamRequest
 from node.scheduling import backpressure
+from node.service.teams import TeamRequest
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Run, RunState
+from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import MemoryCluster
 
 JOBS = 6

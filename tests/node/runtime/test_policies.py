@@ -15,7 +15,10 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from chaos.recording.replica_state import runs_of
-from node.interface import FINAL_STATES, HttpTarget, JobRequest, ResumeFrom, Run, RunState, SkipReason
+from node.interface.jobs import ResumeFrom
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason
+from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import NAMES, Attempt, MemoryCluster
 
 UP_S = 3.0

@@ -12,8 +12,10 @@ from types import FrameType
 import pytest
 
 from node.base.isolation import error_counts
-from node.interface import HttpTarget, JobRequest, RunState
 from statemachine.machine import Machine
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PauseJob
 from tests.support.node.memory_cluster import MemoryCluster

@@ -13,11 +13,13 @@ import pytest
 
 from chaos.fuzz.cluster import MemoryNode
 from executor.base.interface import Outcome, OutcomeKind
-from node.interface import HttpTarget, JobRequest, Run
 from node.session.lease import SetDraining
 from node.worker.attempts import ISOLATE_AFTER_LOSSES
 from raftlog.base.errors import OutcomeUnknown
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import LOSSES_MAX
+from statemachine.model.records import Run
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_command
 from statemachine.protocol.commands import RenewSession, Start
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target

@@ -5,7 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.interface import Job, JobRequest, JobStats, NoopTarget, NotFound, RunState
+from node.interface.errors import NotFound
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Job, JobStats, RunState
+from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 
 GRACE_S = 366 * 24 * 3600.0

@@ -8,11 +8,14 @@ from itertools import pairwise
 import pytest
 
 from node.base.clock import rfc3339
-from node.interface import AttemptOutcome, Conflict, JobRequest, NoopTarget, NotFound, RunFilter, RunState
+from node.interface.errors import Conflict, NotFound
+from node.interface.runs import RunFilter
 from node.leader import coordinator
 from node.policy.validation import admit
 from raftlog.base.errors import LogClosed, OutcomeUnknown
-from statemachine.model.records import FINAL_STATES
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import FINAL_STATES, AttemptOutcome, RunState
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import AssignBuckets, BucketMove, ExpireSession, Finish, Fire, PutJob, RenewSession
 from tests.support.node.fixtures import LiveNode

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import JobRequest, NoopTarget, RunState
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node

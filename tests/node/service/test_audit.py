@@ -6,8 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.interface import CALLER, AuditFilter, Caller, Malformed, PreconditionFailed, TeamRequest, TokenRequest
+from node.interface.access import CALLER, Caller
+from node.interface.errors import Malformed, PreconditionFailed
 from node.service import audit
+from node.service.audit import AuditFilter
+from node.service.teams import TeamRequest
+from node.service.tokens import TokenRequest
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 

@@ -8,11 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from node.base.keyring import KeyStore
-from node.interface import CalendarRequest, Conflict, Invalid, RunKind, RunState
+from node.interface.errors import Conflict, Invalid
+from node.service.calendars import CalendarRequest
 from node.state_view import NodeReadView
 from node.worker.assignment import AttemptBuilder, MemberCallbacks
 from statemachine.dispatch.dispatcher import claim_event
-from statemachine.model.records import Backfill
+from statemachine.model.records import Backfill, RunKind, RunState
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 

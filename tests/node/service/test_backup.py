@@ -8,13 +8,15 @@ from pathlib import Path
 import pytest
 
 import node.service.backup
-from node.interface import JobRequest, NoopTarget, Overloaded, Unavailable
+from node.interface.errors import Overloaded, Unavailable
 from node.service.backup import BadBackup, NotEmpty, check, read_backup, restore
 from raftlog.base.errors import NoQuorum
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import NoopTarget
 from statemachine.reader import StateReader
 from tests.support.node.fixtures import LiveNode
 

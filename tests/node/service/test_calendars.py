@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cron.schedule import ScheduleSpec, compile_schedule
-from node.interface import CalendarRequest, Conflict, Invalid, NotFound, PreconditionFailed, RunState
+from node.interface.errors import Conflict, Invalid, NotFound, PreconditionFailed
 from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import last_allowed, next_allowed
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
-from node.service.calendars import calendar_of
-from statemachine.model.records import Calendar, Job, SkipReason
+from node.service.calendars import CalendarRequest, calendar_of
+from statemachine.model.records import Calendar, Job, RunState, SkipReason
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request

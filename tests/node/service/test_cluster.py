@@ -5,13 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.base.clock import SystemClock
-from node.interface import (
-    Conflict,
-    DiskFull,
-    Invalid,
-    NotFound,
-    Unavailable,
-)
+from node.interface.errors import Conflict, DiskFull, Invalid, NotFound, Unavailable
 from node.session.alarms import alarm_of, record_alarm
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Damage

@@ -13,21 +13,14 @@ from msgspec.structs import replace
 from executor.base.interface import Outcome, OutcomeKind
 from httpapi.app import build_app
 from node.base.config import ConfigError, NodeConfig
-from node.interface import (
-    AttemptOutcome,
-    Completion,
-    Fenced,
-    JobRequest,
-    LogElsewhere,
-    NoopTarget,
-    NotFound,
-    RunState,
-)
+from node.interface.errors import Fenced, LogElsewhere, NotFound
+from node.interface.runs import Completion
 from node.runlogs.local import LogFolder
 from node.worker.assignment import ClaimedAttempt, Definition
 from node.worker.outcomes import report_of
-from statemachine.model.records import Job
-from statemachine.model.targets import HttpTarget
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import AttemptOutcome, Job, RunState
+from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Complete, Detach, OpenSession
 from tests.support.node.fixtures import LiveNode

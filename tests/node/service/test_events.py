@@ -7,9 +7,13 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from node.interface import ENTRY_END, EventGap, EventPlace, JobRequest, NoopTarget, RunEvent, RunState, Unavailable
+from node.interface.errors import Unavailable
+from node.interface.runs import ENTRY_END, EventGap, EventPlace, RunEvent
 from node.service.events import RunEvents
 from raftlog.base.errors import NoQuorum
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 
 WAIT_S = 10.0

@@ -9,17 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from node.base.clock import rfc3339
-from node.interface import (
-    Conflict,
-    Invalid,
-    JobRequest,
-    NoopTarget,
-    NotFound,
-    PreconditionFailed,
-    RunState,
-    Unavailable,
-)
-from statemachine.model.records import BUCKETS, Job, SkipReason
+from node.interface.errors import Conflict, Invalid, NotFound, PreconditionFailed, Unavailable
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import BUCKETS, Job, RunState, SkipReason
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import (
     AssignBuckets,

@@ -7,19 +7,10 @@ import asyncio
 import pytest
 
 from node.base.clock import rfc3339
-from node.interface import (
-    Conflict,
-    Invalid,
-    JobCreated,
-    JobFilter,
-    Malformed,
-    NotFound,
-    PreconditionFailed,
-    RunKind,
-    RunState,
-    Unavailable,
-)
+from node.interface.errors import Conflict, Invalid, Malformed, NotFound, PreconditionFailed, Unavailable
+from node.interface.jobs import JobCreated, JobFilter
 from raftlog.base import errors as log_errors
+from statemachine.model.records import RunKind, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.node.fixtures import LiveNode

@@ -7,18 +7,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.interface import (
-    Attempt,
-    AttemptOutcome,
-    LogElsewhere,
-    NotFound,
-    Read,
-    Run,
-    RunLog,
-)
+from node.interface.errors import LogElsewhere, NotFound
+from node.interface.paging import Read
+from node.interface.runs import RunLog
 from node.runlogs.local import LogFolder
 from node.runlogs.truncated import TruncatedLog
 from raftlog.base import errors as log_errors
+from statemachine.model.records import Attempt, AttemptOutcome, Run
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 from tests.support.node.leader import open_session

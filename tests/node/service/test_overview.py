@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
-from node.interface import CalendarRequest, Forecast, JobRequest, NoopTarget
 from node.service import overview
-from node.service.core import forecast as forecasting
+from node.service.calendars import CalendarRequest
+from node.service.overview import Forecast
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 
 MINUTE_MS = 60_000
@@ -52,7 +54,7 @@ async def test_a_sample_is_extrapolated(
 ) -> None:
     for number in range(60):
         await make(idle, f"hourly-{number}")
-    monkeypatch.setattr(forecasting, limit, value)
+    monkeypatch.setattr(overview, limit, value)
     found = await forecast_of(idle)
     assert 0 < found.jobs_examined < found.jobs
     assert Counter(found.runs) == {60: 24, 0: 1416}
@@ -65,7 +67,7 @@ async def test_a_few_active_jobs_among_many_are_counted_exactly(
         await idle.service.jobs.pause(await make(idle, f"paused-{number}", team="red"))
     await make(idle, "active", team="red")
     await make(idle, "other")
-    monkeypatch.setattr(forecasting, "SAMPLE_JOBS", 2)
+    monkeypatch.setattr(overview, "SAMPLE_JOBS", 2)
     for team, jobs in ((None, 2), ("red", 1)):
         found = await forecast_of(idle, team)
         assert (max(found.runs), found.jobs, found.jobs_examined) == (jobs, jobs, jobs)
@@ -76,9 +78,11 @@ async def test_an_expensive_forecast_is_reused_for_a_while(idle: LiveNode, monke
     service: Any = idle.service.overview
     now_ms = [(await forecast_of(idle, "nobody")).start_ms + 5 * MINUTE_MS]
 
+    compute = overview.forecast_of
+
     async def slow(*arguments: Any) -> Forecast:
         now_ms[0] += 4000
-        return await forecasting.forecast_of(*arguments)
+        return await compute(*arguments)
 
     monkeypatch.setattr(overview, "forecast_of", slow)
     monkeypatch.setattr(service, "_clock", type("Clock", (), {"wall_ms": lambda _: now_ms[0]})())

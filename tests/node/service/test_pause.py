@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 import node.service.pause
-from node.interface import JobRequest, Run, RunState
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import MemoryCluster
 

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import (
-    Malformed,
-    NotFound,
-    Redriven,
-    RunState,
-)
+from node.interface.errors import Malformed, NotFound
+from node.interface.runs import Redriven
 from node.service import runs
+from statemachine.model.records import RunState
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.http_sink import Sink
 from tests.support.node.jobs import job_request

@@ -10,8 +10,9 @@ import pytest
 
 from node.base.encryption import DecryptionError, SecretCipher
 from node.base.keyring import Keyring, KeyStore
-from node.interface import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, SecretRequest, Unavailable
+from node.interface.errors import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
 from node.service.backup import restore
+from node.service.secrets import SecretRequest
 from node.state_view import ReaderSource
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from raftlog.base import errors as log_errors

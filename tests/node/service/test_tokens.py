@@ -12,8 +12,11 @@ import msgspec
 import pytest
 
 from node.base.access_keys import token_digest
-from node.interface import ANONYMOUS, CALLER, Caller, Conflict, Invalid, NotFound, TokenRequest, Unauthorized
+from node.interface.access import CALLER, Caller
+from node.interface.errors import Conflict, Invalid, NotFound, Unauthorized
 from node.service import tokens
+from node.service.tokens import TokenRequest
+from statemachine.model.records import ANONYMOUS
 from statemachine.protocol.codec import encode_command
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.statemachine.driver import open_session

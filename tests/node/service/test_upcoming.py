@@ -5,9 +5,14 @@ from __future__ import annotations
 import pytest
 
 import node.service.upcoming
-from node.interface import CalendarRequest, Invalid, JobRequest, Malformed, NoopTarget, RunState, Upcoming
+from node.interface.errors import Invalid, Malformed
+from node.interface.jobs import Upcoming
+from node.service.calendars import CalendarRequest
 from node.service.core.cursors import encode_cursor
 from node.service.upcoming import UPCOMING
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 
 HOUR_S = 3600

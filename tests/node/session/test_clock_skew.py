@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.interface import JobRequest, NoopTarget, RunState
 from node.session.clock_skew import (
     RENEWALS_BEFORE_ALARM,
     SAMPLES_EXPIRE_S,
@@ -15,6 +14,9 @@ from node.session.clock_skew import (
     ClockSkews,
     CorrectedClock,
 )
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 
 EPOCH_MS = 1_796_004_000_000

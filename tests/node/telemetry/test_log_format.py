@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import HttpTarget, JobRequest, NoopTarget, RunState
 from node.telemetry.log_format import set_up_logging
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import HttpTarget, NoopTarget
 from tests.support.node.fixtures import LiveNode
 from tests.support.paths import ROOT
 

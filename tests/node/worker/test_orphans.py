@@ -11,8 +11,10 @@ import pytest
 
 from executor.base.interface import Assignment, Executor, Outcome, OutputSink, Unavailable
 from executor.noop import SUCCEEDED, NoopExecutor
-from node.interface import ContainerTarget, JobRequest, RunState
 from node.worker.orphans import Reaper
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import ContainerTarget
 from tests.support.node.fixtures import CONFIG, open_node
 
 

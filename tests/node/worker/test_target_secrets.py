@@ -20,19 +20,12 @@ from executor.base.owner import Owner
 from executor.registry import build_executors
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
-from node.interface import (
-    CommandTarget,
-    Completion,
-    ContainerTarget,
-    HttpTarget,
-    JobRequest,
-    Run,
-    RunState,
-    SecretRequest,
-    Target,
-)
+from node.interface.runs import Completion
+from node.service.secrets import SecretRequest
 from node.worker.target_secrets import SecretMissing, TargetSecrets
-from statemachine.model.records import Secret
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Run, RunState, Secret
+from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, Target
 from tests.support.node.fake_secrets import FakeSecrets
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 

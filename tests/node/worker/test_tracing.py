@@ -23,12 +23,14 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
 from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
-from node.interface import HttpTarget, JobRequest, NoopTarget, Run, RunState
 from node.worker import otel_traces
 from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Run, RunState
+from statemachine.model.targets import HttpTarget, NoopTarget
 from tests.support.node.fixtures import LiveNode, open_node
 from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 

@@ -21,7 +21,7 @@ from chaos.history.events import (
     Started,
     Truth,
 )
-from node.interface import Attempt, AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
 from tests.support.chaos.histories import (
     EPOCH_MS,
     GOOD,

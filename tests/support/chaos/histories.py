@@ -18,7 +18,9 @@ from chaos.history.events import (
     TargetCall,
     TargetCallEnd,
 )
-from node.interface import Job, JobRequest, NoopTarget, Run, RunKind, RunState
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Job, Run, RunKind, RunState
+from statemachine.model.targets import NoopTarget
 
 EPOCH_MS = 1_000_000_000_000
 JOB, DELETED_JOB = "job1", "job2"

@@ -29,7 +29,7 @@ from chaos.history.events import (
     SessionEnded,
 )
 from chaos.history.queries import requested_definitions
-from node.interface import AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
 
 T = TypeVar("T")
 Mutation = Callable[[History, random.Random], History]

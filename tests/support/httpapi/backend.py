@@ -29,16 +29,18 @@ from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.composition import NodeDependencies, compose
-from node.interface import AttemptOutcome, Job, JobRequest, Run, RunState, TokenRequest
 from node.runlogs.live_log import LiveLog
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service import jobs as job_service
 from node.service import runs as run_service
 from node.service.core.base import Identity
+from node.service.tokens import TokenRequest
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import LogStatus
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import PRUNE_AFTER_MS
+from statemachine.model.records import AttemptOutcome, Job, Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.reader import StateReader

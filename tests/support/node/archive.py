@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.interface import HistoryFile
 from node.service.archive import Archive
+from statemachine.model.history_files import HistoryFile
 from tests.support.httpapi.backend import Backend
 
 DAY_MS = 86_400_000

@@ -10,7 +10,11 @@ from typing import Any, TypeVar
 from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
-from node.interface import CALLER, Caller, Explanation, Finding, HttpTarget, Run, Scheduler
+from node.interface.access import CALLER, Caller
+from node.interface.explanations import Explanation, Finding
+from node.service.scheduler import Scheduler
+from statemachine.model.records import Run
+from statemachine.model.targets import HttpTarget
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import EPOCH_MS
 

@@ -20,12 +20,13 @@ from node.archive.folder import ArchiveFolder
 from node.base.clock import SystemClock
 from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
-from node.interface import Run, RunState, Scheduler
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
+from node.service.scheduler import Scheduler
 from node.worker.tracing import AttemptTracer
+from statemachine.model.records import Run, RunState
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.tables import MAP_SIZE_BYTES

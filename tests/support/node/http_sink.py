@@ -9,7 +9,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from node.interface import HttpTarget, JobRequest
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import HttpTarget
 
 
 class Sink:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from node.interface import (
-    JobRequest,
-    NoopTarget,
-)
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import OpenSession
 
 

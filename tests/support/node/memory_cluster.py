@@ -12,7 +12,8 @@ from typing import Any, TypeVar
 
 from chaos.fuzz import cluster as in_memory
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from node.interface import HoraeError, Scheduler
+from node.interface.errors import HoraeError
+from node.service.scheduler import Scheduler
 from statemachine.queries.read_view import ReadView
 
 NAMES = in_memory.NAMES

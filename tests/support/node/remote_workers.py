@@ -15,8 +15,9 @@ from node.agent.link import Connect
 from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
 from node.base.worker_protocol import ChannelClosed
-from node.interface import HttpTarget, Run, TokenRequest
-from node.interface.access import TokenCreated
+from node.service.tokens import TokenCreated, TokenRequest
+from statemachine.model.records import Run
+from statemachine.model.targets import HttpTarget
 from tests.support.node.fixtures import CONFIG, WAIT_S, LiveNode, open_node
 from tests.support.node.jobs import job_request
 

@@ -17,9 +17,9 @@ from unittest.mock import patch
 import lmdb
 from msgspec.structs import replace
 
-from node.interface import Run, RunFilter, RunKind, RunState
+from node.interface.runs import RunFilter
 from statemachine.machine import Machine
-from statemachine.model.records import Attempt, AttemptOutcome
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode
 from statemachine.runs.lifecycle import rows_of

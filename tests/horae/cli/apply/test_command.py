@@ -14,7 +14,8 @@ from click.testing import CliRunner
 
 from horae.cli.apply.diff import diff_job, read_desired
 from horae.cli.main import main
-from node.interface import JobRequest, PreconditionFailed, Unavailable
+from node.interface.errors import PreconditionFailed, Unavailable
+from statemachine.model.job_spec import JobRequest
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.backend import NOW_MS
 from tests.support.httpapi.threaded import Server

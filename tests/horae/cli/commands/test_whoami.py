@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from horae.cli.main import main
 from httpapi.middleware.authorization import Access
-from node.interface import TokenRequest
+from node.service.tokens import TokenRequest
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import BlockingProxy, Server, serve_in_thread
 

@@ -11,7 +11,8 @@ from typing import Any, get_args
 import pytest
 
 from node.explain.evidence import instant
-from node.interface import FindingCode, RunState
+from node.interface.explanations import FindingCode
+from statemachine.model.records import RunState
 from statemachine.protocol import commands as c
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.backend import NOW_MS, TICK_MS

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from horae.cli.job import listing
-from node.interface import HEALTHS
+from statemachine.model.health import HEALTHS
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 

@@ -7,8 +7,7 @@ import socket
 import pytest
 
 from httpapi.wire.problem import NoSuchPath
-from node.interface import FieldError, Malformed, OutcomeUnknown, Unavailable
-from node.interface.errors import TargetNotGranted
+from node.interface.errors import FieldError, Malformed, OutcomeUnknown, TargetNotGranted, Unavailable
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 

@@ -14,7 +14,7 @@ from click.shell_completion import ShellComplete
 
 from horae.cli.main import main
 from horae.cli.support import completers
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 

@@ -11,7 +11,7 @@ import pytest
 
 from horae.cli.support.job_options import JobCommand, build_request
 from httpapi.wire.decode import build
-from node.interface import JobRequest
+from statemachine.model.job_spec import JobRequest
 
 
 def request(flags: str) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_fetcher, page_options, with_page_hint
 from httpapi.client.client import Client
-from node.interface import LIST_LIMIT_MAX
+from node.interface.paging import LIST_LIMIT_MAX
 
 
 @click.command()

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client
-from node.interface import Unavailable
+from node.interface.errors import Unavailable
 from tests.support.httpapi.backend import Backend
 
 

@@ -20,7 +20,8 @@ from httpapi.web.batch import LINE_BYTES_MAX, Batch, read_lines
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import examples
 from httpapi.wire.problem import TooSlow
-from node.interface import HoraeError, JobCreated, Malformed, Overloaded, TooLarge
+from node.interface.errors import HoraeError, Malformed, Overloaded, TooLarge
+from node.interface.jobs import JobCreated
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.problems import assert_field_error
 

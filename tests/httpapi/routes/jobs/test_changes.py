@@ -8,8 +8,10 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.routes.jobs import PATCH_TRIES_MAX
-from httpapi.wire.merge_patch import merge
-from node.interface import JobChanged, JobRequest, PreconditionFailed
+from httpapi.wire.job_definition import merge
+from node.interface.errors import PreconditionFailed
+from node.interface.jobs import JobChanged
+from statemachine.model.job_spec import JobRequest
 from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import EXAMPLE_JOB, create_job
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import HttpTarget
+from statemachine.model.targets import HttpTarget
 from tests.support.httpapi.backend import Backend
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"

@@ -11,7 +11,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from httpapi.routes.logs import LOG_READS_MAX
-from node.interface import LogElsewhere, RunLog, shared_limit
+from node.interface import shared_limit
+from node.interface.errors import LogElsewhere
+from node.interface.runs import RunLog
 from statemachine.protocol.commands import Start
 from tests.support.httpapi.fixtures import Pair
 

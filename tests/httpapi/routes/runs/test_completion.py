@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Refused
-from node.interface import Run
+from statemachine.model.records import Run
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import create_job
 

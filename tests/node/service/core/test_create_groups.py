@@ -7,10 +7,11 @@ from collections.abc import Sequence
 
 import pytest
 
-from node.interface import CALLER, CREATED_JOBS_MAX, Caller, Overloaded
+from node.interface.access import CALLER, Caller
+from node.interface.errors import Overloaded
 from node.service.core import create_groups
 from node.service.core.create_groups import CreateGroups
-from statemachine.protocol.commands import AnyReply, JobReply, PutJob
+from statemachine.protocol.commands import CREATED_JOBS_MAX, AnyReply, JobReply, PutJob
 from tests.support.statemachine.driver import put_job
 
 

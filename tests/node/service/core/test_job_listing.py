@@ -10,11 +10,14 @@ from typing import get_args
 
 import pytest
 
-from node.interface import CURSOR_LENGTH_MAX, HEALTHS, JobFilter, JobSort, Malformed
+from node.interface.errors import Malformed
+from node.interface.jobs import JobFilter, JobSort
+from node.interface.paging import CURSOR_LENGTH_MAX
 from node.service.core import job_listing
 from node.service.core.cursors import encode_cursor
 from node.service.core.job_listing import find_jobs, listing_of
 from node.service.core.scans import TURN, in_turns
+from statemachine.model.health import HEALTHS
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.protocol.commands import PauseJob
 from statemachine.queries.read_view import ReadView

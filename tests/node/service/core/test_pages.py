@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import CalendarRequest, Malformed, Page
+from node.interface.errors import Malformed
+from node.interface.paging import Page
+from node.service.calendars import CalendarRequest
 from statemachine.model.records import Calendar
 from statemachine.queries.read_view import ReadView
 from tests.support.node.fixtures import LiveNode

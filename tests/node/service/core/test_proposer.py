@@ -4,13 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import (
-    DiskFull,
-    OutcomeUnknown,
-    Overloaded,
-    TooLarge,
-    Unavailable,
-)
+from node.interface.errors import DiskFull, OutcomeUnknown, Overloaded, TooLarge, Unavailable
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import JobRequest, NoopTarget, OutcomeUnknown, RunState, Unavailable
+from node.interface.errors import OutcomeUnknown, Unavailable
 from node.service.core.proposer import read_after_commit
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import RunState
+from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 
 

@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from node.interface import Run, RunFilter, RunState
+from node.interface.runs import RunFilter
 from node.service.core import run_search
+from statemachine.model.records import Run, RunState
 from statemachine.queries.run_index import RunIndex
 from tests.support.httpapi.backend import NOW_MS, Backend, open_backend
 

@@ -1,0 +1,48 @@
+"""The services of one node, as the API receives them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from node.gateway.gateway import Gateway
+from node.service.archive import Archive
+from node.service.audit import Audit
+from node.service.backfills import Backfills
+from node.service.calendars import Calendars
+from node.service.cluster import Cluster
+from node.service.dead_runs.service import DeadRuns
+from node.service.events import RunEvents
+from node.service.explanations import Explanations
+from node.service.jobs import Jobs
+from node.service.logs import Logs
+from node.service.notifications import Notifications
+from node.service.overview import Overview
+from node.service.pause import Pause
+from node.service.runs import Runs
+from node.service.secrets import Secrets
+from node.service.teams import Teams
+from node.service.tokens import Tokens
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Scheduler:
+    """All services of one node."""
+
+    jobs: Jobs
+    runs: Runs
+    explanations: Explanations
+    overview: Overview
+    dead_runs: DeadRuns
+    logs: Logs
+    events: RunEvents
+    backfills: Backfills
+    calendars: Calendars
+    notifications: Notifications
+    teams: Teams
+    pause: Pause
+    secrets: Secrets
+    tokens: Tokens
+    audit: Audit
+    workers: Gateway
+    cluster: Cluster
+    archive: Archive
