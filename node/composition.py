@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Protocol
+from random import Random
 
 from executor.base.interface import Executor
 from node.alerts.sender import AlertSender
@@ -46,21 +46,12 @@ from node.service.secrets import Secrets
 from node.service.teams import Teams
 from node.service.tokens import Tokens
 from node.session.clock_skew import ClockSkews, CorrectedClock
-from node.state_view import ReaderSource
 from node.telemetry.metrics import Metrics
 from node.telemetry.state_gauges import read_state_gauges
 from node.worker.target_secrets import TargetSecrets
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
-
-
-class Random(Protocol):
-    """A source of randomness, such as random.Random or random.SystemRandom."""
-
-    def random(self) -> float: ...
-
-    def randbytes(self, n: int, /) -> bytes: ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -117,7 +108,7 @@ def compose(
     peers = ArchivePeers(deps.archive_transport, config.keys, deps.reader)
     delivery = Delivery(
         config=config,
-        source=ReaderSource(deps.reader),
+        reader=deps.reader,
         clock=clock,
         sender=deps.sender,
         alerts=deps.alerts,
@@ -126,7 +117,7 @@ def compose(
     runtime = Runtime(
         config=config,
         log=deps.log,
-        source=ReaderSource(deps.reader),
+        reader=deps.reader,
         executors=deps.executors,
         delivery=delivery,
         logs=deps.logs,
@@ -178,7 +169,7 @@ def _services(
     cipher = SecretCipher(deps.keys)
     return Scheduler(
         jobs=Jobs(deps, history=history),
-        runs=Runs(deps, history=history, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),
+        runs=Runs(deps, history=history, logs=logs, secrets=TargetSecrets(deps.reads.reader, cipher)),
         explanations=Explanations(deps, history=history),
         overview=Overview(deps),
         dead_runs=DeadRuns(deps, history=history),

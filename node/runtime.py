@@ -11,7 +11,6 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.isolation import Component, run_with_cleanup, supervise
-from node.base.views import StateSource
 from node.gateway.gateway import Gateway
 from node.leader.delivery import Delivery
 from node.leader.loop import LeaderLoop
@@ -57,6 +56,7 @@ from statemachine.protocol.events import (
     StopRequested,
     WithdrawRequested,
 )
+from statemachine.reader import StateReader
 from statemachine.store.keys import kind_of_lane
 
 PRUNE_EVERY_S = 600.0
@@ -73,7 +73,7 @@ logger = logging.getLogger(__name__)
 
 
 class Runtime:
-    """All parts of a node except its API. The caller owns `log` and `source`.
+    """All parts of a node except its API. The caller owns `log` and `reader`.
 
     `clock` is corrected for skew. Only session renewals report the uncorrected `machine_clock`.
     """
@@ -83,7 +83,7 @@ class Runtime:
         *,
         config: NodeConfig,
         log: Log,
-        source: StateSource,
+        reader: StateReader,
         executors: Mapping[str, Executor],
         delivery: Delivery,
         logs: RunLogs,
@@ -102,18 +102,18 @@ class Runtime:
         self._log = log
         self._logs = logs
         self._clock = clock
-        self._source = source
+        self._reader = reader
         self._tzdata = tzdata
         self._other_tzdata: dict[str, str] = {}
         self.skews = skews
         self.reaper = Reaper(executors)
-        self._key_check = KeyCheck(config.keys, source)
+        self._key_check = KeyCheck(config.keys, reader)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
         session_client = SessionClient(
             config=config,
             log=log,
-            source=source,
+            reader=reader,
             clock=machine_clock,
             skews=skews,
             version=version,
@@ -126,36 +126,36 @@ class Runtime:
         self.worker = Worker(
             config=config,
             log=log,
-            source=source,
+            source=reader,
             executors=executors,
             logs=logs,
             clock=clock,
             random=random,
             metrics=metrics,
             session_client=session_client,
-            secrets=TargetSecrets(source, SecretCipher(config.keys)),
+            secrets=TargetSecrets(reader, SecretCipher(config.keys)),
             callbacks=MemberCallbacks(config.api_url, config.keys),
             tracer=tracer,
         )
         self.gateway = Gateway(
-            config=config, log=log, source=source, logs=logs, clock=clock, has_lease=self.worker.may_start
+            config=config, log=log, reader=reader, logs=logs, clock=clock, has_lease=self.worker.may_start
         )
         plans = PlanCache(make_plan)
         self._ticks = TickLoop(
             config=config,
             log=log,
-            source=source,
+            reader=reader,
             clock=clock,
             ticker=_ticker(config, plans, clock, metrics),
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
-        self._leader = LeaderLoop(config=config, log=log, source=source, clock=clock)
-        self._retention = RetentionLoop(config=config, log=log, source=source, clock=clock)
+        self._leader = LeaderLoop(config=config, log=log, reader=reader, clock=clock)
+        self._retention = RetentionLoop(config=config, log=log, reader=reader, clock=clock)
         self._reencryption = ReencryptionLoop(
-            config=config, log=log, source=source, clock=clock, random_bytes=random_bytes
+            config=config, log=log, reader=reader, clock=clock, random_bytes=random_bytes
         )
-        self._notifier = Notifier(config=config, log=log, source=source, clock=clock, delivery=delivery)
+        self._notifier = Notifier(config=config, log=log, reader=reader, clock=clock, delivery=delivery)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
         self._shutdown_steps: list[Callable[[], Awaitable[None]]] = [self.worker.drain]
@@ -198,7 +198,7 @@ class Runtime:
             loops = [
                 group.create_task(loop)
                 for loop in (
-                    watch_replica(self._source, self._config.node, lambda: self._log.status.members),
+                    watch_replica(self._reader, self._config.node, lambda: self._log.status.members),
                     self.worker.run(),
                     self.worker.reconciliation.run(),
                     self._ticks.run(),
@@ -317,7 +317,7 @@ class Runtime:
                 pass
 
     def _on_renewed(self, event: SessionRenewed) -> None:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             session, clock_ms = view.session(event.node), view.clock_ms()
         if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
             self.skews.observe_renewal(event.node, event.wall_ms, clock_ms)
@@ -349,7 +349,7 @@ class Runtime:
 
     def _is_taken_over(self, run_id: str, attempt: int) -> bool:
         """Return whether a remote attempt went on after this node stopped. A partial log must not replace its log."""
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             run = view.run(run_id)
         if run is None or not run.lane or kind_of_lane(run.lane) != "kubernetes":
             return False
@@ -357,7 +357,7 @@ class Runtime:
 
     async def _prune(self) -> None:
         """Delete expired run logs. Use the cluster clock, because a local clock far ahead would expire every log."""
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             clock_ms = view.clock_ms()
         if clock_ms is not None:
             await self._logs.prune(clock_ms - self._config.logs_keep_days * DAY_MS)

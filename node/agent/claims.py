@@ -80,7 +80,7 @@ class Claims:
 
     # WorkerView
 
-    def view(self) -> AbstractContextManager[Claims]:
+    def read_view(self) -> AbstractContextManager[Claims]:
         return nullcontext(self)
 
     def applied_index(self) -> int:

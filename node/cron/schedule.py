@@ -21,7 +21,7 @@ from node.cron.search import CronTicks, EveryTicks, FoldPolicy, GapPolicy
 from node.cron.syntax.errors import InvalidSchedule, quoted
 from node.cron.syntax.fields import Hashed
 from node.cron.syntax.parser import Cron, Every
-from node.cron.ticks import OnceTicks, Ticks, UnionTicks
+from node.cron.ticks import OnceTicks, UnionTicks
 from node.cron.validate import cluster_version_for, validate_expression
 from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
 from statemachine.model.limits import SCHEDULES_MAX
@@ -67,7 +67,7 @@ class ScheduleSpec(Struct, frozen=True, kw_only=True):
 class Schedule:
     """A compiled schedule. It is effectively immutable, so jobs with equal specs share one instance."""
 
-    def __init__(self, spec: ScheduleSpec, ticks: Ticks, description: str) -> None:
+    def __init__(self, spec: ScheduleSpec, ticks: UnionTicks | OnceTicks, description: str) -> None:
         self._ticks = ticks
         self._description = description
         self._spec = spec
@@ -81,7 +81,7 @@ class Schedule:
     def __hash__(self) -> int:
         return hash(self._identity())
 
-    def _identity(self) -> tuple[Ticks, int | None, int | None]:
+    def _identity(self) -> tuple[UnionTicks | OnceTicks, int | None, int | None]:
         return self._ticks, self._after_ms, self._ends_ms
 
     def next(self, after_ms: int) -> int | None:

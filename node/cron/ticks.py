@@ -1,29 +1,15 @@
-"""The ticks of a whole schedule in Unix milliseconds: a union of expressions, or a single instant."""
+"""The ticks of a whole schedule in Unix milliseconds: a union of expressions, or a single instant.
+
+`Schedule` adds the job's bounds, and documents the methods.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from node.cron.count import count_union
 from node.cron.search import CronTicks, EveryTicks
 from node.cron.zones import Zone
-
-
-class Ticks(Protocol):
-    """A strictly increasing sequence of instants in Unix milliseconds."""
-
-    def next(self, after_ms: int) -> int | None:
-        """Return the first instant after `after_ms`, or None."""
-        ...
-
-    def between(self, after_ms: int, until_ms: int, limit: int) -> Sequence[int]:
-        """Return the first `limit` instants t with after_ms < t <= until_ms."""
-        ...
-
-    def count_between(self, after_ms: int, until_ms: int) -> int:
-        """Count the instants t with after_ms < t <= until_ms."""
-        ...
 
 
 class UnionTicks:

@@ -9,13 +9,13 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from node.base.views import StateView
 from node.base.worker_protocol import Assigned, Update
 from node.worker.assignment import Callbacks
 from node.worker.target_secrets import TargetSecrets
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import DISCONNECTED, Job, Run, RunKind, RunState, Session, Token
 from statemachine.model.workers import WorkerSession
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parse_run_id
 
 UPDATE_CLAIMS_MAX = 64
@@ -64,7 +64,7 @@ class ClaimFeed:
     def mark_jobs(self, job_ids: Set[str]) -> None:
         self.mark_runs(run_id for run_id, sent in self._sent.items() if sent.job_id in job_ids)
 
-    def reconcile(self, view: StateView) -> None:
+    def reconcile(self, view: ReadView) -> None:
         """Find the claims that have ended, and the changes whose events were lost."""
         session = self._own(view.session(self._node))
         claims: dict[str, tuple[int, int]] = {}
@@ -80,7 +80,7 @@ class ClaimFeed:
         for run_id in [run_id for run_id in self._sent if run_id not in claims]:
             self._remove(run_id)
 
-    def next_update(self, view: StateView) -> Update | None:
+    def next_update(self, view: ReadView) -> Update | None:
         """Return the next changes to send, or None if the worker is up to date."""
         session = view.session(self._node)
         incarnation, live = (0, False) if session is None else (session.incarnation, session.live)
@@ -114,7 +114,7 @@ class ClaimFeed:
         del self._sent[run_id]
         self._removed.append(run_id)
 
-    def _assign(self, view: StateView, run: Run) -> Assigned | None:
+    def _assign(self, view: ReadView, run: Run) -> Assigned | None:
         """Return the run's claim, or None if this worker does not hold it."""
         is_held = run.node == self._node and run.session is not None and run.state in _HELD
         latest = view.job(run.job_id) if is_held and self._token.team in (None, run.team) else None

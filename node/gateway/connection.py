@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from node.base.clock import Clock
-from node.base.views import StateSource
 from node.base.wakeup import Wakeup
 from node.base.worker_protocol import (
     Channel,
@@ -33,6 +32,7 @@ from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_command, decode_event
 from statemachine.protocol.commands import ExpireSession, OpenSession, Start, WorkerRenewal
 from statemachine.protocol.events import RunClaimed, StopRequested, WithdrawRequested
+from statemachine.reader import StateReader
 
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
@@ -54,7 +54,7 @@ class Connection:
         feed: ClaimFeed,
         logs: LogReceiver,
         requests: Requests,
-        source: StateSource,
+        reader: StateReader,
         clock: Clock,
         reconcile_every_s: float,
     ) -> None:
@@ -66,7 +66,7 @@ class Connection:
         """When the last frame arrived."""
         self._logs = logs
         self._requests = requests
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._reconcile_every_s = reconcile_every_s
         self._session_requests: set[int] = set()
@@ -128,7 +128,7 @@ class Connection:
     def _update(self, *, reconcile: bool) -> list[GatewayMessage]:
         if not (self._is_stale or reconcile):
             return []
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             if reconcile:
                 self.feed.reconcile(view)
             update = self.feed.next_update(view)

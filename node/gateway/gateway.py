@@ -11,7 +11,6 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.isolation import contain
-from node.base.views import StateSource, StateView
 from node.base.worker_protocol import (
     PROTOCOL_VERSION,
     Channel,
@@ -39,6 +38,8 @@ from statemachine.model.records import Token
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import ClusterPaused, JobDeleted, JobUpdated, SessionEnded
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 
 CHECK_EVERY_S = 1.0
 """Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
@@ -58,18 +59,18 @@ class Gateway:
         *,
         config: NodeConfig,
         log: Log,
-        source: StateSource,
+        reader: StateReader,
         logs: RunLogs,
         clock: Clock,
         has_lease: Callable[[], bool],
     ) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._logs = logs
         self._clock = clock
-        self._secrets = TargetSecrets(source, SecretCipher(config.keys))
-        self._requests = Requests(config=config, log=log, source=source, clock=clock, has_lease=has_lease)
+        self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
+        self._requests = Requests(config=config, log=log, reader=reader, clock=clock, has_lease=has_lease)
         self._connections: dict[str, Connection] = {}
         self._members = Members(addresses=())
         self._changed_jobs: set[str] = set()
@@ -116,7 +117,7 @@ class Gateway:
             await self._log.read_index(timeout_s=self._config.propose_timeout_s)
         except LogError:
             return Rejected(reason="the member cannot reach a majority of the cluster")
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             token, session = self._valid_token(view, token_id), view.session(hello.node)
         if token is None:
             return Rejected(reason="the token has been revoked or has expired", final=True)
@@ -133,7 +134,7 @@ class Gateway:
             return Rejected(reason=f"node-id: {hello.node} is in use with another token; choose another")
         return token
 
-    def _valid_token(self, view: StateView, token_id: str) -> Token | None:
+    def _valid_token(self, view: ReadView, token_id: str) -> Token | None:
         token = view.token(token_id)
         return token if token is not None and token.admits_workers(self._clock.wall_ms()) else None
 
@@ -144,9 +145,9 @@ class Gateway:
             node=node,
             token_id=token.token_id,
             feed=ClaimFeed(node, token, secrets=self._secrets, callbacks=callbacks),
-            logs=LogReceiver(node, token.token_id, logs=self._logs, source=self._source),
+            logs=LogReceiver(node, token.token_id, logs=self._logs, reader=self._reader),
             requests=self._requests,
-            source=self._source,
+            reader=self._reader,
             clock=self._clock,
             reconcile_every_s=self._config.reconcile_every_s,
         )
@@ -229,7 +230,7 @@ class Gateway:
 
     def _check(self) -> None:
         connections, silent_s = list(self._connections.values()), self._clock.monotonic() - SILENCE_S
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             revoked = {one for one in {c.token_id for c in connections} if self._valid_token(view, one) is None}
             members = self._other_members(view)
         self._disconnect_all([one for one in connections if one.token_id in revoked or one.heard_s < silent_s])
@@ -238,7 +239,7 @@ class Gateway:
             for connection in self._connections.values():
                 connection.post(members)
 
-    def _other_members(self, view: StateView) -> Members:
+    def _other_members(self, view: ReadView) -> Members:
         others = (
             [] if self._config.public_url else [one for one in self._log.status.members if one != self._config.node]
         )

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from node.base.views import StateSource
 from node.base.worker_protocol import Output, ProtocolError
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
 from node.runlogs.truncated import HEAD_BYTES_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.model.workers import WorkerSession
+from statemachine.reader import StateReader
 
 
 class LogReceiver:
     """The open run logs of one worker connection."""
 
-    def __init__(self, node: str, token_id: str, *, logs: RunLogs, source: StateSource) -> None:
+    def __init__(self, node: str, token_id: str, *, logs: RunLogs, reader: StateReader) -> None:
         self._node = node
         self._token_id = token_id
         self._logs = logs
-        self._source = source
+        self._reader = reader
         self._open: dict[tuple[str, int], LiveLog] = {}
 
     async def write(self, output: Output) -> None:
@@ -47,7 +47,7 @@ class LogReceiver:
     def close_revoked(self) -> None:
         """Store the logs of attempts whose claims have ended, so that a worker cannot keep them open."""
         for key in [key for key in self._open if self._held_run(*key) is None]:
-            with self._source.view() as view:
+            with self._reader.read_view() as view:
                 run = view.run(key[0])
             self._logs.close(self._open.pop(key), upload=run is None or not run.is_remote)  # It was taken over.
 
@@ -57,7 +57,7 @@ class LogReceiver:
             self._logs.close(self._open.popitem()[1], upload=False)
 
     def _held_run(self, run_id: str, attempt: int) -> Run | None:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             run, session = view.run(run_id), view.session(self._node)
         if not isinstance(session, WorkerSession) or session.token_id != self._token_id:
             return None

@@ -9,13 +9,13 @@ from typing import Any, Literal, NamedTuple, Protocol
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import WORKER_RENEWALS_MAX
 from statemachine.protocol.codec import decode_reply, encode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, RenewWorkers, RenewWorkersReply, WorkerRenewal, WorkerRequest
+from statemachine.reader import StateReader
 
 RENEW_BATCH_S = 0.1
 """Time for which renewals are collected into one command."""
@@ -63,11 +63,11 @@ class Requests:
     """
 
     def __init__(
-        self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, has_lease: Callable[[], bool]
+        self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, has_lease: Callable[[], bool]
     ) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._has_lease = has_lease
         self._renewals: list[_Renewal] = []
@@ -130,7 +130,7 @@ class Requests:
         return results
 
     def _applied_index(self) -> int:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             return view.applied_index()
 
     async def _batch_commands(self) -> None:

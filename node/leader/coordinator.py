@@ -22,7 +22,6 @@ from dataclasses import dataclass, replace
 from itertools import islice
 
 from node.base.config import ClusterSettings
-from node.base.views import CoordinatorView
 from node.leader.rebalance import plan_moves
 from node.leader.workers import WorkerSweep
 from statemachine.model.clock import is_clock_skewed
@@ -37,6 +36,7 @@ from statemachine.protocol.commands import (
     ForgetWorkers,
     SuspectSession,
 )
+from statemachine.queries.read_view import ReadView
 
 ActionKey = tuple[str, str, int]
 """Identity of a proposal: (action, node, incarnation). At most one proposal per key is in flight."""
@@ -122,7 +122,7 @@ class Coordinator:
         self,
         now_s: float,
         now_ms: int,
-        view: CoordinatorView,
+        view: ReadView,
         results: Sequence[ActionDone] = (),
         disconnected: Collection[str] = (),
     ) -> list[Action]:
@@ -154,7 +154,7 @@ class Coordinator:
         actions += self._assign(now_s, now_ms, live, view)
         return [action for action in actions if self._may_propose(action.key, now_s)]
 
-    def _check_workers(self, now_s: float, now_ms: int, view: CoordinatorView) -> list[Action]:
+    def _check_workers(self, now_s: float, now_ms: int, view: ReadView) -> list[Action]:
         """Check the next workers. The step ends early once its actions, and those in flight, are enough work."""
         actions: list[Action] = []
         replicas = [session for session in view.sessions() if not (session.raft or session.takes_buckets)]
@@ -186,7 +186,7 @@ class Coordinator:
             actions.append(Action(key=("forget", "", 0), command=ForgetWorkers(now_ms=now_ms, sessions=sessions)))
         return [replace(action, is_urgent=False) for action in actions]
 
-    def _is_gone(self, now_s: float, session: Session, view: CoordinatorView) -> bool:
+    def _is_gone(self, now_s: float, session: Session, view: ReadView) -> bool:
         silent_s = now_s - self._first_seen[session.node].seen_s
         if isinstance(session, WorkerSession) and silent_s >= FORGET_OBSERVED_S:  # Count the time under other leaders.
             silent_s = max(silent_s, ((view.clock_ms() or 0) - session.renewed_ms) / 1000)
@@ -226,7 +226,7 @@ class Coordinator:
             if not session.suspect and self.silent_s(now_s, session.node) >= self._settings.suspect_after_s
         ]
 
-    def _expire_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
+    def _expire_ended(self, now_ms: int, view: ReadView) -> list[Action]:
         """Repeat the expiry of ended sessions that still hold claims, because each command requeues only some."""
         actions, budget = [], REVOKED_CLAIMS_MAX
         for node, incarnation in view.ended_sessions():
@@ -239,7 +239,7 @@ class Coordinator:
                 break
         return actions
 
-    def _expire_leases(self, now_s: float, now_ms: int, session: Session, view: CoordinatorView) -> list[Action]:
+    def _expire_leases(self, now_s: float, now_ms: int, session: Session, view: ReadView) -> list[Action]:
         """Revoke the claims of a node without a session whose attempt leases have run out."""
         node, seen_s = session.node, self._first_seen[session.node].seen_s
         runs = [run for run_id, _ in view.claims_of(node, DISCONNECTED) if (run := view.run(run_id))]
@@ -256,7 +256,7 @@ class Coordinator:
         )
         return [Action(key=("expire_leases", node, session.incarnation), command=command)]
 
-    def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: CoordinatorView) -> list[Action]:
+    def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: ReadView) -> list[Action]:
         eligible = [session.node for session in live if session.takes_buckets and not session.draining]
         nodes = [node for node in eligible if self._is_healthy(now_s, node)]
         if nodes == self._balanced_among and now_s < self._balanced_until_s:

@@ -16,11 +16,11 @@ from node.alerts.sender import AlertSender
 from node.base.clock import Clock, rfc3339
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
-from node.base.views import StateSource
 from node.leader.log_tails import LogTails
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import NotifyEvent
 from statemachine.model.records import Notification
+from statemachine.reader import StateReader
 from statemachine.store.keys import parse_run_id
 
 USER_AGENT = "Horae"
@@ -126,15 +126,15 @@ class Delivery:
         self,
         *,
         config: NodeConfig,
-        source: StateSource,
+        reader: StateReader,
         clock: Clock,
         sender: Sender,
         alerts: AlertSender,
         tails: LogTails,
     ) -> None:
         self._config = config
-        self._secrets = TargetSecrets(source, SecretCipher(config.keys))
-        self._source = source
+        self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
+        self._reader = reader
         self._clock = clock
         self._sender = sender
         self._alerts = alerts
@@ -195,7 +195,7 @@ class Delivery:
         """Return whether a retry would reopen an incident that is over, or resolve one that has started since."""
         if not notification.tries or notification.event not in INCIDENT_EVENTS:
             return False
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             stats = view.job_stats(notification.job_id)
         if notification.event == "recovered":
             return stats.told_failing

@@ -10,7 +10,6 @@ from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
 from node.leader.coordinator import Action, ActionDone, Coordinator, LeaderCommand
 from node.leader.repair import Repairer, RepairFinished
@@ -35,6 +34,8 @@ from statemachine.protocol.commands import (
     SessionReply,
     SuspectSession,
 )
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 from statemachine.repair.defects import subject_of
 from statemachine.runs.lifecycle import RUN_ID_AT
 
@@ -46,10 +47,10 @@ logger = logging.getLogger(__name__)
 class LeaderLoop:
     """Loop that steps the coordinator and the repair scan and proposes their commands. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock) -> None:
+    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._coordinator = Coordinator(config.cluster)
         self._repairer = Repairer()
@@ -93,7 +94,7 @@ class LeaderLoop:
             return
         done, self._done = self._done, []
         finished, self._finished_repairs = self._finished_repairs, []
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
             actions = self._coordinator.step(now_s, now_ms, view, done, status.disconnected)
@@ -109,7 +110,7 @@ class LeaderLoop:
         if repair is not None:
             self._spawn(self._repair(repair))
 
-    def _check_version(self, now_s: float, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
+    def _check_version(self, now_s: float, now_ms: int, view: ReadView, members: tuple[str, ...]) -> None:
         """Raise the cluster version if all replicas support a newer one. Stateless workers can only delay that."""
         # This node's own session may still be the one from before a rollback.
         version = min([cluster_version.VERSION_MAX, *newest_versions(view.sessions(), members).values()])
@@ -124,7 +125,7 @@ class LeaderLoop:
         if not outdated or now_s >= (self._raise_by_s or 0):
             self._spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
 
-    def _retire_removed(self, now_ms: int, view: StateView, members: tuple[str, ...]) -> None:
+    def _retire_removed(self, now_ms: int, view: ReadView, members: tuple[str, ...]) -> None:
         """Keep `all_nodes` jobs from expecting a removed member, whose last session stays in the state."""
         for session in view.sessions() if view.cluster_version() >= 3 else ():
             if session.raft and session.slots and not session.live and session.node not in members:
@@ -179,7 +180,7 @@ class LeaderLoop:
         self._done.append(ActionDone(key=action.key))
 
     def _is_remote(self, run_id: str) -> bool:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             run = view.run(run_id)
         return run is not None and run.is_remote
 

@@ -17,7 +17,6 @@ from executor.base.pacing import CURRENT_TEAM
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.views import StateSource
 from node.leader.delivery import Delivery, message_id
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
@@ -27,6 +26,7 @@ from statemachine.model.records import Notification
 from statemachine.model.targets import host_of
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReportNotification
+from statemachine.reader import StateReader
 
 DELIVER_EVERY_S = 0.5
 """Interval at which the outbox is polled."""
@@ -59,10 +59,10 @@ class Slot(NamedTuple):
 class Notifier:
     """Loop that sends due notifications and reports the results. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, delivery: Delivery) -> None:
+    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, delivery: Delivery) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._delivery = delivery
         self._in_progress: dict[OutboxKey, Slot] = {}
@@ -88,7 +88,7 @@ class Notifier:
         """Start the due deliveries, within the concurrency limits."""
         if self._log.status.role is not Role.LEADER:
             return
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             if view.scheduling().is_restored:
                 return
             busy = _usage(self._in_progress.values())

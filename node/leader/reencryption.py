@@ -15,13 +15,14 @@ from itertools import islice
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import DecryptionError, SecretCipher
-from node.base.views import KeysView, StateSource
 from node.session.key_check import newer_reports
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
 from statemachine.model.limits import REENCRYPTED_SECRETS_MAX
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReencryptItem, ReencryptSecrets
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 
 IDLE_S = 1.0
 STEP_PAUSE_S = 0.01
@@ -35,11 +36,11 @@ class ReencryptionLoop:
     """Loop that moves secrets to the primary key in small batches."""
 
     def __init__(
-        self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, random_bytes: Callable[[int], bytes]
+        self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, random_bytes: Callable[[int], bytes]
     ) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._random_bytes = random_bytes
         self._cipher = SecretCipher(config.keys)
@@ -56,7 +57,7 @@ class ReencryptionLoop:
         """Re-encrypt one batch. Return whether this pass over the secrets has more to do."""
         if self._log.status.role is not Role.LEADER:
             return False
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             items = self._next_batch(view)
         if items:
             data = encode_command(ReencryptSecrets(now_ms=self._clock.wall_ms(), items=tuple(items)))
@@ -67,7 +68,7 @@ class ReencryptionLoop:
                 return False
         return self._after is not None
 
-    def _next_batch(self, view: KeysView) -> list[ReencryptItem]:
+    def _next_batch(self, view: ReadView) -> list[ReencryptItem]:
         after, self._after = self._after, None
         old_keys = self._old_keys(view)
         items: list[ReencryptItem] = []
@@ -87,7 +88,7 @@ class ReencryptionLoop:
                 break
         return items
 
-    def _old_keys(self, view: KeysView) -> set[str]:
+    def _old_keys(self, view: ReadView) -> set[str]:
         """Return the keys to move away from. A leader with an older file than another node would undo its work."""
         keys = self._config.keys
         keyring = keys.keyring

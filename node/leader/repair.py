@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from node.base.views import RepairView
 from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.protocol.commands import Repair, RepairItem, RepairTable
+from statemachine.queries.read_view import ReadView
 
 STEP_EVERY_S = 1.0
 START_DELAY_S = 600.0
@@ -73,7 +73,7 @@ class Repairer:
         self._start_s = None
         self._is_idle = True
 
-    def step(self, now_s: float, now_ms: int, view: RepairView, events: Sequence[RepairFinished] = ()) -> Repair | None:
+    def step(self, now_s: float, now_ms: int, view: ReadView, events: Sequence[RepairFinished] = ()) -> Repair | None:
         """Return a repair command, if one is needed and none is in flight.
 
         `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for the timestamp.
@@ -93,7 +93,7 @@ class Repairer:
         self._is_idle = False
         return Repair(now_ms=now_ms, items=tuple(items))
 
-    def _scan(self, now_s: float, clock_ms: int, view: RepairView) -> list[RepairItem]:
+    def _scan(self, now_s: float, clock_ms: int, view: ReadView) -> list[RepairItem]:
         """Scan the next rows of every table."""
         self._proposed = {item: until_s for item, until_s in self._proposed.items() if now_s < until_s}
         items: list[RepairItem] = []
@@ -106,7 +106,7 @@ class Repairer:
             items += found
         return items
 
-    def _scan_table(self, cursor: _Cursor, capacity: int, clock_ms: int, view: RepairView) -> list[RepairItem]:
+    def _scan_table(self, cursor: _Cursor, capacity: int, clock_ms: int, view: ReadView) -> list[RepairItem]:
         until_ms = clock_ms - REPAIR_AFTER_MS if cursor.only_overdue else None
         scan = view.find_stuck(
             cursor.place, cursor.last_key, rows_max=cursor.rows_max, keys_max=capacity, until_ms=until_ms

@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.views import RetentionView, StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule, retention_rule
@@ -21,6 +20,8 @@ from statemachine.model.limits import PRUNED_RUNS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import PruneItem, PruneRuns
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 
 STEP_COST_MAX = 2_000
 """Cost limit of one step, in history rows (about 10 ms). Checking a job costs JOB_COST rows, and skipping one 1."""
@@ -44,7 +45,7 @@ class RetentionScan:
         self._after_id = ""
         self.is_finished = False
 
-    def step(self, view: RetentionView) -> list[PruneItem]:
+    def step(self, view: ReadView) -> list[PruneItem]:
         """Return the next items to prune: at most one command's worth, and fewer if the cost limit is reached."""
         now_ms = view.clock_ms()
         if now_ms is None:
@@ -68,14 +69,14 @@ class RetentionScan:
         self.is_finished = True
         return items
 
-    def _find_expired(self, view: RetentionView, job: Job, now_ms: int, capacity: int) -> ExpiredRecords:
+    def _find_expired(self, view: ReadView, job: Job, now_ms: int, capacity: int) -> ExpiredRecords:
         try:
             return view.find_expired(job, self._rule_of(view, job, now_ms), now_ms, capacity)
         except Exception as error:
             contain("retention", f"job {job.job_id}", error)
             return ExpiredRecords(None, 0)
 
-    def _rule_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
+    def _rule_of(self, view: ReadView, job: Job, now_ms: int) -> RetentionRule:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
         if self._disk_low and job.deleted_ms is not None:
             return RetentionRule(after_ms=now_ms, runs=None)  # Otherwise deleting jobs would free nothing for days.
@@ -85,10 +86,10 @@ class RetentionScan:
 class RetentionLoop:
     """Loop that runs the retention scan and proposes its deletions. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock) -> None:
+    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._scan: RetentionScan | None = None
         self._purge: RetentionScan | None = None
@@ -112,7 +113,7 @@ class RetentionLoop:
         scan = self._scan or RetentionScan(
             keep_days=self._config.runs_keep_days, disk_low=self._log.status.rejects_clients
         )
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             if view.scheduling().is_restored:
                 return False
             items = scan.step(view)
@@ -125,7 +126,7 @@ class RetentionLoop:
         """Free the space of deleted jobs beside the scan, which can take long to reach them."""
         if self._purge is None or self._purge.is_finished:
             self._purge = RetentionScan(keep_days=self._config.runs_keep_days, disk_low=True, only_deleted=True)
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             items = [] if view.scheduling().is_restored else self._purge.step(view)
         if items:
             await self._prune(items)

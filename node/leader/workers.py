@@ -6,8 +6,8 @@ import math
 from collections.abc import Callable, Iterator
 from itertools import islice
 
-from node.base.views import CoordinatorView
 from statemachine.model.workers import WorkerSession
+from statemachine.queries.read_view import ReadView
 
 SWEEP_STEPS = 4
 """Steps over which the leader reads all workers: a second, so it reads a worker about as often as that renews."""
@@ -26,7 +26,7 @@ class WorkerSweep:
         self._last_round: set[str] = set()
         self._this_round: set[str] = set()
 
-    def next_slice(self, view: CoordinatorView) -> Iterator[WorkerSession]:
+    def next_slice(self, view: ReadView) -> Iterator[WorkerSession]:
         """Yield the next workers. If the caller stops early, the next slice continues after the last one yielded."""
         limit = max(SLICE_MIN, math.ceil(view.worker_totals().known / SWEEP_STEPS))
         workers = view.workers(self._after)
@@ -40,6 +40,6 @@ class WorkerSweep:
             self._after, self._last_round, self._this_round = "", self._this_round, set()
 
 
-def outdated_workers(view: CoordinatorView, version: int) -> list[str]:
+def outdated_workers(view: ReadView, version: int) -> list[str]:
     """Return the live workers whose release does not support a cluster version. This reads all workers."""
     return [worker.node for worker in view.workers() if worker.live and worker.version_max < version]

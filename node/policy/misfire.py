@@ -14,10 +14,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Set
 from dataclasses import dataclass
-from typing import Protocol
 
 from msgspec.structs import replace
 
+from node.cron.schedule import Schedule
+from node.policy.excluded_days import ExcludedDays
 from statemachine.model.records import Job, SkipReason
 from statemachine.protocol.commands import FireRun, FireSkip
 
@@ -25,34 +26,6 @@ CATCH_UP_SLICE_MAX = 32
 """Missed ticks to catch up per call. The next slice follows once these runs have made progress."""
 SKIPS_MAX = 32
 """Maximum skipped ranges per call. Larger than the number of excluded periods that fit in the look-ahead."""
-
-
-class Ticks(Protocol):
-    """The ticks of a schedule, in Unix milliseconds. Implemented by node.cron.schedule.Schedule."""
-
-    def next(self, after_ms: int) -> int | None:
-        """Return the first tick after `after_ms`, or None if there is none."""
-        ...
-
-    def count_between(self, after_ms: int, until_ms: int) -> int:
-        """Count the ticks t with after_ms < t <= until_ms."""
-        ...
-
-    def last_between(self, after_ms: int, until_ms: int) -> int | None:
-        """Return the last tick t with after_ms < t <= until_ms."""
-        ...
-
-
-class Exclusions(Protocol):
-    """Periods in which a job's ticks are skipped. Implemented by ExcludedDays."""
-
-    def excluded_from(self, at_ms: int) -> int | None:
-        """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""
-        ...
-
-    def excluded_until(self, at_ms: int) -> int | None:
-        """Return the first instant after the excluded period that contains `at_ms`, or None if it is not excluded."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -65,7 +38,7 @@ class Account:
 
 
 def account_ticks(
-    ticks: Ticks,
+    ticks: Schedule,
     job: Job,
     *,
     expected_ms: int,
@@ -73,7 +46,7 @@ def account_ticks(
     until_ms: int,
     jitter_ms: int,
     runs_max: int,
-    excluded: Exclusions | None = None,
+    excluded: ExcludedDays | None = None,
 ) -> Account:
     """Turn the ticks from `expected_ms` (itself a tick) to `until_ms` into skips and at most `runs_max` runs."""
     late_ms = now_ms - round(job.misfire_grace_s * 1000) - jitter_ms - 1
@@ -106,12 +79,12 @@ def account_ticks(
     return Account(runs=tuple(runs), skips=tuple(skips), next_ms=due_ms)
 
 
-def _too_old(ticks: Ticks, first_ms: int, until_ms: int) -> tuple[FireSkip, ...]:
+def _too_old(ticks: Schedule, first_ms: int, until_ms: int) -> tuple[FireSkip, ...]:
     return _skip_range(ticks, first_ms, until_ms, f"{SkipReason.MISFIRE}: older than misfire_window_s")
 
 
 def _missed_run(
-    ticks: Ticks, job: Job, first_ms: int, last_ms: int, oldest_ms: int, excluded: Exclusions | None
+    ticks: Schedule, job: Job, first_ms: int, last_ms: int, oldest_ms: int, excluded: ExcludedDays | None
 ) -> tuple[int, ...]:
     """Return the missed tick that `run_once` runs, if any: the latest one that is not excluded."""
     if job.misfire_policy != "run_once":
@@ -121,7 +94,7 @@ def _missed_run(
 
 
 def _missed_skips(
-    ticks: Ticks, first_ms: int, last_ms: int, runs_at_ms: tuple[int, ...], excluded: Exclusions | None
+    ticks: Schedule, first_ms: int, last_ms: int, runs_at_ms: tuple[int, ...], excluded: ExcludedDays | None
 ) -> Iterator[FireSkip]:
     """Yield skipped ranges for the missed ticks that do not run. The reason is `calendar` if calendars exclude every
     tick of the range, otherwise `misfire`.
@@ -139,7 +112,7 @@ def _missed_skips(
         yield from _skip_range(ticks, first_ms, last_ms, SkipReason.MISFIRE)
 
 
-def last_allowed(ticks: Ticks, excluded: Exclusions, after_ms: int, until_ms: int) -> int | None:
+def last_allowed(ticks: Schedule, excluded: ExcludedDays, after_ms: int, until_ms: int) -> int | None:
     """Return the last tick t with after_ms < t <= until_ms that is not excluded."""
     while (tick_ms := ticks.last_between(after_ms, until_ms)) is not None:
         from_ms = excluded.excluded_from(tick_ms)
@@ -149,7 +122,7 @@ def last_allowed(ticks: Ticks, excluded: Exclusions, after_ms: int, until_ms: in
     return None
 
 
-def next_allowed(ticks: Ticks, excluded: Exclusions | None, after_ms: int) -> int | None:
+def next_allowed(ticks: Schedule, excluded: ExcludedDays | None, after_ms: int) -> int | None:
     """Return the first tick after `after_ms` that is not excluded."""
     while (tick_ms := ticks.next(after_ms)) is not None:
         until_ms = None if excluded is None else excluded.excluded_until(tick_ms)
@@ -164,20 +137,20 @@ def _oldest_ms(job: Job, now_ms: int, jitter_ms: int) -> int:
     return -1 if job.misfire_window_s is None else now_ms - round(job.misfire_window_s * 1000) - jitter_ms
 
 
-def _last_tick(ticks: Ticks, first_ms: int, until_ms: int) -> int:
+def _last_tick(ticks: Schedule, first_ms: int, until_ms: int) -> int:
     """Return the last tick up to `until_ms`. `first_ms` must be a tick."""
     last_ms = ticks.last_between(first_ms, until_ms)
     return first_ms if last_ms is None else last_ms
 
 
-def skip_range(ticks: Ticks, first_ms: int, until_ms: int, reason: str) -> FireSkip:
+def skip_range(ticks: Schedule, first_ms: int, until_ms: int, reason: str) -> FireSkip:
     """Return one skip record for the ticks from `first_ms` (itself a tick) to `until_ms`."""
     last_ms = _last_tick(ticks, first_ms, until_ms)
     count = 1 + ticks.count_between(first_ms, last_ms)
     return FireSkip(from_ms=first_ms, until_ms=last_ms, count=count, reason=reason)
 
 
-def without_recorded(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
+def without_recorded(ticks: Schedule, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
     """Return `skip`, adjusted not to count the ticks in `recorded_ms`, which already have a run or skip record.
 
     Times in `recorded_ms` that are not ticks of this schedule are ignored.
@@ -189,5 +162,5 @@ def without_recorded(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> Fir
     return replace(skip, recorded=len(own), offset_ms=first_ms - skip.from_ms)
 
 
-def _skip_range(ticks: Ticks, first_ms: int, until_ms: int, reason: str) -> tuple[FireSkip, ...]:
+def _skip_range(ticks: Schedule, first_ms: int, until_ms: int, reason: str) -> tuple[FireSkip, ...]:
     return () if first_ms > until_ms else (skip_range(ticks, first_ms, until_ms, reason),)

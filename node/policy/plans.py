@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 
 from msgspec import structs
 
-from node.base.views import CalendarSource, JobSource
+from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays, excluded_days
-from node.policy.misfire import Ticks
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
+from statemachine.queries.read_view import ReadView
 
 PLANS_KEPT_MAX = 50_000
 
@@ -21,17 +21,17 @@ class Plan:
     """A job with its compiled schedule and the jitter added to each release time."""
 
     job: Job
-    ticks: Ticks
+    ticks: Schedule
     jitter_ms: int
     excluded: ExcludedDays | None = None
     """Days that the job's calendars excluded when the plan was last refreshed."""
 
 
-def excluded_days_of(calendars: CalendarSource, job: Job) -> ExcludedDays | None:
+def excluded_days_of(view: ReadView, job: Job) -> ExcludedDays | None:
     """Return the days that the job's calendars currently exclude, or None if it has no calendars."""
     if not job.exclude_calendars:
         return None
-    found = [calendars.calendar(name) for name in job.exclude_calendars]
+    found = [view.calendar(name) for name in job.exclude_calendars]
     return excluded_days(tuple([calendar for calendar in found if calendar is not None]), job.tz)
 
 
@@ -45,23 +45,23 @@ class PlanCache:
         self._make_plan = make_plan
         self._plans: dict[str, Plan] = {}
 
-    def plan(self, jobs: JobSource, job_id: str, version: int) -> Plan | None:
+    def plan(self, view: ReadView, job_id: str, version: int) -> Plan | None:
         """Return the plan for a job version, or None if the job was deleted or has another version."""
         cached = self._plans.get(job_id)
         if cached is not None and cached.job.version == version:
-            return self._refresh_exclusions(jobs, cached)
-        job = jobs.job(job_id)
+            return self._refresh_exclusions(view, cached)
+        job = view.job(job_id)
         if job is None or job.deleted_ms is not None or job.version != version:
             return None
         plan = self._make_plan(structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None))
         self._store(job_id, plan)
-        return self._refresh_exclusions(jobs, plan)
+        return self._refresh_exclusions(view, plan)
 
-    def _refresh_exclusions(self, jobs: JobSource, plan: Plan) -> Plan:
+    def _refresh_exclusions(self, view: ReadView, plan: Plan) -> Plan:
         """Refresh the exclusions, because a calendar change applies to every tick that has not fired yet."""
         if not plan.job.exclude_calendars:
             return plan
-        excluded = excluded_days_of(jobs, plan.job)
+        excluded = excluded_days_of(view, plan.job)
         if plan.excluded is not excluded:
             plan = self._plans[plan.job.job_id] = replace(plan, excluded=excluded)
         return plan

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from itertools import zip_longest
 
 from node.base.isolation import contain
-from node.base.views import BackfillView
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, PlanCache
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
 from statemachine.model.records import Backfill
 from statemachine.protocol.commands import StepBackfill
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import bucket_of
 
 POLL_EVERY_MS = 200
@@ -54,7 +54,7 @@ class BackfillSteps:
         """Time until which each backfill is skipped, or None while its step is in flight."""
 
     def step(
-        self, now_ms: int, view: BackfillView, owned: Mapping[int, int], events: Sequence[BackfillStepResult] = ()
+        self, now_ms: int, view: ReadView, owned: Mapping[int, int], events: Sequence[BackfillStepResult] = ()
     ) -> list[StepBackfill]:
         """Return the steps to propose. `owned` maps this node's buckets to their epochs."""
         for event in events:
@@ -90,7 +90,7 @@ class BackfillSteps:
         return [backfill for row in zip_longest(*queues) for backfill in row if backfill is not None]
 
     def _maybe_step(
-        self, now_ms: int, view: BackfillView, backfill: Backfill, owned: Mapping[int, int]
+        self, now_ms: int, view: ReadView, backfill: Backfill, owned: Mapping[int, int]
     ) -> StepBackfill | None:
         epoch = owned.get(bucket_of(backfill.job_id))
         if epoch is None or backfill.backfill_id in self._waits:
@@ -117,7 +117,7 @@ class BackfillSteps:
             next_ms=next_ms,
         )
 
-    def _next(self, view: BackfillView, backfill: Backfill) -> tuple[tuple[int, ...], int | None, int]:
+    def _next(self, view: ReadView, backfill: Backfill) -> tuple[tuple[int, ...], int | None, int]:
         """Return the ticks to create runs for, the tick after them, and the job version."""
         job = view.job(backfill.job_id)
         plan = None if job is None else self._plans.plan(view, job.job_id, job.version)

@@ -7,8 +7,8 @@ any size runs completely, and so do the jobs of teams that the backlog does not 
 
 from __future__ import annotations
 
-from node.base.views import BacklogView
 from node.policy.plans import Plan
+from statemachine.queries.read_view import ReadView
 
 BACKLOG_RUNS = 10_000
 """Queued and claimed runs in the cluster from which ticks may be deferred."""
@@ -18,11 +18,11 @@ BACKLOG_FIRE_RUNS_MAX = 8
 """Runs that one Fire creates for a job during a backlog."""
 
 
-def has_backlog(view: BacklogView) -> bool:
+def has_backlog(view: ReadView) -> bool:
     """Return whether the cluster has enough unfinished runs for ticks to be deferred."""
     return view.outstanding_runs() >= BACKLOG_RUNS
 
 
-def is_behind(view: BacklogView, plan: Plan, now_ms: int) -> bool:
+def is_behind(view: ReadView, plan: Plan, now_ms: int) -> bool:
     """Return whether the job has a run that should have started WAITED_MS ago."""
     return view.is_tick_waiting(plan.job.job_id, now_ms - WAITED_MS - plan.jitter_ms)

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from node.base.views import DeadlinesView
 from statemachine.protocol.commands import Deadline
+from statemachine.queries.read_view import ReadView
 
 REPEAT_AFTER_S = 2.0
 IN_FLIGHT_MAX = 256
@@ -22,7 +22,7 @@ class DeadlineWatch:
         self._in_flight: set[tuple[int, str]] = set()
         self._repeat_at_s: dict[tuple[int, str], float] = {}
 
-    def step(self, now_s: float, now_ms: int, view: DeadlinesView, owned: Collection[int]) -> list[Deadline]:
+    def step(self, now_s: float, now_ms: int, view: ReadView, owned: Collection[int]) -> list[Deadline]:
         """Return the commands to propose. `now_s` is monotonic; `now_ms` is the wall clock, for timestamps."""
         clock_ms = view.clock_ms()
         if clock_ms is None or not owned:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 
 from node.base.config import ClusterSettings
-from node.base.views import DueCount
+from statemachine.queries.read_view import ReadView
 
 PROBE_EVERY_MS = 2_000
 PROBE_INSTANTS_MAX = 2_000
@@ -33,7 +33,7 @@ class LookAhead:
         """Make the next `reach_ms` recompute the look-ahead. Used after the wall clock was set back."""
         self._next_probe_ms = self._horizon_ms = 0
 
-    def reach_ms(self, now_ms: int, view: DueCount) -> int:
+    def reach_ms(self, now_ms: int, view: ReadView) -> int:
         """Return the look-ahead in milliseconds. It shrinks only as time passes, so that a burst is fired fully."""
         if now_ms >= self._next_probe_ms:
             self._next_probe_ms = now_ms + PROBE_EVERY_MS

@@ -9,7 +9,6 @@ from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
 from node.scheduling.backfill_steps import BackfillStepResult, BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
@@ -26,6 +25,8 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Deadline, Fire, FireReply, Release, StepBackfill
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 
 OWNED_REFRESH_S = 5.0
 """Interval for rereading this node's buckets, in case a move event was lost."""
@@ -41,7 +42,7 @@ class TickLoop:
         *,
         config: NodeConfig,
         log: Log,
-        source: StateSource,
+        reader: StateReader,
         clock: Clock,
         ticker: Ticker,
         backfills: BackfillSteps,
@@ -49,7 +50,7 @@ class TickLoop:
     ) -> None:
         self._config = config
         self._log = log
-        self._source = source
+        self._reader = reader
         self._clock = clock
         self._ticker = ticker
         self._backfills = backfills
@@ -82,7 +83,7 @@ class TickLoop:
         events, self._events = self._events, []
         backfill_results, self._backfill_results = self._backfill_results, []
         self.last_step_s = self._clock.monotonic()
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
@@ -95,7 +96,7 @@ class TickLoop:
             self._spawn(self._step_backfill(backfill))
         return self._sleep_s(step)
 
-    def _read_owned(self, view: StateView) -> None:
+    def _read_owned(self, view: ReadView) -> None:
         if self._session() is None:
             self._owned = {}
             self._owned_until_s = float("-inf")
@@ -110,7 +111,7 @@ class TickLoop:
             return self._config.step_every_s
         return min(max((step.wake_ms - self._clock.wall_ms()) / 1000, 0.0), self._config.step_every_s)
 
-    def _propose(self, step: TickerStep, view: StateView) -> None:
+    def _propose(self, step: TickerStep, view: ReadView) -> None:
         for fire in step.fires:
             self._spawn(self._fire(fire))
         for release in step.releases:

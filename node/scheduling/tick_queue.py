@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections import OrderedDict
 
-from node.base.views import DueTick
+from statemachine.queries.read_view import DueTick
 
 TEAM_TICKS_MAX = 50_000
 """Ticks queued per team. The rest stay in the `due` index until a later scan."""

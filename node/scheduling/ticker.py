@@ -11,13 +11,13 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
 from typing import TypeVar
 
 from node.base.config import COVER_MS
 from node.base.isolation import contain
-from node.base.views import DueTick, TickerView, TimerDue
-from node.policy.misfire import Account, Exclusions, Ticks, account_ticks, skip_range, without_recorded
+from node.cron.schedule import Schedule
+from node.policy.excluded_days import ExcludedDays
+from node.policy.misfire import Account, account_ticks, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.backpressure import BACKLOG_FIRE_RUNS_MAX, has_backlog, is_behind
 from node.scheduling.look_ahead import LookAhead
@@ -25,10 +25,9 @@ from node.scheduling.tick_queue import TickQueue
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
+from statemachine.queries.read_view import DuePlace, DueTick, ReadView, TimerDue
 from statemachine.store.keys import parse_run_id
 
-BUCKET_AFTER_ALL = 0xFFFF
-"""A bucket number above all real ones, used to seek past every index entry of one due time."""
 SETTLE_MS = 2_000
 """Time for which a fired tick is ignored, because the local replica may still show it as due."""
 RETRY_MS = 250
@@ -96,7 +95,7 @@ class BucketsReassigned:
     """Event: buckets were reassigned, so ticks that the scan skipped may now belong to this node."""
 
 
-Memo = dict[tuple[object, ...], tuple[Ticks, Exclusions | None, Account]]
+Memo = dict[tuple[object, ...], tuple[Schedule, ExcludedDays | None, Account]]
 """Cache of `account_ticks` results for one Fire. Keys contain object ids, so the values keep those objects alive."""
 
 TickerEvent = FireResult | ReleaseResult | DueAdded | BucketsReassigned
@@ -148,7 +147,7 @@ class Ticker:
         self._fires_max = self._fires_allowed = fires_max
         self._releases_max = releases_max
         self._rescan_every_ms = rescan_every_ms
-        self._read_to: DueTick | None = None
+        self._read_to: DuePlace | None = None
         self._read_all = False
         self._next_rescan_ms = 0
         self._last_ms = 0
@@ -165,7 +164,7 @@ class Ticker:
         """Jobs with a catch-up Fire in flight."""
 
     def step(
-        self, now_ms: int, view: TickerView, owned: Mapping[int, int], events: Sequence[TickerEvent] = ()
+        self, now_ms: int, view: ReadView, owned: Mapping[int, int], events: Sequence[TickerEvent] = ()
     ) -> TickerStep:
         """Process `events` and return the commands to propose. `owned` maps this node's buckets to their epochs."""
         if now_ms < self._last_ms - CLOCK_STEP_MS:
@@ -223,7 +222,7 @@ class Ticker:
 
     def _read_from(self, at_ms: int) -> None:
         """Make the next scan go back to `at_ms`, if scanning has already passed that time."""
-        if self._read_to is not None and at_ms <= self._read_to.due_ms:
+        if self._read_to is not None and at_ms <= self._read_to[0]:
             self._rewind_ms = at_ms if self._rewind_ms is None else min(at_ms, self._rewind_ms)
 
     def _maybe_rescan(self, now_ms: int) -> None:
@@ -231,7 +230,7 @@ class Ticker:
         if self._read_to is not None and (not self._read_all or now_ms < self._next_reread_ms):
             return
         if self._read_to is not None and self._rewind_ms is not None:
-            self._read_to = DueTick(self._rewind_ms, 0, "", 0)  # before the first tick at that time
+            self._read_to = (self._rewind_ms, 0, "")  # before the first tick at that time
         self._rewind_ms = None
         if now_ms < self._next_rescan_ms:
             return
@@ -242,7 +241,7 @@ class Ticker:
         self._releasing = _unsettled(self._releasing, now_ms)
         self._rejected &= self._releasing.keys()
 
-    def _fires(self, now_ms: int, view: TickerView, owned: Mapping[int, int]) -> list[Fire]:
+    def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
         horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view)
         if not owned:
             return []
@@ -258,11 +257,12 @@ class Ticker:
         self._fires_in_flight += len(fires)
         return fires
 
-    def _scan(self, now_ms: int, horizon_ms: int, view: TickerView, owned: Mapping[int, int]) -> None:
+    def _scan(self, now_ms: int, horizon_ms: int, view: ReadView, owned: Mapping[int, int]) -> None:
         """Queue this node's ticks from the next rows of the index."""
-        ticks = list(islice(view.due_ticks(self._read_to, horizon_ms), SCAN_ROWS_MAX))
+        ticks = list(view.due_until(horizon_ms, SCAN_ROWS_MAX, self._read_to))
+        if ticks:
+            self._read_to = ticks[-1][:3]
         for tick in ticks:
-            self._read_to = tick
             if tick.bucket in owned and (tick.job_id, tick.version, tick.due_ms) not in self._pending:
                 self._queue.add(tick)
         self._read_all = len(ticks) < SCAN_ROWS_MAX
@@ -273,7 +273,7 @@ class Ticker:
             self._rows_read = 0
 
     def _next_items(
-        self, now_ms: int, horizon_ms: int, view: TickerView, owned: Mapping[int, int], deadline_s: float
+        self, now_ms: int, horizon_ms: int, view: ReadView, owned: Mapping[int, int], deadline_s: float
     ) -> list[FireItem]:
         """Take ticks from the queue until one Fire is full or the step's time is up."""
         items: list[FireItem] = []
@@ -302,7 +302,7 @@ class Ticker:
         self,
         now_ms: int,
         horizon_ms: int,
-        view: TickerView,
+        view: ReadView,
         tick: DueTick,
         epoch: int,
         memo: Memo,
@@ -343,7 +343,7 @@ class Ticker:
         )
 
     def _releases(
-        self, now_ms: int, view: TickerView, owned: Mapping[int, int], added_ms: set[int]
+        self, now_ms: int, view: ReadView, owned: Mapping[int, int], added_ms: set[int]
     ) -> tuple[list[Release], int | None]:
         """Return the Release commands for due timers, and the time of the next timer.
 
@@ -354,7 +354,7 @@ class Ticker:
         held_back = set(self._catching_up)
         bypass_at, self._bypass_at = self._bypass_at, None
         in_flight = sum(until is None for until in self._releasing.values())
-        for timer in view.due_timers(now_ms + TIMER_AHEAD_MS) if owned else ():
+        for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
             key = (timer.run_id, timer.token)
             if timer.at_ms in added_ms and self._releasing.get(key) is not None and key not in self._rejected:
                 del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
@@ -371,7 +371,7 @@ class Ticker:
                 if bypass_at is None and now_ms >= self._next_bypass_ms:
                     bypass_at, self._bypassed = timer, Counter({timer.team: BYPASS_TEAM_MAX})
                 if bypass_at is not None and in_flight < 2 * self._releases_max:
-                    releases += self._bypass(now_ms, view.due_timers(now_ms, bypass_at), owned)
+                    releases += self._bypass(now_ms, view.timers_until(now_ms, after=bypass_at[:3]), owned)
                 break
             self._releasing[key] = None
             releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))

@@ -186,7 +186,7 @@ async def forecast_of(view: ReadView, team: str | None, start_ms: int, minutes: 
 async def _due_jobs(view: ReadView, team: str | None, until_ms: int) -> list[str] | None:
     """Return the IDs of the jobs with a tick by then, or None if there are many. A sample could miss a few."""
     rows = [row async for row in in_turns(view.due_until(until_ms, SAMPLE_JOBS + 1))]
-    job_ids = [job_id for _, _, job_id, entry in rows if team in (None, entry.team)]
+    job_ids = [row.job_id for row in rows if team in (None, row.team)]
     return None if len(rows) > SAMPLE_JOBS else sorted(job_ids, key=lambda job_id: crc32(job_id.encode()))
 
 

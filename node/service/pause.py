@@ -106,13 +106,13 @@ async def _has_unstarted_claim(view: ReadView) -> bool:
 
 async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
     """Examine up to JOBS_MAX overdue jobs and RUNS_MAX waiting runs, and list the `limit` jobs with the most runs."""
-    timers = [run_id for _, _, run_id, _ in view.timers_until(now_ms, RUNS_MAX + 1)]
+    timers = [timer.run_id for timer in view.timers_until(now_ms, RUNS_MAX + 1)]
     claims = list(islice(view.claimed_run_ids(), RUNS_MAX + 1))
     run_ids = [*claims, *islice(view.waiting_run_ids(), RUNS_MAX + 1), *timers]
     is_restored = view.scheduling().is_restored
     runs = [view.run(run_id) async for run_id in in_turns(run_ids[:RUNS_MAX])]
     waiting = Counter(run.job_id for run in runs if run is not None and _may_start(run, is_restored))
-    due = [(job_id, due_ms) async for due_ms, _, job_id, _ in in_turns(view.due_until(now_ms, JOBS_MAX + 1))]
+    due = [(tick.job_id, tick.due_ms) async for tick in in_turns(view.due_until(now_ms, JOBS_MAX + 1))]
     first_missed: dict[str, int | None] = dict.fromkeys(waiting) | dict(due[:JOBS_MAX])
     jobs = []
     async for job_id, first_ms in in_turns(first_missed.items()):

@@ -84,7 +84,7 @@ async def _runs(view: ReadView, since_ms: int, until_ms: int, team: str | None) 
 
 def _pending_run_ids(view: ReadView, until_ms: int) -> Iterator[str]:
     """Yield the IDs of runs that may not have started. Each has a timer, is claimed, or is queued."""
-    yield from (run_id for _, _, run_id, _ in view.timers_until(until_ms, RUNS_MAX))
+    yield from (timer.run_id for timer in view.timers_until(until_ms, RUNS_MAX))
     yield from islice(view.claimed_run_ids(), RUNS_MAX)
     yield from islice(view.waiting_run_ids(), RUNS_MAX)
 
@@ -111,10 +111,10 @@ async def _jobs(view: ReadView, until_ms: int, team: str | None) -> AsyncIterato
     """Yield (next tick, job) in tick order."""
     if team is None or view.team_use(team).jobs > JOBS_MAX:
         scanned = 0
-        async for due_ms, _, job_id, entry in in_turns(view.due_until(until_ms)):
+        async for due_ms, _, job_id, _, job_team in in_turns(view.due_until(until_ms)):
             if (scanned := scanned + 1) > TICKS_MAX:
                 raise _too_many(TICKS_MAX)
-            if team in (None, entry.team):
+            if team in (None, job_team):
                 job = view.job(job_id)
                 assert job is not None, "a job that is due must exist"
                 yield due_ms, job

@@ -11,8 +11,8 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 
-from node.base.views import StateSource
 from statemachine.model.records import ReplicaCheck
+from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
 
 CHECK_EVERY_S = 0.5
@@ -24,14 +24,14 @@ class ReplicaDiverged(CorruptState):
     """This node's state differs from the state of a majority of the members."""
 
 
-async def watch_replica(source: StateSource, node: str, members: Callable[[], Collection[str]]) -> None:
+async def watch_replica(reader: StateReader, node: str, members: Callable[[], Collection[str]]) -> None:
     """Run until this replica has diverged, or any read has found damage; then raise CorruptState."""
     # Older comparisons may describe another cluster: the one that this state was backed up or recovered from.
-    with source.view() as view:
+    with reader.read_view() as view:
         start_index = view.applied_index()
     logged: Collection[str] = ()
     while True:
-        with source.view() as view:
+        with reader.read_view() as view:
             checks = view.replica_checks()
         mismatches = {
             peer: check

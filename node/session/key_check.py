@@ -7,15 +7,16 @@ import logging
 from collections.abc import Callable
 
 from node.base.keyring import KeyStore
-from node.base.views import KeysView, StateSource
 from statemachine.model.records import KeyReport
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 
 CHECK_EVERY_S = 1.0
 
 logger = logging.getLogger(__name__)
 
 
-def newer_reports(view: KeysView, keys: KeyStore) -> list[KeyReport]:
+def newer_reports(view: ReadView, keys: KeyStore) -> list[KeyReport]:
     """Return the keys of the live nodes that have a newer cluster secret file than this node."""
     keyring = keys.keyring
     reports = (session.keys for session in view.sessions() if session.live and session.keys is not None)
@@ -25,9 +26,9 @@ def newer_reports(view: KeysView, keys: KeyStore) -> list[KeyReport]:
 class KeyCheck:
     """Detector of missing encryption keys."""
 
-    def __init__(self, keys: KeyStore, source: StateSource) -> None:
+    def __init__(self, keys: KeyStore, reader: StateReader) -> None:
         self._keys = keys
-        self._source = source
+        self._reader = reader
 
     def outdated(self) -> str | None:
         """Return an error message if this node missed a rotation and cannot decrypt what the others can, else None.
@@ -35,7 +36,7 @@ class KeyCheck:
         Such a node takes no claims. If no node has the key, as after a restore, they all carry on, so that jobs
         without secrets still run.
         """
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             missing = self._keys.missing(view.secrets_by_key()).keys() - self._keys.decryption_keys.keys()
             if missing and any(missing & set(report.encryption_keys) for report in newer_reports(view, self._keys)):
                 return (
@@ -57,7 +58,7 @@ class KeyCheck:
             logged = problem
 
     def _missing(self) -> str | None:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             missing = self._keys.missing(view.secrets_by_key())
         if not missing:
             return None

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Collection
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import StateSource
 from node.session.clock_skew import ClockSkews
 from node.session.lease import Open, Opened, OpenFailed, Renew, Renewed, RenewFailed, SessionEvent
 from raftlog.base.errors import LogError
@@ -18,6 +17,7 @@ from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Command, ExpireSession, OpenSession, RenewSession, SessionReply
+from statemachine.reader import StateReader
 
 logger = logging.getLogger(__name__)
 
@@ -107,7 +107,7 @@ class SessionClient(BaseSessionClient):
         *,
         config: NodeConfig,
         log: Log,
-        source: StateSource,
+        reader: StateReader,
         clock: Clock,
         skews: ClockSkews,
         version: str,
@@ -119,7 +119,7 @@ class SessionClient(BaseSessionClient):
     ) -> None:
         super().__init__(config, clock)
         self._log = log
-        self._source = source
+        self._reader = reader
         self._skews = skews
         self._version = version
         self._tzdata = tzdata
@@ -143,13 +143,13 @@ class SessionClient(BaseSessionClient):
             notify(Opened(opening=action.opening, incarnation=incarnation, code=reply.code, sent_s=sent_s))
 
     def _last_incarnation(self) -> int:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             session = view.session(self._config.node)
         return 0 if session is None else session.incarnation
 
     def _observe_cluster_clock(self) -> None:
         """Record the cluster clock. The replica is current, because it has just applied this node's command."""
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             self._skews.observe_cluster_clock(view.clock_ms())
 
     def _open_command(self, incarnation: int) -> OpenSession:
@@ -178,7 +178,7 @@ class SessionClient(BaseSessionClient):
         return tuple(sorted(self._down()))
 
     async def _request_renewal(self, action: Renew) -> AnyReply:
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             applied_index = view.applied_index()
             commands_failed, digest = view.counters().commands_failed, view.digest_report()
             if not self._tokens_logged and view.requires_tokens():

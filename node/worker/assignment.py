@@ -15,10 +15,10 @@ from executor.base.secret_refs import needs_expansion
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.keyring import KeyStore
-from node.base.views import DefinitionView
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.validation import spec_of
 from node.worker.timers import ClaimKey
+from node.worker.view import WorkerView
 from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.records import Job, RunKind
 from statemachine.protocol.codec import encode
@@ -157,7 +157,7 @@ class AttemptBuilder:
         self._prebuilt: dict[str, ClaimedAttempt] = {}
         self._sample_token: str | None = None
 
-    def prefetch(self, view: DefinitionView, claim: RunClaimed) -> None:
+    def prefetch(self, view: WorkerView, claim: RunClaimed) -> None:
         """Do the work of `build` ahead of time. A claim and its job version never change, so this decides nothing."""
         attempt = self.build(view, claim)
         if attempt is None or attempt.args is not attempt.definition.job.args:
@@ -176,7 +176,7 @@ class AttemptBuilder:
         """Drop the prefetched attempts whose claims have ended without starting."""
         self._prebuilt = {run_id: attempt for run_id, attempt in self._prebuilt.items() if is_held(attempt.key)}
 
-    def build(self, view: DefinitionView, claim: RunClaimed) -> ClaimedAttempt | None:
+    def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Return the attempt for a claim, or None if its job version is no longer stored."""
         attempt = self._prebuilt.pop(claim.run_id, None)
         if attempt is not None and attempt.claim is claim:
@@ -196,7 +196,7 @@ class AttemptBuilder:
             drift_fraction=self._drift_fraction,
         )
 
-    def build_started(self, view: DefinitionView, claim: RunClaimed, kind: str) -> ClaimedAttempt:
+    def build_started(self, view: WorkerView, claim: RunClaimed, kind: str) -> ClaimedAttempt:
         """Return a started attempt for attaching. If it outlived its job version, the latest sets its retry delay."""
         job = view.job_version(claim.job_id, claim.job_version) or view.job(claim.job_id)
         assert job is not None, "a job's record outlives its runs"
@@ -207,7 +207,7 @@ class AttemptBuilder:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""
         return self._callbacks.completion_token(claim.run_id, claim.token) if definition.kind == "http" else None
 
-    def _definition(self, view: DefinitionView, job_id: str, version: int) -> Definition | None:
+    def _definition(self, view: WorkerView, job_id: str, version: int) -> Definition | None:
         cached = self._definitions.get((job_id, version))
         if cached is not None:
             self._definitions.move_to_end((job_id, version))
@@ -227,7 +227,7 @@ class AttemptBuilder:
         return definition
 
 
-def _args_override(view: DefinitionView, claim: RunClaimed) -> bytes | None:
+def _args_override(view: WorkerView, claim: RunClaimed) -> bytes | None:
     """Return the args override of a manual or backfill run. Scheduled runs have none and cost no read."""
     if claim.run_id == run_id_of(claim.job_id, claim.due_ms):
         return None

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.views import ClaimsView, WorkerSource
 from node.base.wakeup import Wakeup
 from node.worker.timers import ClaimKey, Reconciled, ReleaseTimers
+from node.worker.view import WorkerSource, WorkerView
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.protocol.events import RunClaimed
 
@@ -56,7 +56,7 @@ class Reconciliation:
         session = self._timers.session
         if session is None:
             return
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             index = view.applied_index()
             shown: set[ClaimKey] = set()
             unknown: list[RunClaimed] = []
@@ -72,7 +72,7 @@ class Reconciliation:
             self._notify(Reconciled(index=index, shown=shown, unknown=unknown, stopped=stopped))
 
 
-def _claims_of_run(view: ClaimsView, key: ClaimKey) -> Iterable[RunClaimed]:
+def _claims_of_run(view: WorkerView, key: ClaimKey) -> Iterable[RunClaimed]:
     """Rebuild a claim's event from its run record."""
     run = view.run(key.run_id)
     return [claim_event(run)] if run is not None and run.token == key.token else []

@@ -7,7 +7,7 @@ applied after every write that was acknowledged before it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
@@ -15,14 +15,9 @@ from executor.base.interface import Outcome, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.secret_refs import expand, needs_expansion
 from node.base.encryption import DecryptionError, MissingKey, SecretCipher
-from node.base.views import SecretsView
 from statemachine.model.records import Secret
-
-
-class SecretsSource(Protocol):
-    def view(self) -> AbstractContextManager[SecretsView]:
-        """Open a view of this node's latest committed state."""
-        ...
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 
 
 class SecretMissing(Exception):
@@ -77,20 +72,18 @@ def resolve_target(target: Mapping[str, Any], value_of: Callable[[str], str]) ->
 class TargetSecrets:
     """Resolver of secret references."""
 
-    def __init__(self, source: SecretsSource, cipher: SecretCipher) -> None:
-        self._source = source
+    def __init__(self, reader: StateReader, cipher: SecretCipher) -> None:
+        self._reader = reader
         self._cipher = cipher
 
     def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
         """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
         if not needs_expansion(target):
             return ResolvedTarget(target=target)
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             return resolve_target(target, lambda name: self._decrypt(view.secret(team, name), team, name))
 
-    def referenced(
-        self, view: SecretsView, team: str, target: Mapping[str, Any]
-    ) -> tuple[dict[str, str], dict[str, str]]:
+    def referenced(self, view: ReadView, team: str, target: Mapping[str, Any]) -> tuple[dict[str, str], dict[str, str]]:
         """Return the values of the secrets that a target refers to, and the errors of the others, both by name."""
         values: dict[str, str] = {}
         errors: dict[str, str] = {}
@@ -108,7 +101,7 @@ class TargetSecrets:
 
     def values(self, team: str, target: Mapping[str, Any]) -> tuple[str, ...]:
         """Return the current values of the secrets that the target refers to, without those that are missing."""
-        with self._source.view() as view:
+        with self._reader.read_view() as view:
             return tuple(self.referenced(view, team, target)[0].values())
 
     def _decrypt(self, secret: Secret | None, team: str, name: str) -> str:

@@ -18,7 +18,6 @@ from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.views import WorkerSource
 from node.base.wakeup import Wakeup
 from node.session.lease import (
     Ended,
@@ -56,6 +55,7 @@ from node.worker.timers import (
     TimerEvent,
 )
 from node.worker.tracing import AttemptTracer
+from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.records import Job, Session, SkipReason
@@ -199,7 +199,7 @@ class Worker:
 
     def on_snapshot_installed(self) -> None:
         """Recover the events that a snapshot install skipped. A snapshot older than this session does not end it."""
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             session, pause = view.session(self._config.node), view.scheduling().pause
         if pause is not None:
             self.on_paused()
@@ -209,7 +209,7 @@ class Worker:
         self.reconciliation.wake()
 
     def _on_reconciled(self, event: Reconciled) -> None:
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             self.leases.drop_unclaimed(view)
         self._builder.keep_prefetched(self._timers.contains)
         self._timer_events.append(event)
@@ -259,7 +259,7 @@ class Worker:
             return
         now_ms = self._clock.wall_ms()
         self._builder.check_signing_key()
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             for _ in range(min(len(self._to_prefetch), PREFETCH_SLICE_MAX)):
                 claim = self._to_prefetch.popleft()
                 if claim.release_ms > now_ms:
@@ -267,7 +267,7 @@ class Worker:
                         self._builder.prefetch(view, claim)
 
     def _missing_grant(self, job: Job) -> str | None:
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             return view.missing_grant(job)
 
     def _may_start_and_report(self) -> bool:
@@ -337,7 +337,7 @@ class Worker:
         if claim.attempt_lease is not None and claim.attempt_lease.remote is not None:
             self._take_over(claim, claim.attempt_lease.remote)
             return
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             run = view.run(claim.run_id)
             survivor = self.leases.adopt(claim, None if run is None else kind_of_lane(run.lane), now_s)
             if survivor is None:
@@ -347,7 +347,7 @@ class Worker:
         self.attempts.attach(attempt, survivor.attempt.started_ms)
 
     def _take_over(self, claim: RunClaimed, handle: str) -> None:
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             run = view.run(claim.run_id)
             if run is None or run.token != claim.token or run.started_ms is None:
                 self._timer_events.append(Finished(key=ClaimKey(claim.run_id, claim.token)))
@@ -379,7 +379,7 @@ class Worker:
         lost: list[RunClaimed] = []
         weights: dict[str, int] = {}
         self._builder.check_signing_key()
-        with self._source.view() as view:
+        with self._source.read_view() as view:
             if view.scheduling().pause is not None:  # the event is only a hint
                 self._withdraw(claims, None)
                 return
@@ -590,7 +590,7 @@ class Worker:
         """Wait until this node owns no buckets, unless no other node can take them."""
         deadline_s = self._clock.monotonic() + BUCKETS_MOVED_TIMEOUT_S
         while self._clock.monotonic() < deadline_s:
-            with self._source.view() as view:
+            with self._source.read_view() as view:
                 eligible = [session for session in view.sessions() if session.live and not session.draining]
                 if not eligible or not view.owned_buckets(self._config.node):
                     return

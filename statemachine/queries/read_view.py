@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from functools import cache
 from heapq import merge
 from itertools import islice
 from typing import Any, NamedTuple
@@ -44,7 +45,6 @@ from statemachine.model.records import (
     Calendar,
     Counters,
     DigestReport,
-    DueEntry,
     IdempotencyEntry,
     Interruption,
     Job,
@@ -60,7 +60,6 @@ from statemachine.model.records import (
     Secret,
     Session,
     Team,
-    TimerEntry,
     Token,
 )
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
@@ -114,6 +113,7 @@ from statemachine.store.keys import (
     split_session_key,
     split_waiting_key,
     team_prefix,
+    tick_row_key,
 )
 from statemachine.store.manifest import history_files, read_history_status
 from statemachine.store.outages import read_outages
@@ -136,6 +136,33 @@ from statemachine.store.version_history import read_version
 
 DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
+
+SAMPLED_BUCKETS = 16
+"""Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works. Ticks
+fire in bucket order, so the last buckets are used: in the first, a partly fired burst would look finished.
+"""
+_UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
+
+
+class DueTick(NamedTuple):
+    """A row of the `due` index: a job's next tick. Sorts in index order."""
+
+    due_ms: int
+    bucket: int
+    job_id: str
+    version: int
+    team: str = ""
+
+
+class TimerDue(NamedTuple):
+    """A row of the `timers` index: a run that its bucket's owner must release at `at_ms`."""
+
+    at_ms: int
+    bucket: int
+    run_id: str
+    token: int
+    team: str = ""
+    kind: str = "release"
 
 
 class RunsPage(NamedTuple):
@@ -276,19 +303,44 @@ class ReadView:
 
     # Ticks, timers and deadlines
 
-    def due_until(
-        self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None
-    ) -> Iterator[tuple[int, int, str, DueEntry]]:
-        """Yield (due_ms, bucket, job id, entry) for ticks up to `horizon_ms` in time order, starting after `after`."""
+    def due_until(self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None) -> Iterator[DueTick]:
+        """Yield the ticks up to `horizon_ms` in time order, starting after `after`."""
+        decode = cache(decode_due)  # Every node reads every row, and most rows have the same value.
         for place, value in self._until(self._tables.due, horizon_ms, limit, after):
-            yield (*place, decode_due(value))
+            entry = decode(value)
+            yield DueTick._make((*place, entry.version, entry.team))
+
+    def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
+        """Estimate the ticks per window, keyed by window start, from the first `instants_max` distinct due times.
+
+        Only a few buckets are read, so that a burst of 100,000 costs about 1,600 reads.
+        """
+        counts: dict[int, int] = {}
+        at_ms, table = from_ms - 1, self._tables.due
+        for _ in range(instants_max):
+            first = next(self._until(table, until_ms, 1, (at_ms, BUCKETS, "")), None)
+            if first is None:
+                break
+            at_ms = first[0][0]
+            sampled = sum(1 for _ in self._until(table, at_ms, None, (at_ms, BUCKETS - SAMPLED_BUCKETS, "")))
+            window = at_ms - at_ms % window_ms
+            counts[window] = counts.get(window, 0) + max(sampled * BUCKETS // SAMPLED_BUCKETS, 1)
+        return counts
+
+    def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
+        """Return whether the run of the job's last tick up to `until_ms` has yet to start, and is not parked."""
+        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, max(until_ms + 1, 0))
+        row = next(rows_before(self._transaction, self._tables, prefix, end), None)
+        run = None if row is None else self.run(row_run_id(job_id, row[0]))
+        return run is not None and run.state in _UNSTARTED and not run.parked and not run.has_started
 
     def timers_until(
         self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None
-    ) -> Iterator[tuple[int, int, str, TimerEntry]]:
-        """Yield (at_ms, bucket, run id, entry) for timers up to `horizon_ms` in time order, starting after `after`."""
+    ) -> Iterator[TimerDue]:
+        """Yield the timers up to `horizon_ms` in time order, starting after `after`."""
         for place, value in self._until(self._tables.timers, horizon_ms, limit, after):
-            yield (*place, decode_timer(value))
+            entry = decode_timer(value)
+            yield TimerDue(*place, entry.token, entry.team, entry.kind)
 
     def deadlines_until(self, horizon_ms: int) -> Iterator[DuePlace]:
         """Yield (at_ms, bucket, run id) for deadlines up to `horizon_ms` in time order."""
@@ -470,6 +522,10 @@ class ReadView:
         if len(rows) == BUCKETS:
             return [decoded[value] for value in rows.values()]
         return [decoded.get(rows.get(U16.pack(bucket)), NO_OWNER) for bucket in range(BUCKETS)]
+
+    def owned_buckets(self, node: str) -> dict[int, int]:
+        """Return the epoch of each bucket that the node owns."""
+        return {bucket: owner.epoch for bucket, owner in enumerate(self.buckets()) if owner.node == node}
 
     def cluster_version(self) -> int:
         return read_version(self._transaction, self._tables)
@@ -681,8 +737,10 @@ class ReadView:
     def _until(
         self, table: Any, horizon_ms: int, limit: int | None, after: DuePlace | None
     ) -> Iterator[tuple[DuePlace, bytes]]:
-        start = b"" if after is None else due_key(*after) + b"\0"
-        for key, value in islice(self._scan_prefix(table, b"", start), limit):
+        cursor = self._transaction.cursor(db=table)
+        if not cursor.set_range(b"" if after is None else due_key(*after) + SEPARATOR):
+            return
+        for key, value in islice(cursor, limit):
             place = split_due_key(key)
             if place[0] > horizon_ms:
                 return

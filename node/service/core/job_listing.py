@@ -167,8 +167,8 @@ def _scan_ticks(view: ReadView, where: JobFilter, after: DuePlace | None) -> Ite
     """Yield the jobs in the tick index, then those without a next tick."""
     after_id = after[2] if after is not None and after[0] == NO_TICK_MS else None
     if after_id is None and where.state in (None, "active"):
-        for due_ms, bucket, job_id, entry in view.due_until(TIME_MS_MAX, after=after):
-            yield _tick_text((due_ms, bucket, job_id)), view.job(job_id) if where.team in (None, entry.team) else None
+        for due_ms, bucket, job_id, _, team in view.due_until(TIME_MS_MAX, after=after):
+            yield _tick_text((due_ms, bucket, job_id)), view.job(job_id) if where.team in (None, team) else None
     for job_id in _by_id(view, where, after_id):
         yield _tick_text(_place_of(job_id, None)), view.job(job_id) if view.next_run_ms(job_id) is None else None
 

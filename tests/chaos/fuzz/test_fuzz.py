@@ -15,7 +15,8 @@ from chaos.fuzz.runner import run_scenario, run_seed
 from chaos.fuzz.scenario import parse_scenario
 from executor.noop import SUCCEEDED
 from horae.cli.tools.chaos_fuzz import fuzz
-from node.policy.misfire import Ticks, without_recorded
+from node.cron.schedule import Schedule
+from node.policy.misfire import without_recorded
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FanOut, Run, SkipReason
 from statemachine.model.transitions import Transition
@@ -49,7 +50,7 @@ def test_regression_scenario(path: Path) -> None:
     assert run_scenario(parse_scenario(path.read_text())) == []
 
 
-def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
+def subtract_every_record(ticks: Schedule, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
     """Count records of another schedule as ticks of the range (the planted bug)."""
     inside = sum(skip.from_ms <= at_ms <= skip.until_ms for at_ms in recorded_ms)
     return replace(without_recorded(ticks, skip, recorded_ms), recorded=min(inside, skip.count))

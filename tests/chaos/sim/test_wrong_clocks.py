@@ -135,7 +135,7 @@ def test_clock_jump_without_skew_checks_is_caught(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr("node.session.clock_skew.TRUSTED_MS", 10**15)
     for module in (state_clock, apply_context):
         monkeypatch.setattr(module, "is_clock_skewed", lambda wall_ms, clock_ms: False, raising=False)
-    monkeypatch.setattr("node.state_view.NodeReadView.clock_ms", lambda view: None)
+    monkeypatch.setattr("statemachine.queries.read_view.ReadView.clock_ms", lambda view: None)
     monkeypatch.setattr("statemachine.jobs.fire._is_ahead_of", lambda clock_ms, item: False)
     history = play(tmp_path, monkeypatch, 3600.0, leader)
     assert skipped(history) != []

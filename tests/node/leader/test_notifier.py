@@ -24,7 +24,6 @@ from node.leader.delivery import Delivery
 from node.leader.log_tails import LogTails
 from node.leader.notifier import ALERTS_MAX, DELIVERIES_MAX, RECEIVER_MAX, Notifier
 from node.service.secrets import SecretRequest
-from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.records import Notification
@@ -61,12 +60,16 @@ class Receiver:
 def loop_of(
     idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG, alerts: AlertSender | None = None
 ) -> Notifier:
-    source = ReaderSource(idle.reader)
     tails = LogTails(config.node, idle.node.runtime._logs, ArchivePeers(None, config.keys, idle.reader))
     delivery = Delivery(
-        config=config, source=source, clock=idle.clock, sender=receiver, alerts=alerts or AlertSender(), tails=tails
+        config=config,
+        reader=idle.reader,
+        clock=idle.clock,
+        sender=receiver,
+        alerts=alerts or AlertSender(),
+        tails=tails,
     )
-    return Notifier(config=config, log=idle.log, source=source, clock=idle.clock, delivery=delivery)
+    return Notifier(config=config, log=idle.log, reader=idle.reader, clock=idle.clock, delivery=delivery)
 
 
 async def run_step(loop: Notifier) -> None:

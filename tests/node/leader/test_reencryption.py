@@ -18,7 +18,6 @@ from node.interface.errors import Unavailable
 from node.leader.reencryption import ReencryptionLoop
 from node.service.secrets import SecretRequest
 from node.session.key_check import KeyCheck
-from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from statemachine.model.limits import REENCRYPTED_SECRETS_MAX
 from statemachine.model.records import Secret
@@ -46,8 +45,8 @@ async def node(tmp_path: Path, keys: KeyStore) -> AsyncIterator[LiveNode]:
 
 
 def new_loop(node: LiveNode, keys: KeyStore) -> ReencryptionLoop:
-    config, source = replace(CONFIG, keys=keys), ReaderSource(node.reader)
-    return ReencryptionLoop(config=config, log=node.log, source=source, clock=node.clock, random_bytes=os.urandom)
+    config = replace(CONFIG, keys=keys)
+    return ReencryptionLoop(config=config, log=node.log, reader=node.reader, clock=node.clock, random_bytes=os.urandom)
 
 
 def counts(node: LiveNode) -> dict[str, int]:
@@ -115,7 +114,7 @@ async def test_leader_with_an_older_file_does_not_undo_a_rotation(node: LiveNode
 async def test_node_that_missed_a_rotation_takes_no_claims_and_stores_no_secrets(
     node: LiveNode, keys: KeyStore
 ) -> None:
-    check = KeyCheck(keys, ReaderSource(node.reader))
+    check = KeyCheck(keys, node.reader)
     store(node, "a", NEW)
     assert check.outdated() is None, "if no node has the key, jobs without secrets must still run"
     add_peer(node, NEW)

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from node.leader.retention import JOB_COST, STEP_COST_MAX, RetentionLoop, RetentionScan
-from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule
@@ -115,7 +114,7 @@ def test_nothing_is_pruned_without_a_cluster_clock() -> None:
 
 def loop_of(idle: LiveNode) -> RetentionLoop:
     config = replace(CONFIG, runs_keep_days=0.0001)
-    return RetentionLoop(config=config, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
+    return RetentionLoop(config=config, log=idle.log, reader=idle.reader, clock=idle.clock)
 
 
 async def scan_all(loop: RetentionLoop) -> None:

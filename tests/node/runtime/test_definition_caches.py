@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from node.base.keyring import KeyStore
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
-from node.state_view import NodeReadView
 from node.worker import assignment
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
@@ -28,10 +27,9 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     works, plans = assignment.AttemptBuilder(assignment.MemberCallbacks("", KeyStore())), PlanCache(make_plan)
     tracemalloc.start()
     try:
-        with idle.read_view() as read_view:
-            view = NodeReadView(read_view)
+        with idle.read_view() as view:
             for job_id in job_ids:
-                run = read_view.runs_of_job(job_id).items[0]
+                run = view.runs_of_job(job_id).items[0]
                 assert works.build(view, claim_event(replace(run, session=1))) is not None
                 assert plans.plan(view, job_id, 1) is not None
         retained_bytes, _ = tracemalloc.get_traced_memory()

@@ -9,7 +9,6 @@ from typing import Any, cast
 
 import pytest
 
-from node.base.views import TimerDue
 from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import RETRY_MS, SETTLE_MS
 from raftlog.base.errors import NoQuorum
@@ -17,6 +16,7 @@ from raftlog.base.interface import Lane
 from statemachine.model.records import Scheduling
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, Release
+from statemachine.queries.read_view import TimerDue
 from tests.support.node.fixtures import CONFIG
 from tests.support.node.ticker import BEGIN_MS, State, ticker
 
@@ -38,13 +38,13 @@ class OwnedState(State):
 
 
 class OneState:
-    """A StateSource with a single fake state."""
+    """A StateReader with a single fake state."""
 
     def __init__(self, state: State) -> None:
         self.state = state
 
     @contextmanager
-    def view(self) -> Iterator[Any]:
+    def read_view(self) -> Iterator[Any]:
         yield self.state
 
 
@@ -109,7 +109,7 @@ async def test_release_retry_delay_depends_on_the_result(response: PlainReply | 
     loop = TickLoop(
         config=CONFIG,
         log=cast(Any, log),
-        source=cast(Any, OneState(state)),
+        reader=cast(Any, OneState(state)),
         clock=cast(Any, clock),
         ticker=ticker(),
         backfills=cast(Any, NoBackfills()),

@@ -13,7 +13,6 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
 from node.base.config import COVER_MS
-from node.base.views import TimerDue
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.policy.plans import Plan, PlanCache
 from node.policy.validation import make_plan
@@ -34,6 +33,7 @@ from statemachine.model.records import Backfill, Job
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire
+from statemachine.queries.read_view import TimerDue
 from statemachine.store.keys import bucket_of, run_id_of
 from tests.support.node.ticker import BEGIN_MS, CLUSTER, State, ticker
 

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from node.base.keyring import KeyStore
 from node.interface.errors import Conflict, Invalid
 from node.service.calendars import CalendarRequest
-from node.state_view import NodeReadView
 from node.worker.assignment import AttemptBuilder, MemberCallbacks
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import Backfill, RunKind, RunState
@@ -41,9 +40,7 @@ async def test_each_tick_of_the_range_gets_one_run(live: LiveNode) -> None:
     assert sorted(run.due_ms for run in runs) == list(range(from_ms, to_ms, 60_000))
     assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, None)}, "args are not copied into runs"
     with live.read_view() as state:
-        work = AttemptBuilder(MemberCallbacks("", KeyStore())).build(
-            NodeReadView(state), claim_event(replace(runs[0], session=1))
-        )
+        work = AttemptBuilder(MemberCallbacks("", KeyStore())).build(state, claim_event(replace(runs[0], session=1)))
     assert work is not None and work.args == b'{"b":2}'
     with pytest.raises(Conflict):
         await live.service.backfills.cancel(started.backfill.backfill_id)

@@ -13,7 +13,6 @@ from node.base.keyring import Keyring, KeyStore
 from node.interface.errors import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
 from node.service.backup import restore
 from node.service.secrets import SecretRequest
-from node.state_view import ReaderSource
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from raftlog.base import errors as log_errors
 from raftlog.process import database_path
@@ -133,9 +132,8 @@ async def test_restored_secret_needs_the_same_cluster_secret(node: LiveNode, tmp
     restore(file, tmp_path / "n1")
     reader = StateReader(str(database_path(tmp_path / "n1")))
     target = {"type": "http", "url": "https://a.example/${secret:key}"}
-    source = ReaderSource(reader)
-    same = TargetSecrets(source, SecretCipher(KeyStore(Keyring.of_secret(CLUSTER_SECRET)))).resolve("default", target)
+    same = TargetSecrets(reader, SecretCipher(KeyStore(Keyring.of_secret(CLUSTER_SECRET)))).resolve("default", target)
     assert same.target["url"] == f"https://a.example/{VALUE}"
     with pytest.raises(SecretMissing, match=r"key of team default needs encryption key"):
-        TargetSecrets(source, SecretCipher(KeyStore(Keyring.of_secret(b"t" * 32)))).resolve("default", target)
+        TargetSecrets(reader, SecretCipher(KeyStore(Keyring.of_secret(b"t" * 32)))).resolve("default", target)
     reader.close()

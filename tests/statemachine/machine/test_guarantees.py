@@ -122,13 +122,13 @@ def test_an_unfinished_run_is_indexed_in_every_state(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(DUE_MS)))
     with owned.read_view() as view:
-        assert [run_id for _, _, run_id, _ in view.timers_until(DUE_MS)] == [RUN_ID]
+        assert [timer.run_id for timer in view.timers_until(DUE_MS)] == [RUN_ID]
     owned.apply(Release(now_ms=DUE_MS, run_id=RUN_ID, token=0))
     with owned.read_view() as view:
         assert list(view.claims_of("n1", 1)) == [(RUN_ID, 1)]
     owned.apply(finish(1, AttemptOutcome.FAILED, now_ms=DUE_MS + 5))
     with owned.read_view() as view:
-        assert [run_id for _, _, run_id, _ in view.timers_until(DUE_MS + 5)] == [RUN_ID]
+        assert [timer.run_id for timer in view.timers_until(DUE_MS + 5)] == [RUN_ID]
     owned.apply(expire(), Release(now_ms=DUE_MS, run_id=RUN_ID, token=1))
     with owned.read_view() as view:
         assert view.queue_depth()[5] == 1

@@ -107,7 +107,7 @@ def state_of(driver: Driver) -> dict[str, Any]:
             "runs": {key.decode(): without_lane(decode_run(value)) for key, value in driver.table("runs").items()},
             "sessions": {session.node: session for session in view.sessions()},
             "ended": set(view.ended_sessions()),
-            "due": {job_id: due_ms for due_ms, _, job_id, _ in view.due_until(2**47 - 1)},
+            "due": {tick.job_id: tick.due_ms for tick in view.due_until(2**47 - 1)},
             "jobs": {job.job_id: job for job in view.jobs(limit=100)},
             "teams": {name: team for name in view.team_names() if (team := view.team(name))},
             "buckets": {

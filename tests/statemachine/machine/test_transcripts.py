@@ -21,7 +21,7 @@ from pathlib import Path
 
 import pytest
 
-from statemachine.model.records import RunState
+from statemachine.model.records import RunState, TimerEntry
 from statemachine.queries.read_view import ReadView
 from tests.support.paths import ROOT
 from tests.support.statemachine.damage import add, drop, find_stuck, repair_everything
@@ -134,7 +134,8 @@ def show_failures(view: ReadView, job_id: str) -> Iterator[str]:
 
 
 def show_timers(view: ReadView) -> Iterator[str]:
-    for at_ms, _, run_id, entry in view.timers_until(2**47 - 1):
+    for at_ms, _, run_id, token, team, kind in view.timers_until(2**47 - 1):
+        entry = TimerEntry(token=token, kind=kind, team=team)
         yield f"{at_ms} {format_value(run_id)} {format_record(entry)}"
 
 

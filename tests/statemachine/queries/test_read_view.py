@@ -202,11 +202,11 @@ def test_due_ticks_are_paged_in_time_order(driver: Driver) -> None:
         driver.put(job_id, first_due_ms=due_ms)
     with driver.read_view() as view:
         found = list(view.due_until(2000))
-        assert [(due_ms, job_id, entry.version) for due_ms, _, job_id, entry in found] == [
+        assert [(row.due_ms, row.job_id, row.version) for row in found] == [
             *sorted([(1000, "B", 1), (1000, "D", 1)], key=lambda place: bucket_of(place[1])),
             (2000, "C", 1),
         ]
-        assert [bucket for _, bucket, _, _ in found] == [bucket_of(job_id) for _, _, job_id, _ in found]
+        assert [row.bucket for row in found] == [bucket_of(row.job_id) for row in found]
         assert list(view.due_until(2000, limit=2)) == found[:2]
         assert list(view.due_until(2000, after=found[0][:3])) == found[1:]
         assert list(view.due_until(999)) == []
@@ -219,7 +219,7 @@ def test_timers_are_paged_in_time_order(owned: Driver) -> None:
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=ticks)))
     with owned.read_view() as view:
         found = list(view.timers_until(NOW_MS + 2 * SECOND))
-        assert [(at_ms - NOW_MS, short(run_id), entry.kind) for at_ms, _, run_id, entry in found] == [
+        assert [(row.at_ms - NOW_MS, short(row.run_id), row.kind) for row in found] == [
             (1000, "1", "release"),
             (2000, "2", "release"),
         ]

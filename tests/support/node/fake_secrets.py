@@ -9,13 +9,13 @@ from statemachine.model.records import Secret
 
 
 class FakeSecrets:
-    """A fake SecretsSource that is also its own view."""
+    """A fake StateReader that is also its own view."""
 
     def __init__(self, *secrets: Secret) -> None:
         self.stored = {(secret.team, secret.name): secret for secret in secrets}
 
     @contextmanager
-    def view(self) -> Iterator[FakeSecrets]:
+    def read_view(self) -> Iterator[FakeSecrets]:
         yield self
 
     def secret(self, team: str, name: str) -> Secret | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from node.leader.loop import LeaderLoop
-from node.state_view import ReaderSource
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, Job
 from statemachine.model.targets import NoopTarget
@@ -36,7 +35,7 @@ def open_session(
 
 
 def loop_of(idle: LiveNode) -> LeaderLoop:
-    return LeaderLoop(config=CONFIG, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
+    return LeaderLoop(config=CONFIG, log=idle.log, reader=idle.reader, clock=idle.clock)
 
 
 async def run_step(loop: LeaderLoop) -> None:

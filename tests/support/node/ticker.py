@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-
 from node.base.config import ClusterSettings
-from node.base.views import DueTick, TimerDue
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
 from node.scheduling.look_ahead import LookAhead
@@ -14,7 +11,7 @@ from node.scheduling.ticker import (
 )
 from statemachine.model.records import Calendar, Job
 from statemachine.protocol.commands import Fire, FireRun, FireSkip
-from statemachine.store.keys import due_key
+from statemachine.queries.read_view import DuePlace, DueTick, TimerDue
 
 CLUSTER = ClusterSettings()
 BEGIN_MS = 1_796_004_000_000
@@ -56,15 +53,13 @@ class State:
     def calendar(self, name: str) -> Calendar | None:
         return self.calendars.get(name)
 
-    def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterator[DueTick]:
-        start = b"" if after is None else due_key(*after[:3])
-        for tick in sorted(self.due.values()):
-            if tick.due_ms <= until_ms and due_key(*tick[:3]) > start:
-                self.reads += 1
-                yield tick
+    def due_until(self, horizon_ms: int, limit: int, after: DuePlace | None) -> list[DueTick]:
+        ticks = sorted(tick for tick in self.due.values() if tick.due_ms <= horizon_ms and tick[:3] > (after or ()))
+        self.reads += len(ticks[:limit])
+        return ticks[:limit]
 
-    def due_timers(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
-        return [timer for timer in sorted(self.timers) if timer.at_ms <= until_ms and (after is None or timer > after)]
+    def timers_until(self, horizon_ms: int, after: DuePlace | None = None) -> list[TimerDue]:
+        return sorted(timer for timer in self.timers if timer.at_ms <= horizon_ms and timer[:3] > (after or ()))
 
     def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
         counts: dict[int, int] = {}

@@ -1,0 +1,55 @@
+"""The queries on the `due` index that the ticker uses."""
+
+from __future__ import annotations
+
+from statemachine.model.records import BUCKETS
+from statemachine.store.keys import bucket_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+
+DUE_MS = 5_000_000
+
+
+def test_due_ticks_are_ordered_and_resume_after_a_cursor(driver: Driver) -> None:
+    driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS + number % 3) for number in range(30)])
+    with driver.read_view() as view:
+        ticks = list(view.due_until(DUE_MS + 1))
+        assert ticks == sorted(ticks) and len(ticks) == 20
+        assert all(row.bucket == bucket_of(row.job_id) and row.version == 1 for row in ticks)
+        assert list(view.due_until(DUE_MS + 1, after=ticks[4][:3])) == ticks[5:]
+        assert list(view.due_until(DUE_MS + 1, after=(DUE_MS, BUCKETS, ""))) == ticks[10:]
+
+
+def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> None:
+    driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
+    driver.apply(put_job("later", first_due_ms=DUE_MS + 1500), put_job("toolate", first_due_ms=DUE_MS + 10_000))
+    with driver.read_view() as view:
+        counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
+        assert set(counts) == {DUE_MS, DUE_MS + 1000}
+        assert 3000 < counts[DUE_MS] < 12_000
+        assert counts[DUE_MS + 1000] >= 1
+        assert set(view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=1)) == {DUE_MS}
+        assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, window_ms=1000, instants_max=10) == {}
+
+
+def test_partly_fired_burst_is_still_detected(driver: Driver) -> None:
+    """Ticks fire in bucket order, and the first half of this burst has already fired."""
+    names = [f"J{number}" for number in range(6000)]
+    driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
+    with driver.read_view() as view:
+        counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
+        assert counts[DUE_MS] > 3000
+
+
+def test_tick_is_waiting_once_it_has_an_unstarted_run(owned: Driver) -> None:
+    due_ms = NOW_MS + 1000
+    owned.put("A")
+    owned.apply(fire(tick(due_ms)))
+    with owned.read_view() as view:
+        assert view.is_tick_waiting("A", due_ms)
+        assert not view.is_tick_waiting("A", due_ms - 1)
+
+
+def test_owned_buckets_are_listed_with_their_epochs(owned: Driver) -> None:
+    with owned.read_view() as view:
+        assert view.owned_buckets("n1") == dict.fromkeys(range(BUCKETS), 1)
+        assert view.owned_buckets("n2") == {}
