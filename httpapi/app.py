@@ -7,74 +7,62 @@ from collections.abc import Callable, Mapping
 
 from aiohttp import web
 
-from httpapi.middleware.authorization import Access, authorized
+from httpapi.formats.problem import problem_response
+from httpapi.framework.event_stream import STREAMS, EventStreams
+from httpapi.framework.forwarding import PEERS, Peers
+from httpapi.framework.proxy import PROXY, ReverseProxy
+from httpapi.framework.routing import SCHEDULER
+from httpapi.framework.time_slices import SLICES, TimeSlices
+from httpapi.middleware.authorization import Access, authorized, until_revoked
+from httpapi.middleware.connections import CONNECTIONS, Connections
 from httpapi.middleware.core import add_security_headers, logged, problems
 from httpapi.middleware.origin_check import origin_checked
-from httpapi.middleware.rate_limit import failures_rate_limited, rate_limited
+from httpapi.middleware.rate_limit import RateLimit, failures_rate_limited, loop_time_s, rate_limited
 from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
-from httpapi.middleware.revocation import until_revoked
+from httpapi.routes import access as access_routes
 from httpapi.routes import (
-    archive,
-    audit,
     backfills,
-    calendars,
     cluster,
     dead_runs,
-    diagnostics,
-    docs,
     events,
+    health,
     jobs,
     logs,
     notifications,
     overview,
-    pause,
-    probes,
     runs,
     schedules,
     secrets,
     teams,
-    tokens,
     ui,
-    workers,
 )
-from httpapi.web.connections import CONNECTIONS, Connections
-from httpapi.web.event_stream import STREAMS, EventStreams
-from httpapi.web.forwarding import PEERS, Peers
-from httpapi.web.proxy import PROXY, ReverseProxy
-from httpapi.web.routing import SCHEDULER
-from httpapi.web.time_slices import SLICES, TimeSlices
-from httpapi.web.token_bucket import RateLimit, loop_time_s
-from httpapi.wire.problem import problem_response
 from node.base.config import REQUESTS_PER_S_DEFAULT
 from node.interface.errors import Rebuilding
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
 
-ROUTE_MODULES = (
-    jobs,
-    backfills,
-    calendars,
-    runs,
-    overview,
-    dead_runs,
-    teams,
-    notifications,
-    tokens,
-    secrets,
-    audit,
-    logs,
-    cluster,
-    archive,
-    workers,
-    pause,
-    diagnostics,
-    events,
-    schedules,
-    probes,
-    docs,
-    ui,
+ROUTE_TABLES = (
+    jobs.route,
+    backfills.route,
+    schedules.calendar_route,
+    runs.route,
+    overview.route,
+    dead_runs.route,
+    teams.route,
+    notifications.route,
+    access_routes.route,
+    secrets.route,
+    access_routes.audit_route,
+    logs.route,
+    cluster.route,
+    health.route,
+    events.route,
+    schedules.route,
+    health.probe_route,
+    ui.docs_route,
+    ui.route,
 )
-"""The route modules, in the order in which the OpenAPI document lists them."""
+"""The route tables, in the order in which the OpenAPI document lists them."""
 
 
 def build_rebuilding_app(metrics_text: Callable[[], tuple[bytes, str]]) -> web.Application:
@@ -85,7 +73,7 @@ def build_rebuilding_app(metrics_text: Callable[[], tuple[bytes, str]]) -> web.A
 
     async def respond(request: web.Request) -> web.Response:
         if request.path == "/healthz":
-            return await probes.healthz()
+            return await health.healthz()
         if request.path == "/metrics":
             body, content_type = metrics_text()
             return web.Response(body=body, headers={"Content-Type": content_type})
@@ -139,11 +127,11 @@ def build_app(
     app[logs.LOCAL_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[logs.REMOTE_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[notifications.TEST_RATE] = RateLimit(notifications.TESTS_PER_S, loop_time_s, notifications.TESTS_BURST)
-    app[probes.MORE_METRICS] = more_metrics
-    app[diagnostics.CERTIFICATES] = certificates
-    app[docs.DOCS] = docs.Docs(app, version)
-    for module in ROUTE_MODULES:
-        app.add_routes(module.route)
+    app[health.MORE_METRICS] = more_metrics
+    app[health.CERTIFICATES] = certificates
+    app[ui.DOCS] = ui.Docs(app, version)
+    for table in ROUTE_TABLES:
+        app.add_routes(table)
     app.on_shutdown.append(app[STREAMS].close)
     app.on_response_prepare.append(add_security_headers)
     return app

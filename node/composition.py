@@ -21,13 +21,14 @@ from node.leader.log_tails import LogTails
 from node.policy.validation import make_plan
 from node.runlogs.store import RunLogs
 from node.runtime import Runtime
-from node.service.archive import Archive
 from node.service.audit import Audit
 from node.service.backfills import Backfills
+from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.calendars import Calendars
-from node.service.cluster import Cluster
+from node.service.cluster.archive import Archive
+from node.service.cluster.pause import Pause
+from node.service.cluster.service import Cluster
 from node.service.core.base import Dependencies, Identity
-from node.service.core.history import RunHistory
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
 from node.service.dead_runs.migration import DeadListMigration
@@ -38,10 +39,9 @@ from node.service.jobs import Jobs
 from node.service.logs import Logs
 from node.service.notifications import Notifications
 from node.service.overview import Overview
-from node.service.pause import Pause
 from node.service.runs import Runs
-from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
 from node.service.scheduler import Scheduler
+from node.service.search.history import RunHistory
 from node.service.secrets import Secrets
 from node.service.teams import Teams
 from node.service.tokens import Tokens

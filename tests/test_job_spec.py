@@ -16,9 +16,9 @@ from executor.registry import REGISTRY
 from horae.cli.job.create import create
 from horae.cli.job.update import update
 from horae.cli.support.job_options import job_flags
-from httpapi.openapi.document import described_routes, document
-from httpapi.wire.decode import build
-from httpapi.wire.job_definition import job_definition
+from httpapi.formats.decode import build
+from httpapi.formats.job_definition import job_definition
+from httpapi.openapi import described_routes, document
 from node.interface.errors import Invalid
 from node.policy.validation import admit
 from statemachine.jobs.validation import job_error

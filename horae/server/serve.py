@@ -47,10 +47,9 @@ from horae.server.sd_notify import Notifier
 from horae.server.settings import ServeSettings
 from horae.server.tls import NodeTls
 from httpapi.app import build_app, build_rebuilding_app
+from httpapi.framework.forwarding import Peers
 from httpapi.middleware.authorization import Access
-from httpapi.server.listener import BACKLOG
-from httpapi.server.server import serving
-from httpapi.web.forwarding import Peers
+from httpapi.server import BACKLOG, serving
 from node.alerts.sender import AlertSender
 from node.archive.bucket import ArchiveBucket
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
@@ -64,9 +63,9 @@ from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
 from node.runlogs.s3 import open_store
 from node.runlogs.store import RunLogs
+from node.service.backups.scheduled import BackupSchedule
+from node.service.backups.stores import open_backup_store
 from node.service.core.base import Identity
-from node.service.scheduled_backups.loop import BackupSchedule
-from node.service.scheduled_backups.stores import open_backup_store
 from node.telemetry.log_format import set_up_logging
 from node.telemetry.metrics import rebuilding_metrics
 from node.worker.tracing import AttemptTracer

@@ -24,7 +24,7 @@ from horae.server.bind_policy import (
     requires_tokens,
 )
 from horae.server.execution import ExecutionSettings
-from httpapi.web.proxy import LOOPBACK, ReverseProxy
+from httpapi.framework.proxy import LOOPBACK, ReverseProxy
 from node.alerts.sender import check_smtp_url
 from node.base.config import (
     ARCHIVE_AFTER_S_DEFAULT,

@@ -13,8 +13,8 @@ import msgspec
 
 from httpapi.client.errors import BadAddress, BadHeader, ClientError, NoQuorum, Refused, Unreachable
 from httpapi.client.transport import Transport, parse_addresses
-from httpapi.wire.operations import NDJSON
-from httpapi.wire.sse import Event, piece_of, read_events
+from httpapi.formats.operations import NDJSON
+from httpapi.formats.sse import Event, piece_of, read_events
 from node.interface.jobs import ResumeFrom
 from node.interface.paging import LIST_LIMIT_MAX, Consistency
 from node.interface.runs import LogPiece

@@ -17,7 +17,7 @@ import aiohttp
 import msgspec
 
 from httpapi.client.errors import BadAddress, BadHeader, ClientError, NoQuorum, Refused, Unreachable
-from httpapi.wire.problem import CONTENT_TYPE, SAFE_METHODS
+from httpapi.formats.problem import CONTENT_TYPE, SAFE_METHODS
 
 CONNECT_TIMEOUT_S = 3.0
 STREAM_SILENCE_S = 45.0

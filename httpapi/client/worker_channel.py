@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from httpapi.wire.websocket import WebSocketChannel
+from httpapi.formats.websocket import WebSocketChannel
 from node.base.config import is_loopback
 from node.base.worker_protocol import CONNECT_PATH, GATEWAY_FRAME_BYTES_MAX, Channel, ChannelClosed, JoinRejected
 

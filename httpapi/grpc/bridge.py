@@ -19,8 +19,8 @@ from aiohttp.typedefs import Handler
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
-from httpapi.web.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S
-from httpapi.wire.problem import TooSlow
+from httpapi.formats.problem import TooSlow
+from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S
 
 FORWARDED_METADATA = frozenset({"authorization", "idempotency-key", "origin", "x-forwarded-for"})
 """The metadata that becomes request headers."""

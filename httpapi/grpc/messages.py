@@ -14,10 +14,10 @@ from google.protobuf import descriptor_pool, message_factory, timestamp_pb2, unk
 from google.protobuf.descriptor import FileDescriptor
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 
+from httpapi.formats.decode import did_you_mean, shorten
+from httpapi.framework.parsing import decode_json
 from httpapi.grpc.methods import MESSAGES, METHODS, SERVICE
 from httpapi.grpc.schema import PACKAGE, PROTO_FILE, TIMESTAMP, Field, Message, has_optional_label, numbered
-from httpapi.web.parsing import decode_json
-from httpapi.wire.decode import did_you_mean, shorten
 from node.interface.errors import FieldError, Invalid, Malformed
 
 ITEMS_MAX = 1024

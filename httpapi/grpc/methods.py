@@ -8,12 +8,12 @@ from typing import Annotated, Any
 
 import msgspec
 
+from httpapi.formats.operations import Operation, Parameter, operation_of
+from httpapi.framework import parameters
+from httpapi.framework.routing import Routes
 from httpapi.grpc.schema import PACKAGE, Field, Message, comment, message_of, message_text, with_nested
-from httpapi.openapi.document import PATH_DESCRIPTIONS
+from httpapi.openapi import PATH_DESCRIPTIONS
 from httpapi.routes import dead_runs, jobs, logs, overview, runs
-from httpapi.web import parameters
-from httpapi.web.routing import Routes
-from httpapi.wire.operations import Operation, Parameter, operation_of
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import AttemptOutcome, RunState

@@ -16,7 +16,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import inspect
 
-from httpapi.wire.responses import JobResponse, RunResponse
+from httpapi.formats.responses import JobResponse, RunResponse
 from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest
 
 PROTO_FILE = Path(__file__).with_name("horae.proto")

@@ -10,9 +10,9 @@ from typing import Any
 import grpc
 from aiohttp import web
 
+from httpapi.framework.parsing import BODY_BYTES_MAX
 from httpapi.grpc.service import Services
-from httpapi.server.listener import TLS_HANDSHAKE_S
-from httpapi.web.parsing import BODY_BYTES_MAX
+from httpapi.server import TLS_HANDSHAKE_S
 
 CONNECTIONS_MAX = 1024
 CALLS_PER_CONNECTION_MAX = 100

@@ -14,6 +14,9 @@ from google.protobuf.message import DecodeError
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
+from httpapi.formats import sse
+from httpapi.framework.parsing import BODY_BYTES_MAX
+from httpapi.framework.respond import READ_HEADERS
 from httpapi.grpc import messages
 from httpapi.grpc.bridge import Call, Context
 from httpapi.grpc.messages import Json
@@ -22,9 +25,6 @@ from httpapi.grpc.schema import PACKAGE, Message
 from httpapi.grpc.status import status_of
 from httpapi.middleware.request_limits import BODY_MEMORY_BYTES, SMALL_BODY_BYTES
 from httpapi.routes.logs import ATTEMPT_HEADER, CUT_HEADER
-from httpapi.web.parsing import BODY_BYTES_MAX
-from httpapi.web.respond import READ_HEADERS
-from httpapi.wire import sse
 from node.interface.errors import FieldError, Invalid, Malformed, NotFound, TooLarge, Unavailable
 from node.interface.shared_limit import SharedLimit
 

@@ -1,10 +1,11 @@
 """Authenticate the caller and check the route's role, before any of the request is parsed.
 
-The caller is stored in CALLER for the duration of the request. Team scopes are checked later (web/scopes.py).
+An open request or stream ends when its token is revoked or expires.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from functools import partial
@@ -13,10 +14,10 @@ from typing import Any
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from httpapi.web.proxy import client_address
-from httpapi.web.routing import RouteRole, endpoint_of
-from httpapi.wire.problem import Forbidden
-from node.interface.access import CALLER, Caller
+from httpapi.formats.problem import Forbidden
+from httpapi.framework.proxy import client_address
+from httpapi.framework.routing import RouteRole, endpoint_of
+from node.interface.access import CALLER, CLUSTER_KEY, Caller
 from node.interface.errors import HoraeError, Unauthorized, Unavailable
 from node.service.scheduler import Scheduler
 from statemachine.model.records import ANONYMOUS, TokenRole
@@ -28,6 +29,9 @@ ATTEMPT_TOKEN_PREFIX = "hrc_"
 TARGET = "target"
 """The caller ID given to requests that authenticate with an attempt's completion token."""
 _RECHECK: web.RequestKey[partial[Any]] = web.RequestKey("recheck", partial)
+
+RECHECK_S = 1.0
+BACKUP_PATH = "/v1/cluster/snapshot"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -65,6 +69,46 @@ async def is_still_authorized(request: web.Request) -> bool:
     except HoraeError as error:
         return not isinstance(error, Unauthorized)
     return True
+
+
+class TokenRevoked(Unauthorized):
+    """The token was revoked or expired while the request was in progress."""
+
+    definite = False
+
+
+@web.middleware
+async def until_revoked(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Cancel the handler once its token is invalid: respond with 401, or drop a response that has already started."""
+    caller = CALLER.get()
+    # A large backup can outlast a token derived from the cluster secret, and such tokens cannot be revoked anyway.
+    # The gateway checks each worker token once for all its connections.
+    if caller is None or caller.role == "worker" or (caller.caller_id == CLUSTER_KEY and request.path == BACKUP_PATH):
+        return await handler(request)
+    try:
+        async with asyncio.timeout(None) as scope:
+            watchers: list[asyncio.Task[None]] = []
+            timer = asyncio.get_running_loop().call_later(  # Most requests end before they need a task.
+                RECHECK_S, lambda: watchers.append(asyncio.create_task(_watch(request, scope)))
+            )
+            try:
+                return await handler(request)
+            finally:
+                timer.cancel()
+                for watcher in watchers:
+                    watcher.cancel()
+    except TimeoutError:
+        if not scope.expired():
+            raise
+        if request.writer.output_size and request.transport is not None:
+            request.transport.abort()
+        raise TokenRevoked from None
+
+
+async def _watch(request: web.Request, scope: asyncio.Timeout) -> None:
+    while await is_still_authorized(request):  # noqa: ASYNC110  (there is no event to wait for)
+        await asyncio.sleep(RECHECK_S)
+    scope.reschedule(0)
 
 
 async def _authorize(request: web.Request, scheduler: Scheduler, access: Access) -> Caller | None:

@@ -12,15 +12,15 @@ from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_exceptions import HTTPException
 
-from httpapi.web.proxy import client_address
-from httpapi.web.time_slices import TimeSlices
-from httpapi.wire.problem import (
+from httpapi.formats.problem import (
     MethodNotAllowed,
     NoSuchPath,
     Unexpected,
     problem_response,
     unreadable_body,
 )
+from httpapi.framework.proxy import client_address
+from httpapi.framework.time_slices import TimeSlices
 from node.interface.errors import HoraeError
 
 PATH_LENGTH_COMPARED = 100

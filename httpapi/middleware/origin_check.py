@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from httpapi.wire.problem import SAFE_METHODS, Forbidden
+from httpapi.formats.problem import SAFE_METHODS, Forbidden
 from node.base.config import is_loopback
 
 

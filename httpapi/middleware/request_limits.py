@@ -8,11 +8,11 @@ from contextlib import AsyncExitStack, suppress
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from httpapi.web.connections import CONNECTIONS
-from httpapi.web.parsing import BODY_BYTES_MAX
-from httpapi.web.respond import WRITE_S
-from httpapi.web.time_slices import TimeSlices
-from httpapi.wire.problem import SAFE_METHODS
+from httpapi.formats.problem import SAFE_METHODS
+from httpapi.framework.parsing import BODY_BYTES_MAX
+from httpapi.framework.respond import WRITE_S
+from httpapi.framework.time_slices import TimeSlices
+from httpapi.middleware.connections import CONNECTIONS
 from node.base.worker_protocol import CONNECT_PATH
 from node.interface.access import CALLER
 from node.interface.errors import NotFound, Overloaded

@@ -7,22 +7,22 @@ from typing import Annotated, Any
 import msgspec
 from aiohttp import web
 
-from httpapi.web import scopes
-from httpapi.web.parameters import (
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.responses import BackfillPageResponse, BackfillPlanResponse, BackfillResponse
+from httpapi.framework import scopes
+from httpapi.framework.parameters import (
     IdempotencyKey,
     Paging,
 )
-from httpapi.web.parsing import checked_reason
-from httpapi.web.query import parse_instant_ms
-from httpapi.web.respond import (
+from httpapi.framework.parsing import checked_reason
+from httpapi.framework.query import parse_instant_ms
+from httpapi.framework.respond import (
     READ_HEADERS,
     json_response,
     page_response,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Response
-from httpapi.wire.responses import BackfillPageResponse, BackfillPlanResponse, BackfillResponse
+from httpapi.framework.routing import Routes
 from node.interface.errors import FieldError, Invalid
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc

@@ -1,4 +1,4 @@
-"""Cluster routes: status, leadership, draining, membership and backups."""
+"""Cluster routes: status, leadership, draining, membership, backups, the archive, workers and pausing."""
 
 from __future__ import annotations
 
@@ -8,37 +8,44 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.forwarding import FORWARDED_HEADER, PEERS
-from httpapi.web.parameters import (
+from httpapi.formats import render
+from httpapi.formats.decode import shorten
+from httpapi.formats.operations import BINARY, Response
+from httpapi.formats.responses import (
+    ClusterPausedResponse,
+    ClusterResponse,
+    LeaderResponse,
+    LostHistoryResponse,
+    MembersResponse,
+    NodeResponse,
+    PurgeResponse,
+    ResumePreviewResponse,
+    WorkerPageResponse,
+)
+from httpapi.formats.websocket import WebSocketChannel
+from httpapi.framework import parameters, scopes
+from httpapi.framework.forwarding import ARCHIVE_PEER_PATH, ARCHIVE_REQUEST_HEADER, FORWARDED_HEADER, PEERS
+from httpapi.framework.parameters import (
     Paging,
     ReadConsistency,
 )
-from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
-from httpapi.web.redaction import visible_status
-from httpapi.web.respond import (
+from httpapi.framework.parsing import IDENTIFIER_LENGTH_MAX
+from httpapi.framework.respond import (
     APPLIED_INDEX_HEADER,
     READ_HEADERS,
     json_response,
     page_response,
     stream_bytes,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.decode import shorten
-from httpapi.wire.operations import BINARY, Response
-from httpapi.wire.responses import (
-    ClusterResponse,
-    LeaderResponse,
-    MembersResponse,
-    NodeResponse,
-    PurgeResponse,
-    WorkerPageResponse,
-)
-from node.interface.errors import NotFound, Unavailable
+from httpapi.framework.routing import Routes
+from httpapi.framework.scopes import visible_status
+from node.base.worker_protocol import CONNECT_PATH, WORKER_FRAME_BYTES_MAX
+from node.interface.access import CALLER
+from node.interface.errors import Malformed, NotFound, Unavailable
 from node.interface.paging import Consistency
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
+from statemachine.model.limits import DETAIL_LENGTH_MAX
 
 route = Routes(tag="cluster")
 
@@ -48,6 +55,8 @@ DEADLINE_S_MAX = 366 * 86_400
 NODE = replace(parameters.text("node", "The member's node ID."), required=True)
 PREFIX = parameters.text("prefix", "Only the workers whose node ID starts with this text.")
 MEMBERS = {200: Response("The members after the change.", MembersResponse)}
+
+PREVIEW_LIMIT = replace(parameters.LIMIT, description="Maximum number of jobs to list.")
 
 
 class TransferBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -255,6 +264,142 @@ async def snapshot(api: Scheduler, request: web.Request) -> web.StreamResponse:
     the request. Run logs and history files are not included. `horae cluster restore` creates a new cluster from it.
     """
     return await stream_bytes(request, api.cluster.backup())
+
+
+class ForgetBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to give up lost history files."""
+
+    dry_run: Annotated[bool, doc("Only list the lost files.")] = False
+
+
+@route(
+    "GET",
+    "/v1/cluster/history/{file_name}",
+    role="admin",
+    scope=scopes.all_teams,
+    responses={200: Response("The Parquet file.", media=(BINARY,))},
+    errors=(404,),
+)
+async def history_file(api: Scheduler, request: web.Request, file_name: str) -> web.StreamResponse:
+    """Download a history file.
+
+    The header of a backup lists the files that belong to it.
+    """
+    return await stream_bytes(request, api.archive.download(file_name))
+
+
+@route(
+    "POST",
+    "/v1/cluster/history:forget",
+    role="admin",
+    scope=scopes.all_teams,
+    example={"dry_run": True},
+    responses={200: Response("The lost files.", LostHistoryResponse)},
+    errors=(409,),
+)
+async def forget_history(api: Scheduler, body: ForgetBody) -> web.Response:
+    """Give up lost history files.
+
+    Removes from the archive the files that no reachable member has and that are not in S3, so that queries stop failing
+    on them. A member that was unreachable deletes its copies when it returns.
+    """
+    files, unreachable = await api.archive.forget_lost(dry_run=body.dry_run)
+    runs = sum(file.runs for file in files)
+    return json_response({"files": [file.path for file in files], "runs": runs, "unreachable": unreachable})
+
+
+@route("GET", ARCHIVE_PEER_PATH, role="public", scope=scopes.all_teams)
+async def archive_peer(api: Scheduler, request: web.Request) -> web.StreamResponse:
+    """Serve another node. Its request is signed with the cluster secret, which the service verifies."""
+    try:
+        signed = bytes.fromhex(request.headers.get(ARCHIVE_REQUEST_HEADER, ""))
+    except ValueError:
+        signed = b""
+    return await stream_bytes(request, api.archive.serve_peer(signed))
+
+
+@route("GET", CONNECT_PATH, role="worker", scope=scopes.in_handler)
+async def connect_worker(api: Scheduler, request: web.Request) -> web.StreamResponse:
+    """Connect a stateless worker. The protocol is internal (node/base/worker_protocol.py)."""
+    caller, transport = CALLER.get(), request.transport
+    # Compression would let a small frame cost much time, and pongs would be written without back-pressure.
+    socket = web.WebSocketResponse(max_msg_size=WORKER_FRAME_BYTES_MAX, compress=False, autoping=False, autoclose=False)
+    if caller is None or transport is None or not socket.can_prepare(request):
+        raise Malformed("This path accepts only WebSocket connections from `horae worker`.")
+    try:
+        await socket.prepare(request)
+    except ConnectionError:
+        raise Malformed("The worker closed the connection.") from None
+    await api.workers.serve(WebSocketChannel(socket, transport.abort), caller.caller_id)
+    return socket
+
+
+class ClusterPauseBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to pause the cluster."""
+
+    reason: Annotated[
+        Annotated[str, msgspec.Meta(max_length=DETAIL_LENGTH_MAX)] | None, doc("Reason, shown to all users.")
+    ] = None
+
+
+class ClusterResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to resume the cluster."""
+
+    skip_missed: Annotated[
+        bool, doc("Record all ticks that are due and have not started as skipped, regardless of `misfire_policy`.")
+    ] = False
+
+
+@route(
+    "POST",
+    "/v1/cluster:pause",
+    role="admin",
+    scope=scopes.all_teams,
+    body_optional=True,
+    example={"reason": "database maintenance"},
+    responses={200: Response("The cluster is paused.", ClusterPausedResponse)},
+)
+async def pause_cluster(api: Scheduler, body: ClusterPauseBody) -> web.Response:
+    """Pause the cluster.
+
+    No attempt starts until the cluster is resumed, including retries, backfills and manual runs. Running attempts
+    continue, and jobs can still be changed. The response is sent once the pause is effective on every node.
+    """
+    return json_response({"effective": await api.pause.pause(reason=body.reason)})
+
+
+@route(
+    "POST",
+    "/v1/cluster:resume",
+    role="admin",
+    scope=scopes.all_teams,
+    body_optional=True,
+    example={"skip_missed": False},
+    responses={204: Response("The cluster is not paused.")},
+)
+async def resume_cluster(api: Scheduler, body: ClusterResumeBody) -> web.Response:
+    """Resume the cluster.
+
+    Waiting runs start, and each job's `misfire_policy` applies to the ticks that it missed.
+    """
+    await api.pause.resume(skip_missed=body.skip_missed)
+    return web.Response(status=204)
+
+
+@route(
+    "GET",
+    "/v1/cluster/resume-preview",
+    role="viewer",
+    scope=scopes.all_teams,
+    responses={200: Response("The runs that a resume would start.", ResumePreviewResponse)},
+)
+async def preview_resume(api: Scheduler, limit: Annotated[int, PREVIEW_LIMIT]) -> web.Response:
+    """Preview a resume.
+
+    Counts the missed ticks and waiting runs that would start if the cluster were resumed now. The counts are upper
+    bounds: calendars, `max_runs`, deadlines and overlap policies can still skip runs.
+    """
+    return json_response(render.resume_preview(await api.pause.preview(limit=limit)))
 
 
 async def _leader(api: Scheduler, request: web.Request, consistency: Consistency = "linearizable") -> str | None:

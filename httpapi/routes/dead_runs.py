@@ -8,19 +8,19 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.parameters import IdempotencyKey, JobIdFilter, Paging, TeamFilter
-from httpapi.web.respond import READ_HEADERS, json_response, read_headers, run_page_response, run_response
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Response
-from httpapi.wire.responses import (
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.responses import (
     DeadRunGroupPageResponse,
     DismissedResponse,
     RedrivenResponse,
     RunPageResponse,
     RunResponse,
 )
+from httpapi.framework import parameters, scopes
+from httpapi.framework.parameters import IdempotencyKey, JobIdFilter, Paging, TeamFilter
+from httpapi.framework.respond import READ_HEADERS, json_response, read_headers, run_page_response, run_response
+from httpapi.framework.routing import Routes
 from node.base.names import identifier_error
 from node.interface.dead_runs import DeadFilter
 from node.interface.errors import FieldError, Invalid

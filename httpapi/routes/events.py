@@ -8,17 +8,17 @@ from typing import Any
 
 from aiohttp import web
 
-from httpapi.web import scopes
-from httpapi.web.event_stream import STREAMS
-from httpapi.web.parameters import (
+from httpapi.formats.operations import EVENTS, Response
+from httpapi.formats.sse import Event
+from httpapi.framework import scopes
+from httpapi.framework.event_stream import STREAMS
+from httpapi.framework.parameters import (
     JobIdFilter,
     LastEventId,
     StateFilter,
     TeamFilter,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire.operations import EVENTS, Response
-from httpapi.wire.sse import Event
+from httpapi.framework.routing import Routes
 from node.interface.errors import Malformed
 from node.interface.runs import ENTRY_END, EventGap, EventPlace, RunEvent
 from node.service.scheduler import Scheduler

@@ -8,40 +8,12 @@ from typing import Annotated, Any
 import msgspec
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.batch import BATCH_BYTES_MAX, Batch, read_lines
-from httpapi.web.parameters import (
-    IdempotencyKey,
-    IfMatch,
-    Paging,
-    ReadConsistency,
-    TeamFilter,
-)
-from httpapi.web.parsing import (
-    IDEMPOTENCY_KEY_LENGTH_MAX,
-    checked_reason,
-    has_undecoded_body,
-    merge_idempotency_keys,
-    read_any_json,
-)
-from httpapi.web.proxy import public_path
-from httpapi.web.respond import (
-    READ_HEADERS,
-    etag,
-    json_response,
-    page_response,
-    read_headers,
-    run_response,
-    write_chunk,
-)
-from httpapi.web.routing import Routes
-from httpapi.web.time_slices import SLICES
-from httpapi.wire import examples, render
-from httpapi.wire.decode import build
-from httpapi.wire.job_definition import merged
-from httpapi.wire.operations import NDJSON, Response
-from httpapi.wire.problem import UnsupportedMediaType
-from httpapi.wire.responses import (
+from httpapi.formats import examples, render
+from httpapi.formats.decode import build
+from httpapi.formats.job_definition import merged
+from httpapi.formats.operations import NDJSON, Response
+from httpapi.formats.problem import UnsupportedMediaType
+from httpapi.formats.responses import (
     ExplanationResponse,
     JobChangedResponse,
     JobCreatedResponse,
@@ -51,6 +23,34 @@ from httpapi.wire.responses import (
     LabelListResponse,
     RunResponse,
 )
+from httpapi.framework import parameters, scopes
+from httpapi.framework.batch import BATCH_BYTES_MAX, Batch, read_lines
+from httpapi.framework.parameters import (
+    IdempotencyKey,
+    IfMatch,
+    Paging,
+    ReadConsistency,
+    TeamFilter,
+)
+from httpapi.framework.parsing import (
+    IDEMPOTENCY_KEY_LENGTH_MAX,
+    checked_reason,
+    has_undecoded_body,
+    merge_idempotency_keys,
+    read_any_json,
+)
+from httpapi.framework.proxy import public_path
+from httpapi.framework.respond import (
+    READ_HEADERS,
+    etag,
+    json_response,
+    page_response,
+    read_headers,
+    run_response,
+    write_chunk,
+)
+from httpapi.framework.routing import Routes
+from httpapi.framework.time_slices import SLICES
 from node.interface.errors import FieldError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
 from node.interface.jobs import JobChanged, JobFilter, JobSort, JobState, ResumeFrom
 from node.interface.runs import REASON_LENGTH_MAX

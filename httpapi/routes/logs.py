@@ -8,17 +8,17 @@ from typing import Annotated
 
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.event_stream import STREAMS
-from httpapi.web.forwarding import FORWARDED_HEADER, PEERS, Peers
-from httpapi.web.log_follower import LogFollower, check_members_responded, local_events, log_node_address
-from httpapi.web.parameters import (
+from httpapi.formats.operations import EVENTS, TEXT, Response
+from httpapi.formats.problem import PeerUnreachable
+from httpapi.formats.sse import START, Position, parse_position
+from httpapi.framework import parameters, scopes
+from httpapi.framework.event_stream import STREAMS
+from httpapi.framework.forwarding import FORWARDED_HEADER, PEERS, Peers
+from httpapi.framework.log_follower import LogFollower, check_members_responded, local_events, log_node_address
+from httpapi.framework.parameters import (
     LastEventId,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire.operations import EVENTS, TEXT, Response
-from httpapi.wire.problem import PeerUnreachable
-from httpapi.wire.sse import START, Position, parse_position
+from httpapi.framework.routing import Routes
 from node.interface.errors import HoraeError, LogElsewhere, LogOnMembers, LogStoreUnavailable, Malformed, NotFound
 from node.interface.runs import RunLog
 from node.interface.shared_limit import SharedLimit

@@ -8,13 +8,13 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from httpapi.web import scopes
-from httpapi.web.respond import json_response
-from httpapi.web.routing import Routes
-from httpapi.web.token_bucket import RateLimit
-from httpapi.wire.operations import Response
-from httpapi.wire.problem import TooMany
-from httpapi.wire.responses import NotificationTestResponse
+from httpapi.formats.operations import Response
+from httpapi.formats.problem import TooMany
+from httpapi.formats.responses import NotificationTestResponse
+from httpapi.framework import scopes
+from httpapi.framework.respond import json_response
+from httpapi.framework.routing import Routes
+from httpapi.middleware.rate_limit import RateLimit
 from node.interface.errors import Invalid
 from node.interface.shared_limit import TENANT
 from node.service.scheduler import Scheduler

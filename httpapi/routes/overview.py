@@ -2,25 +2,120 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import asdict
 from typing import Annotated
 
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.parameters import ReadConsistency, TeamFilter
-from httpapi.web.redaction import visible_status
-from httpapi.web.respond import READ_HEADERS, json_response, read_headers
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Response
-from httpapi.wire.overview import ForecastResponse, OverviewResponse, render_forecast, render_interval
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.render import Json
+from httpapi.formats.responses import ClusterResponse, Count, Instant, JobResponse, ResponseBody, RunResponse
+from httpapi.framework import parameters, scopes
+from httpapi.framework.parameters import ReadConsistency, TeamFilter
+from httpapi.framework.respond import READ_HEADERS, json_response, read_headers
+from httpapi.framework.routing import Routes
+from httpapi.framework.scopes import visible_status
+from node.base.clock import rfc3339
 from node.interface.jobs import JobFilter, JobView
-from node.service.overview import OVERVIEW_LISTED_MAX, Period
+from node.service.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX, Forecast, IntervalView, Period
 from node.service.scheduler import Scheduler
+from statemachine.model.fields import doc
 
 route = Routes(tag="overview")
 
 PERIOD = parameters.choice("period", "How far back the time series go.", Period, default="1h")
+
+HOUR_MINUTES = 60
+
+TeamOrAll = Annotated[str | None, doc("The team that the numbers are limited to, or null for all teams.")]
+
+
+class JobCountsResponse(ResponseBody, frozen=True, kw_only=True):
+    """Jobs by health. For a while after an upgrade to 0.4.0, they add up to less than `total`."""
+
+    total: Annotated[Count, doc("All jobs.")]
+    failing: Annotated[Count, doc("Failing jobs.")]
+    late: Annotated[Count, doc("Late jobs.")]
+    quarantined: Annotated[Count, doc("Quarantined jobs.")]
+    paused: Annotated[Count, doc("Paused jobs.")]
+    new: Annotated[Count, doc("Jobs without a result yet.")]
+    healthy: Annotated[Count, doc("Healthy jobs.")]
+
+
+class IntervalResponse(ResponseBody, frozen=True, kw_only=True):
+    """Run statistics of an interval. A value is null if it was not measured, for example without a quorum."""
+
+    start_at: Annotated[Instant, doc("Start of the interval.")]
+    succeeded: Annotated[Count | None, doc("Runs that succeeded.")]
+    dead: Annotated[Count | None, doc("Runs that ended dead.")]
+    retried: Annotated[Count | None, doc("Attempts that failed and were to be retried.")]
+    skipped: Annotated[Count | None, doc("Runs that were skipped. A range of skipped ticks is one run.")]
+    cancelled: Annotated[Count | None, doc("Runs that were cancelled.")]
+    start_delay_p50_ms: Annotated[Count | None, doc("Median start delay, to within 7%. Null if no run started.")]
+    start_delay_p99_ms: Annotated[Count | None, doc("99th percentile of the start delay.")]
+    queued_max: Annotated[Count | None, doc("Highest value of `queued`, which is sampled every 15 seconds.")]
+
+
+class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
+    """The state of jobs, runs and the cluster."""
+
+    team: TeamOrAll
+    jobs: Annotated[JobCountsResponse, doc("Number of jobs by health.")]
+    unhealthy_jobs: Annotated[list[JobResponse], doc("Up to 10 each of the failing, late and quarantined jobs.")]
+    running: Annotated[Count, doc("Runs in the state `running`.")]
+    has_more_running: Annotated[bool, doc("True if there were too many runs to count them all.")]
+    running_runs: Annotated[list[RunResponse], doc("Up to 10 of the counted runs, longest running first.")]
+    queued: Annotated[
+        Count | None, doc("Due runs that wait for a node. Null for a team while the cluster has more than 5,000.")
+    ]
+    dead: Annotated[Count | None, doc("Runs in the dead list. Null until an upgrade from 0.3.0 has indexed them.")]
+    step_s: Annotated[Count, doc("Length of an interval: 60 for the last hour, 900 for the last 24 hours.")]
+    intervals: Annotated[list[IntervalResponse], doc("The time series, oldest first. The last one is in progress.")]
+    total: Annotated[IntervalResponse, doc("All intervals together.")]
+    cluster: Annotated[ClusterResponse, doc("The cluster's status.")]
+
+
+class PeakResponse(ResponseBody, frozen=True, kw_only=True):
+    """The first of the minutes with the most starts."""
+
+    at: Annotated[Instant, doc("Start of the minute.")]
+    runs: Annotated[Count, doc("Runs that start in it.")]
+
+
+class ForecastResponse(ResponseBody, frozen=True, kw_only=True):
+    """The scheduled starts of the next 24 hours."""
+
+    team: TeamOrAll
+    peak_1h: Annotated[PeakResponse | None, doc("The peak of the next hour, or null if nothing starts.")]
+    peak_24h: Annotated[PeakResponse | None, doc("The peak of the next 24 hours, or null if nothing starts.")]
+    is_estimate: Annotated[bool, doc("True if the numbers are extrapolated from a random sample of the jobs.")]
+    jobs_examined: Annotated[Count, doc("Number of jobs that the forecast is based on.")]
+    start_at: Annotated[Instant, doc("Start of the next minute, which is the first in `runs`.")]
+    runs: Annotated[list[Count], doc("Runs that start in each minute.")]
+
+
+def render_interval(view: IntervalView) -> Json:
+    values = asdict(view)
+    return {"start_at": rfc3339(values.pop("start_ms")), **values}
+
+
+def render_forecast(forecast: Forecast, team: str | None) -> Json:
+    return {
+        "team": team,
+        "peak_1h": _peak(forecast.start_ms, forecast.runs[:HOUR_MINUTES]),
+        "peak_24h": _peak(forecast.start_ms, forecast.runs),
+        "is_estimate": forecast.jobs_examined < forecast.jobs,
+        "jobs_examined": forecast.jobs_examined,
+        "start_at": rfc3339(forecast.start_ms),
+        "runs": forecast.runs,
+    }
+
+
+def _peak(start_ms: int, runs: Sequence[int]) -> Json | None:
+    most = max(runs)
+    return {"at": rfc3339(start_ms + runs.index(most) * FORECAST_STEP_MS), "runs": most} if most else None
 
 
 @route(

@@ -7,8 +7,17 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.parameters import (
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.problem import Forbidden
+from httpapi.formats.responses import (
+    HeartbeatResponse,
+    RunCancelledResponse,
+    RunPageResponse,
+    RunResponse,
+)
+from httpapi.framework import parameters, scopes
+from httpapi.framework.parameters import (
     IdempotencyKey,
     JobIdFilter,
     LabelFilter,
@@ -17,24 +26,15 @@ from httpapi.web.parameters import (
     StateFilter,
     TeamFilter,
 )
-from httpapi.web.parsing import checked_reason, on_one_line
-from httpapi.web.respond import (
+from httpapi.framework.parsing import checked_reason, on_one_line
+from httpapi.framework.respond import (
     READ_HEADERS,
     json_response,
     read_headers,
     run_page_response,
     run_response,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Response
-from httpapi.wire.problem import Forbidden
-from httpapi.wire.responses import (
-    HeartbeatResponse,
-    RunCancelledResponse,
-    RunPageResponse,
-    RunResponse,
-)
+from httpapi.framework.routing import Routes
 from node.interface.access import CALLER
 from node.interface.runs import Completion, CompletionOutcome, RunFilter
 from node.service.scheduler import Scheduler

@@ -1,4 +1,7 @@
-"""Routes that look ahead: schedule previews and upcoming runs."""
+"""Routes about when jobs run: schedule previews, upcoming runs and calendars.
+
+Any team's jobs can use a calendar, so team tokens may read calendars but not change them.
+"""
 
 from __future__ import annotations
 
@@ -8,21 +11,26 @@ from typing import Annotated
 
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.parameters import (
+from httpapi.formats import render
+from httpapi.formats.operations import Parameter, Response
+from httpapi.formats.responses import CalendarPageResponse, CalendarResponse, PreviewResponse, UpcomingPageResponse
+from httpapi.framework import parameters, scopes
+from httpapi.framework.parameters import (
+    IfMatch,
     Paging,
+    ReadConsistency,
     TeamFilter,
 )
-from httpapi.web.query import Query
-from httpapi.web.respond import (
+from httpapi.framework.query import Query
+from httpapi.framework.respond import (
     READ_HEADERS,
+    etag,
     json_response,
     page_response,
+    read_headers,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Parameter, Response
-from httpapi.wire.responses import PreviewResponse, UpcomingPageResponse
+from httpapi.framework.routing import Routes
+from node.service.calendars import CalendarRequest
 from node.service.scheduler import Scheduler
 from statemachine.model.limits import SCHEDULES_MAX
 
@@ -32,6 +40,8 @@ ZONE_LENGTH_MAX = 64
 PREVIEW_TICKS_MAX = 100
 WITHIN_S_MAX = 7 * 86_400
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+
+calendar_route = Routes(tag="calendars")
 
 
 def _read_schedule(query: Query, parameter: Parameter) -> list[str]:
@@ -132,3 +142,63 @@ async def upcoming(
         await api.jobs.upcoming(within_s=within_s, from_ms=from_ms, team=scopes.team_filter(team), **page),
         render.upcoming,
     )
+
+
+@calendar_route(
+    "GET",
+    "/v1/calendars",
+    role="viewer",
+    scope=scopes.shared,
+    responses={200: Response("A page of calendars.", CalendarPageResponse, headers=READ_HEADERS)},
+)
+async def list_calendars(api: Scheduler, page: Paging) -> web.Response:
+    """List calendars by name."""
+    return page_response(await api.calendars.list(**page), render.calendar)
+
+
+@calendar_route(
+    "GET",
+    "/v1/calendars/{calendar}",
+    role="viewer",
+    scope=scopes.shared,
+    responses={200: Response("The calendar.", CalendarResponse, headers=("ETag", *READ_HEADERS))},
+)
+async def show(api: Scheduler, calendar: str, consistency: ReadConsistency) -> web.Response:
+    """Get a calendar."""
+    found, read = await api.calendars.get(calendar, consistency=consistency)
+    return json_response(render.calendar(found), headers=read_headers(read) | etag(found.version))
+
+
+@calendar_route(
+    "PUT",
+    "/v1/calendars/{calendar}",
+    role="editor",
+    scope=scopes.all_teams,
+    example={"days": ["2026-12-25", "2026-12-31/2027-01-01"]},
+    responses={200: Response("The calendar.", CalendarResponse, headers=("ETag",))},
+    errors=(409,),
+)
+async def put(api: Scheduler, calendar: str, body: CalendarRequest, version: IfMatch) -> web.Response:
+    """Create or replace a calendar.
+
+    With `If-Match: "0"`, the request succeeds only if the calendar does not exist yet.
+    """
+    saved = await api.calendars.put(calendar, body, expected_version=version)
+    return json_response(render.calendar(saved), headers=etag(saved.version))
+
+
+@calendar_route(
+    "DELETE",
+    "/v1/calendars/{calendar}",
+    role="editor",
+    scope=scopes.all_teams,
+    responses={204: Response("The calendar was deleted.")},
+    errors=(409,),
+)
+async def delete(api: Scheduler, calendar: str, version: IfMatch) -> web.Response:
+    """Delete a calendar.
+
+    Fails with 409 if a job uses the calendar.
+    """
+    await api.calendars.delete(calendar, expected_version=version)
+    return web.Response(status=204)

@@ -8,24 +8,24 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from httpapi.web import parameters, scopes
-from httpapi.web.parameters import (
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.responses import SecretPageResponse, SecretResponse
+from httpapi.framework import parameters, scopes
+from httpapi.framework.parameters import (
     IfMatch,
     Paging,
     ReadConsistency,
     TeamFilter,
 )
-from httpapi.web.respond import (
+from httpapi.framework.respond import (
     READ_HEADERS,
     etag,
     json_response,
     page_response,
     read_headers,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Response
-from httpapi.wire.responses import SecretPageResponse, SecretResponse
+from httpapi.framework.routing import Routes
 from node.service.scheduler import Scheduler
 from node.service.secrets import SecretRequest
 

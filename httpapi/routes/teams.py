@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from httpapi.web import scopes
-from httpapi.web.parameters import (
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.responses import TeamPageResponse, TeamResponse
+from httpapi.framework import scopes
+from httpapi.framework.parameters import (
     IfMatch,
     Paging,
     ReadConsistency,
 )
-from httpapi.web.respond import (
+from httpapi.framework.respond import (
     READ_HEADERS,
     etag,
     json_response,
     page_response,
     read_headers,
 )
-from httpapi.web.routing import Routes
-from httpapi.wire import render
-from httpapi.wire.operations import Response
-from httpapi.wire.responses import TeamPageResponse, TeamResponse
+from httpapi.framework.routing import Routes
 from node.interface.errors import NotFound
 from node.interface.paging import Page
 from node.service.scheduler import Scheduler

@@ -1,6 +1,6 @@
-"""Dashboard routes: one HTML page for every path under `/ui`, and its assets.
+"""Routes for browsers: the dashboard under `/ui`, the API explorer at `/docs`, and `/openapi.json`.
 
-They are public because they contain no data. The page calls the API with the user's own token.
+They are public because they contain no data. The pages call the API with the user's own token.
 """
 
 from __future__ import annotations
@@ -9,14 +9,19 @@ import asyncio
 import gzip
 import hashlib
 import re
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
 from aiohttp import web
 
-from httpapi.web import scopes
-from httpapi.web.proxy import PROXY, public_path
-from httpapi.web.routing import Routes
+from httpapi.formats.operations import HTML, Response
+from httpapi.framework import scopes
+from httpapi.framework.proxy import PROXY, public_path
+from httpapi.framework.routing import Routes
+from httpapi.openapi import described_routes
+from httpapi.openapi import document as build_document
 
 route = Routes(tag="ui")
 
@@ -49,6 +54,12 @@ PAGE_PATHS = (
 CONTENT_TYPES = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
 ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))", re.IGNORECASE)
 
+docs_route = Routes(tag="docs")
+
+EXPLORER_FILE = "explorer/index.html"
+EXPLORER_POLICY = UI_POLICY.replace("img-src 'self'", "img-src 'self' data:")
+"""The dashboard's policy, plus the icons that are embedded in Swagger UI's style sheet."""
+
 
 class File(NamedTuple):
     """A dashboard file, ready to serve."""
@@ -67,12 +78,12 @@ async def root(request: web.Request) -> web.Response:
     return web.Response(status=302, headers={"Location": public_path(request, "/ui")})
 
 
-async def page(request: web.Request) -> web.Response:
+async def dashboard(request: web.Request) -> web.Response:
     return await file_response(request, PAGE_FILE)
 
 
 for _path in PAGE_PATHS:
-    route("GET", _path, role="public", scope=scopes.shared, ignore_query=True)(page)
+    route("GET", _path, role="public", scope=scopes.shared, ignore_query=True)(dashboard)
 
 
 @route("GET", "/ui/assets/{name:.+}", role="public", scope=scopes.shared, ignore_query=True)
@@ -88,7 +99,7 @@ async def unknown_page(request: web.Request) -> web.Response:
     """Show a browser the dashboard's "Page not found". Other clients get the API's error."""
     if "text/html" not in request.headers.get("Accept", ""):
         raise web.HTTPNotFound
-    response = await page(request)
+    response = await dashboard(request)
     if response.status == 200:
         response.set_status(404)
     return response
@@ -112,6 +123,47 @@ async def file_response(request: web.Request, name: str, *, policy: str = UI_POL
     return web.Response(
         body=body, content_type=CONTENT_TYPES[name.rpartition(".")[2]], charset="utf-8", headers=headers
     )
+
+
+class Docs:
+    """An application's OpenAPI document, built on first use and cached."""
+
+    def __init__(self, app: web.Application, version: str) -> None:
+        self._app = app
+        self._version = version
+
+    @cached_property
+    def json(self) -> bytes:
+        document = build_document(described_routes(self._app), version=self._version)
+        return msgspec.json.encode(document | {"servers": [{"url": self._app[PROXY].public_url or "/"}]})
+
+
+DOCS = web.AppKey("docs", Docs)
+
+
+@docs_route(
+    "GET",
+    "/openapi.json",
+    role="public",
+    scope=scopes.shared,
+    responses={200: Response("An OpenAPI 3.1 document.", dict)},
+)
+async def document(request: web.Request) -> web.Response:
+    """Get the OpenAPI document."""
+    return web.Response(body=request.app[DOCS].json, content_type="application/json")
+
+
+@docs_route(
+    "GET",
+    "/docs",
+    role="public",
+    scope=scopes.shared,
+    ignore_query=True,
+    responses={200: Response("An HTML page.", media=(HTML,))},
+)
+async def page(request: web.Request) -> web.Response:
+    """Get the API explorer."""
+    return await file_response(request, EXPLORER_FILE, policy=EXPLORER_POLICY)
 
 
 def _read_files(prefix: str) -> dict[str, File]:

@@ -8,7 +8,7 @@ from typing import Unpack
 
 from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
-from node.service.core.cursors import encode_cursor, invalid_cursor
+from node.service.core.paging import encode_cursor, invalid_cursor
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import (
     AuditEntry,

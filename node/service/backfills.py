@@ -15,9 +15,9 @@ from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan, parse_args
 from node.service.core.base import BaseService
 from node.service.core.idempotency import request_digest
+from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
-from node.service.core.scans import in_turns
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import BACKFILLS_ACTIVE_MAX
 from statemachine.model.records import (

@@ -15,7 +15,7 @@ from node.interface.errors import NotFound
 from node.interface.explanations import Explanation
 from node.interface.paging import Consistency, Read
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.history import RunHistory
+from node.service.search.history import RunHistory
 from statemachine.model.health import WAITING
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run

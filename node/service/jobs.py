@@ -48,15 +48,14 @@ from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_p
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
-from node.service.core.cursors import encode_cursor
-from node.service.core.history import RunHistory
 from node.service.core.idempotency import request_digest
-from node.service.core.job_listing import find_jobs, labels_in_use, listing_of
+from node.service.core.paging import encode_cursor, in_turns
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import live_job
-from node.service.core.scans import in_turns
 from node.service.notifications import failures_of, with_destinations
-from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
+from node.service.search.history import RunHistory
+from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
+from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
 from statemachine.model.cluster_version import VERSION_FIRST, version_of
 from statemachine.model.job_spec import JobRequest, OverlapPolicy

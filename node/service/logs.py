@@ -9,7 +9,7 @@ from node.interface.runs import LogPiece, RunLog
 from node.runlogs.store import RunLogs, iter_pieces
 from node.runlogs.truncated import TruncatedLog
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.history import RunHistory
+from node.service.search.history import RunHistory
 from statemachine.model.records import (
     AttemptOutcome,
     Run,

@@ -19,7 +19,7 @@ from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
 from node.policy.validation import spec_of
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.scans import TURN, in_turns
+from node.service.core.paging import TURN, in_turns
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.health import Health
 from statemachine.model.records import Run, RunState

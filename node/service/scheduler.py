@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from node.gateway.gateway import Gateway
-from node.service.archive import Archive
 from node.service.audit import Audit
 from node.service.backfills import Backfills
 from node.service.calendars import Calendars
-from node.service.cluster import Cluster
+from node.service.cluster.archive import Archive
+from node.service.cluster.pause import Pause
+from node.service.cluster.service import Cluster
 from node.service.dead_runs.service import DeadRuns
 from node.service.events import RunEvents
 from node.service.explanations import Explanations
@@ -17,7 +18,6 @@ from node.service.jobs import Jobs
 from node.service.logs import Logs
 from node.service.notifications import Notifications
 from node.service.overview import Overview
-from node.service.pause import Pause
 from node.service.runs import Runs
 from node.service.secrets import Secrets
 from node.service.teams import Teams

@@ -8,7 +8,7 @@ import pytest
 from selenium.webdriver import Chrome
 from selenium.webdriver.common.keys import Keys
 
-from node.service.core import job_listing
+from node.service.search import job_listing
 from tests.support.browser.guarded import Guarded, guarded_dashboard
 from tests.support.browser.screen import Screen
 

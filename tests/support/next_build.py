@@ -92,7 +92,7 @@ _NEW_MEMBERS = {
     ),
     ("statemachine/model/records.py", "Counters"): f"jobs_paused: Annotated[int, {_SINCE}] = 0",
     ("statemachine/store/tables.py", "Tables"): "notes: Any",
-    ("node/service/cluster.py", "Cluster"): (
+    ("node/service/cluster/service.py", "Cluster"): (
         "async def add_note(self, text):\n"
         "        from statemachine.protocol.commands import AddNote\n"
         "        await self._proposer.propose(AddNote(now_ms=self._clock.wall_ms(), text=text))\n"

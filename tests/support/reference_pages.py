@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 from bench.page import performance_files
-from httpapi.openapi.document import described_routes, document
+from httpapi.openapi import described_routes, document
 from node.runlogs.archiver import ArchiveStats
 from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile

@@ -13,8 +13,8 @@ import msgspec
 from executor.http.signing import SECRET_MASK
 from horae.cli.support.output import CELL_LENGTH_MAX, cell, sanitize
 from horae.cli.support.times import with_durations
-from httpapi.wire.decode import build
-from httpapi.wire.job_definition import job_definition
+from httpapi.formats.decode import build
+from httpapi.formats.job_definition import job_definition
 from node.cron.schedule import ScheduleSpec
 from node.interface.errors import FieldError, Invalid
 from node.policy.validation import admit, spec_of

@@ -16,7 +16,7 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.output import fields, format_time, output_option, plural, sanitize, show
 
 if TYPE_CHECKING:
-    from node.service.backup import BackupHeader, ReadHistory
+    from node.service.backups.format import BackupHeader, ReadHistory
     from statemachine.model.history_files import HistoryFile
 
 endpoint_option = click.option(
@@ -52,8 +52,8 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
       horae cluster backup horae-$(date +%F).backup
       horae cluster backup horae.backup --data-dir /var/lib/horae/data
     """
-    from node.service.backup import BadBackup, check
-    from node.service.scheduled_backups.stores import create_private, publish
+    from node.service.backups.format import BadBackup, check
+    from node.service.backups.stores import create_private, publish
 
     partial = file.with_name(f".{file.name}.partial")
     try:
@@ -87,7 +87,7 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
 
 def _history_summary(header: BackupHeader, no_history: bool) -> dict[str, Any]:
     """Return the output fields about the history files that were copied or checked, if any."""
-    from node.service.backup import history_folder_of
+    from node.service.backups.format import history_folder_of
 
     if no_history or not header.history:
         return {}
@@ -96,7 +96,7 @@ def _history_summary(header: BackupHeader, no_history: bool) -> dict[str, Any]:
 
 def _check_replaceable(file: Path) -> None:
     """Raise CommandFailed if `file` holds anything other than a backup, such as a node's database."""
-    from node.service.backup import MAGIC
+    from node.service.backups.format import MAGIC
 
     with suppress(FileNotFoundError), file.open("rb") as existing:
         if existing.read(len(MAGIC)) not in (b"", MAGIC):
@@ -108,9 +108,9 @@ def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, ser
 
     from node.archive.folder import FOLDER_NAME
     from node.runlogs.remote import StoreError
-    from node.service.backup import history_folder_of
-    from node.service.scheduled_backups.history import copy_history
-    from node.service.scheduled_backups.stores import FolderBackupStore
+    from node.service.backups.format import history_folder_of
+    from node.service.backups.history import copy_history
+    from node.service.backups.stores import FolderBackupStore
 
     target = FolderBackupStore(parent / history_folder_of(header.cluster_id))
 
@@ -134,7 +134,7 @@ async def _download(parts: AsyncIterator[bytes], file: BinaryIO) -> None:
 
 def _copy_stopped_node(data_dir: Path, file: BinaryIO) -> None:
     from node.base.clock import SystemClock
-    from node.service.offline import reading_backup
+    from node.service.backups.offline import reading_backup
 
     with store_errors(f"Cannot back up {data_dir}"), reading_backup(data_dir, SystemClock()) as (position, parts):
         for part in parts:
@@ -173,7 +173,7 @@ def verify_backup(
     Example:
       horae cluster verify-backup horae.backup --cluster-secret-file horae-cluster/secret
     """
-    from node.service.backup import checked, trial_restore
+    from node.service.backups.format import checked, trial_restore
 
     with _backup_file(file, endpoint, f"Cannot verify {file}") as path:
         header, jobs, keys = trial_restore(path)
@@ -227,8 +227,8 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
     Example:
       horae cluster restore horae.backup --data-dir /var/lib/horae/data
     """
-    from node.service.backup import needed_keys
-    from node.service.backup import restore as restore_backup
+    from node.service.backups.format import needed_keys
+    from node.service.backups.format import restore as restore_backup
 
     with _backup_file(file, endpoint, f"Cannot restore {file}") as path:
         header = restore_backup(path, data_dir, None if no_history else _history_reader(file, endpoint))
@@ -247,8 +247,8 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
 def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
     """Return the function that reads the history files next to the backup `file`."""
     from node.runlogs.remote import StoreError
-    from node.service.backup import BadBackup, history_folder_of
-    from node.service.scheduled_backups.stores import S3_SCHEME, open_backup_store
+    from node.service.backups.format import BadBackup, history_folder_of
+    from node.service.backups.stores import S3_SCHEME, open_backup_store
 
     parent = file.rpartition("/")[0] if file.startswith(S3_SCHEME) else str(Path(file).absolute().parent)
 
@@ -270,8 +270,8 @@ def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]
     """Yield the backup's path, after downloading it if it is in S3. Errors get a message that starts with `action`."""
     from node.base.config import ConfigError
     from node.runlogs.remote import StoreError
-    from node.service.backup import BadBackup, NotEmpty
-    from node.service.scheduled_backups.stores import S3_SCHEME, S3BackupStore
+    from node.service.backups.format import BadBackup, NotEmpty
+    from node.service.backups.stores import S3_SCHEME, S3BackupStore
 
     try:
         if not file.startswith(S3_SCHEME):

@@ -39,7 +39,7 @@ def recover(data_dir: Path, dry_run: bool, no_pause: bool, ignore_alarm: bool, o
       horae cluster recover --data-dir /var/lib/horae/data --dry-run
       horae cluster recover --data-dir /var/lib/horae/data
     """
-    from node.service import offline
+    from node.service.backups import offline
 
     with store_errors(f"Cannot recover from {data_dir}"):
         if dry_run:
@@ -94,7 +94,7 @@ def defrag(data_dir: Path, output: str | None) -> None:
     Example:
       horae cluster defrag --data-dir /var/lib/horae/data
     """
-    from node.service.offline import defragment
+    from node.service.backups.offline import defragment
 
     with store_errors(f"Cannot defragment {data_dir}"):
         before, after = defragment(data_dir)

@@ -18,8 +18,7 @@ from node.interface.access import CALLER
 from node.interface.errors import NotFound, Rebuilding, Unauthorized, Unavailable
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, PageOptions, Read
 from node.interface.shared_limit import SharedLimit
-from node.service.core.cursors import decode_cursor, encode_cursor
-from node.service.core.scans import take_page
+from node.service.core.paging import decode_cursor, encode_cursor, take_page
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError, LogOverloaded
 from statemachine.model.records import (

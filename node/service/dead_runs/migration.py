@@ -8,8 +8,8 @@ import logging
 from node.history.selection import Selection
 from node.interface.errors import HoraeError
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.dead_list import DEAD
-from node.service.core.history import RunHistory
+from node.service.search.dead_list import DEAD
+from node.service.search.history import RunHistory
 from raftlog.base.interface import Lane, Role
 from statemachine.dead.causes import dead_run_of, is_summary
 from statemachine.model.limits import INDEXED_DEAD_RUNS_MAX

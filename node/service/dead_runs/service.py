@@ -12,10 +12,10 @@ from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
 from node.interface.errors import Conflict, FieldError, Invalid, Unavailable
 from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.cursors import decode_cursor, encode_cursor, invalid_cursor
-from node.service.core.dead_list import DEAD, listed_runs, with_team
-from node.service.core.history import RunHistory, before_cursor, node_runs_of
+from node.service.core.paging import decode_cursor, encode_cursor, invalid_cursor
 from node.service.core.proposer import expect_ok, in_slices
+from node.service.search.dead_list import DEAD, listed_runs, with_team
+from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from statemachine.dead.causes import dead_run_of, is_summary
 from statemachine.dead.dismiss import INDEXING
 from statemachine.dead.index import DeadGroup, GroupKey

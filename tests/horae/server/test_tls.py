@@ -15,9 +15,9 @@ from aiohttp import web
 
 from horae.server.tls import server_context
 from httpapi.client.client import Client, Unreachable
-from httpapi.server.server import serving
-from httpapi.web.forwarding import Peers
-from httpapi.wire.problem import PeerUnreachable
+from httpapi.formats.problem import PeerUnreachable
+from httpapi.framework.forwarding import Peers
+from httpapi.server import serving
 from node.base.config import ConfigError
 from raftlog.transport.tls_files import TlsFilesError, WatchedFiles, client_context, load_pair
 from tests.support.certificates import Authority

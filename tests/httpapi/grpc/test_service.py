@@ -12,11 +12,11 @@ from google.rpc import error_details_pb2, status_pb2
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from executor.http.egress import parse_networks
+from httpapi.framework.proxy import ReverseProxy
 from httpapi.grpc import messages
 from httpapi.grpc.methods import METHODS
 from httpapi.grpc.server import CALLS_PER_CONNECTION_MAX, serving_grpc
 from httpapi.middleware.authorization import Access
-from httpapi.web.proxy import ReverseProxy
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.overview import add_activity
 

@@ -15,9 +15,9 @@ from aiohttp.test_utils import TestClient
 
 from horae.cli.cluster import rotation
 from httpapi.client.client import Client, Refused
-from httpapi.middleware import revocation
+from httpapi.framework import event_stream
+from httpapi.middleware import authorization
 from httpapi.middleware.authorization import Access
-from httpapi.web import event_stream
 from node.base.access_keys import completion_token
 from node.base.keyring import Keyring
 from node.interface.errors import Unauthorized, Unavailable
@@ -117,7 +117,7 @@ async def test_requests_on_one_connection_are_authenticated_separately(api: Test
 async def test_stream_ends_when_its_token_is_revoked(
     api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(revocation, "RECHECK_S", 0.001)
+    monkeypatch.setattr(authorization, "RECHECK_S", 0.001)
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.01)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.01)
     headers = await backend.auth("viewer")

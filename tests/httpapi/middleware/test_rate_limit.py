@@ -5,9 +5,7 @@ from __future__ import annotations
 import pytest
 
 from httpapi.middleware import rate_limit
-from httpapi.middleware.rate_limit import client_of
-from httpapi.web import token_bucket
-from httpapi.web.token_bucket import RateLimit
+from httpapi.middleware.rate_limit import RateLimit, client_of
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
 
@@ -41,7 +39,7 @@ def test_rate_below_one_per_second() -> None:
 
 
 def test_least_recently_seen_client_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(token_bucket, "CLIENTS_MAX", 2)
+    monkeypatch.setattr(rate_limit, "CLIENTS_MAX", 2)
     limit = RateLimit(0.5, Clock())
     assert [limit.wait_s(name) for name in "abc"] == [0.0] * 3
     assert limit.wait_s("c") > 0

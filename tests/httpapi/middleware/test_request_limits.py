@@ -10,13 +10,12 @@ import tracemalloc
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.middleware import rate_limit
+from httpapi.formats.decode import ERRORS_MAX
+from httpapi.framework.parsing import VALUES_MAX, decode_json
+from httpapi.framework.time_slices import SLICE_S, TimeSlices
+from httpapi.middleware import connections, rate_limit
 from httpapi.middleware.authorization import Access
-from httpapi.server.server import serving
-from httpapi.web import connections
-from httpapi.web.parsing import VALUES_MAX, decode_json
-from httpapi.web.time_slices import SLICE_S, TimeSlices
-from httpapi.wire.decode import ERRORS_MAX
+from httpapi.server import serving
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface.errors import Malformed
 from node.interface.shared_limit import TENANT, Tenant

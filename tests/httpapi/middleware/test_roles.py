@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from httpapi.web.routing import endpoint_of
+from httpapi.framework.routing import endpoint_of
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.route_roles import ROUTE_ROLES
 

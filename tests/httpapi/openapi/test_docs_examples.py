@@ -15,8 +15,8 @@ import pytest
 import yaml
 
 from horae.cli.apply.diff import read_desired
-from httpapi.wire.decode import build
-from httpapi.wire.responses import JobStatsResponse
+from httpapi.formats.decode import build
+from httpapi.formats.responses import JobStatsResponse
 from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
 from tests.support.httpapi.backend import NOW_MS

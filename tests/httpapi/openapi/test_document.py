@@ -10,8 +10,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient
 
-from httpapi.openapi.document import described_routes, document
-from httpapi.wire.operations import operation_of
+from httpapi.formats.operations import operation_of
+from httpapi.openapi import described_routes, document
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.openapi_check import DIALECT
 from tests.support.httpapi.problems import assert_field_error

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
+from httpapi.framework import event_stream
 from httpapi.routes import events
-from httpapi.web import event_stream
 from node.interface.runs import ENTRY_END, EventGap, EventPlace, RunEvent
 from statemachine.model.records import RunKind, RunState
 from statemachine.protocol.events import RunChange

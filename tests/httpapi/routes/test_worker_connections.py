@@ -11,7 +11,7 @@ import pytest
 
 from httpapi.app import build_app
 from httpapi.client.worker_channel import WorkerConnector
-from httpapi.server.server import serving
+from httpapi.server import serving
 from node.base.worker_protocol import (
     PROTOCOL_VERSION,
     WORKER_FRAME_BYTES_MAX,

@@ -14,11 +14,10 @@ import pytest
 import uvloop
 from aiohttp import web
 
+from httpapi.framework.time_slices import TimeSlices
 from httpapi.middleware.core import problems
 from httpapi.middleware.request_limits import BODY_MEMORY_BYTES, bounded
-from httpapi.server.listener import ACCEPTS_MAX, Listener
-from httpapi.server.server import HEAD_BYTES_MAX, PIPELINED_MAX, serving
-from httpapi.web.time_slices import TimeSlices
+from httpapi.server import ACCEPTS_MAX, HEAD_BYTES_MAX, PIPELINED_MAX, Listener, serving
 from node.interface import shared_limit
 
 MIB = 1024 * 1024

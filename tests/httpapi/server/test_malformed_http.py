@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from httpapi.server.server import UNSUPPORTED_ENCODING, serving
+from httpapi.server import UNSUPPORTED_ENCODING, serving
 from tests.support.httpapi.backend import Backend
 
 LINE_LENGTH_MAX = 300

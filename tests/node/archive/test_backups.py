@@ -12,8 +12,8 @@ from click.testing import CliRunner, Result
 
 from horae.cli.cluster.group import cluster
 from node.archive.folder import ArchiveFolder
-from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
-from node.service.scheduled_backups.stores import FolderBackupStore
+from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
+from node.service.backups.stores import FolderBackupStore
 from tests.support.httpapi.backend import Backend
 from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of
 

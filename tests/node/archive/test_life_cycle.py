@@ -21,8 +21,8 @@ from node.archive.store import ArchiveStore
 from node.base.keyring import Keyring
 from node.history.parquet import read_runs
 from node.interface.errors import Conflict
-from node.service.scheduled_backups.loop import BackupSchedule, ScheduledBackups
-from node.service.scheduled_backups.stores import FolderBackupStore
+from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
+from node.service.backups.stores import FolderBackupStore
 from raftlog.base.errors import OutcomeUnknown
 from statemachine.model.history_files import HistoryFile
 from tests.support.httpapi.backend import Backend

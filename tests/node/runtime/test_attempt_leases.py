@@ -286,7 +286,7 @@ def test_purge_releases_the_runs_of_a_removed_node(cluster: Cluster, monkeypatch
         assert status is not None
         return {node.node: node.claims for node in status.nodes}
 
-    monkeypatch.setattr("node.service.cluster.REAP_SLICE_MAX", 2)
+    monkeypatch.setattr("node.service.cluster.service.REAP_SLICE_MAX", 2)
     runs = [cluster.begin("command", 3600, after_s=0.1, name=name, lease_s=86_400) for name in "abc"]
     leader = cluster.nodes["n1"].node
     assert leader is not None

@@ -54,7 +54,7 @@ async def test_missing_log_is_empty_elsewhere_or_not_found(idle: LiveNode, monke
         return later, read
 
     idle.log.apply([open_session("n2")])
-    monkeypatch.setattr("node.service.core.history.RunHistory.get", known)
+    monkeypatch.setattr("node.service.search.history.RunHistory.get", known)
     for attempt in (2, 4):
         assert await idle.service.logs.read(run.run_id, attempt=attempt) == RunLog(attempt=attempt, output=b"")
     for requested in (None, 3):

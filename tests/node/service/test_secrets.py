@@ -11,7 +11,7 @@ import pytest
 from node.base.encryption import DecryptionError, SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface.errors import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
-from node.service.backup import restore
+from node.service.backups.format import restore
 from node.service.secrets import SecretRequest
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from raftlog.base import errors as log_errors

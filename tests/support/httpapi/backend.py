@@ -22,8 +22,8 @@ from msgspec.structs import replace
 
 from executor.http.webhook import WebhookSender
 from httpapi.app import build_app
-from httpapi.web.forwarding import Peers
-from httpapi.wire.decode import build
+from httpapi.formats.decode import build
+from httpapi.framework.forwarding import Peers
 from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher

@@ -6,7 +6,7 @@ import asyncio
 
 from aiohttp import ClientResponse
 
-from httpapi.wire.sse import Event, read_events
+from httpapi.formats.sse import Event, read_events
 
 WAIT_S = 10.0
 

@@ -9,8 +9,8 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from httpapi.openapi.document import Described, document
-from httpapi.wire.operations import operation_of
+from httpapi.formats.operations import operation_of
+from httpapi.openapi import Described, document
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
 UNDOCUMENTED_STATUSES = frozenset({404, 405})

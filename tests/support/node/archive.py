@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.service.archive import Archive
+from node.service.cluster.archive import Archive
 from statemachine.model.history_files import HistoryFile
 from tests.support.httpapi.backend import Backend
 

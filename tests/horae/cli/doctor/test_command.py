@@ -46,7 +46,7 @@ def test_node_that_advertises_the_address_of_another_is_reported(horae: Horae, s
 
 
 def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.core.unrunnable.JOBS_CHECKED_MAX", 2)
+    monkeypatch.setattr("node.service.cluster.unrunnable.JOBS_CHECKED_MAX", 2)
     backend = server.backend
     for name in "abc":
         backend.create_job(name=name)

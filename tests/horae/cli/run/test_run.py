@@ -124,7 +124,7 @@ def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
 def test_logs_fails_for_a_lost_log_but_not_for_an_empty_one(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...], first_event_s: float
 ) -> None:
-    monkeypatch.setattr("httpapi.web.event_stream.FIRST_EVENT_S", first_event_s)
+    monkeypatch.setattr("httpapi.framework.event_stream.FIRST_EVENT_S", first_event_s)
     backend, job_id = server.backend, create(horae)["job_id"]
     empty = backend.finish(backend.fire(job_id))
     lost = backend.finish(backend.fire(job_id), b"output")

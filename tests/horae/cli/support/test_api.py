@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from httpapi.wire.problem import NoSuchPath
+from httpapi.formats.problem import NoSuchPath
 from node.interface.errors import FieldError, Malformed, OutcomeUnknown, TargetNotGranted, Unavailable
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server

@@ -10,7 +10,7 @@ import click
 import pytest
 
 from horae.cli.support.job_options import JobCommand, build_request
-from httpapi.wire.decode import build
+from httpapi.formats.decode import build
 from statemachine.model.job_spec import JobRequest
 
 

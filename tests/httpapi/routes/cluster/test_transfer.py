@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.web.forwarding import FORWARDED_HEADER
+from httpapi.framework.forwarding import FORWARDED_HEADER
 from tests.support.httpapi.fixtures import Pair
 from tests.support.httpapi.problems import assert_field_error
 

@@ -14,12 +14,12 @@ import pytest
 from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient
 
-import httpapi.web.batch
-import httpapi.web.respond
-from httpapi.web.batch import LINE_BYTES_MAX, Batch, read_lines
-from httpapi.web.time_slices import TimeSlices
-from httpapi.wire import examples
-from httpapi.wire.problem import TooSlow
+import httpapi.framework.batch
+import httpapi.framework.respond
+from httpapi.formats import examples
+from httpapi.formats.problem import TooSlow
+from httpapi.framework.batch import LINE_BYTES_MAX, Batch, read_lines
+from httpapi.framework.time_slices import TimeSlices
 from node.interface.errors import HoraeError, Malformed, Overloaded, TooLarge
 from node.interface.jobs import JobCreated
 from tests.support.httpapi.backend import Backend
@@ -124,7 +124,7 @@ async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend)
 async def test_client_that_does_not_read_gets_an_incomplete_response(
     api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(httpapi.web.respond, "WRITE_S", 0.1)
+    monkeypatch.setattr(httpapi.framework.respond, "WRITE_S", 0.1)
     closed = asyncio.Event()
 
     async def endless(*_: Any) -> AsyncIterator[list[dict[str, Any]]]:
@@ -149,14 +149,14 @@ async def test_request_is_read_even_if_results_are_not(api: TestClient) -> None:
 
 
 async def test_line_limit_ends_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(httpapi.web.batch, "BATCH_LINES_MAX", 2)
+    monkeypatch.setattr(httpapi.framework.batch, "BATCH_LINES_MAX", 2)
     results = await send(api, "\n".join(line(name) for name in "abcd"))
     assert [(result["line"], result["status"]) for result in results] == [(1, 201), (2, 201), (3, 413)]
 
 
 @pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
 async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    monkeypatch.setattr(httpapi.web.batch, limit, 200)
+    monkeypatch.setattr(httpapi.framework.batch, limit, 200)
 
     async def body() -> AsyncIterator[bytes]:
         yield line("a").encode() + b"\n"
@@ -181,7 +181,7 @@ async def test_other_content_types_are_rejected(api: TestClient) -> None:
 async def test_line_is_retried_while_the_log_is_overloaded(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
+    monkeypatch.setattr(httpapi.framework.batch, "OVERLOADED_WAIT_S", 0)
     rejections = 3
 
     async def overloaded_at_first(create_many: Any, jobs: list[Any]) -> Any:
@@ -215,7 +215,7 @@ async def test_line_that_fails_in_the_state_machine_does_not_fail_its_group(
 
 
 async def test_first_line_with_a_name_wins_across_groups(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(httpapi.web.batch, "CREATED_JOBS_MAX", 3)
+    monkeypatch.setattr(httpapi.framework.batch, "CREATED_JOBS_MAX", 3)
     results = await send(api, "\n".join(map(line, "abcdefg" * 3)))
     assert [item["status"] for item in results] == [201] * 7 + [409] * 14
 
@@ -284,7 +284,7 @@ async def test_client_disconnect_is_malformed_and_drops_the_partial_line(error: 
 
 
 async def test_slow_body_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(httpapi.web.batch, "BATCH_WAIT_S", 0.01)
+    monkeypatch.setattr(httpapi.framework.batch, "BATCH_WAIT_S", 0.01)
 
     pieces = [b"a\n", b"b"]
 

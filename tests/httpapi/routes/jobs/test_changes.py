@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
+from httpapi.formats.job_definition import merge
 from httpapi.routes.jobs import PATCH_TRIES_MAX
-from httpapi.wire.job_definition import merge
 from node.interface.errors import PreconditionFailed
 from node.interface.jobs import JobChanged
 from statemachine.model.job_spec import JobRequest

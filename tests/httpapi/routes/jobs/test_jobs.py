@@ -313,7 +313,7 @@ async def test_labels_in_use_are_listed(backend: Backend, api: TestClient, monke
     assert [(item["name"], item["values"]) for item in found["items"]] == [("env", ["dev", "prod"]), ("tier", ["gold"])]
     found = await (await api.get("/v1/labels?team=data")).json()
     assert found == {"items": [{"name": "env", "values": ["dev"], "has_more_values": False}], "has_more": False}
-    monkeypatch.setattr("node.service.core.job_listing.LABEL_NAMES_MAX", 1)
-    monkeypatch.setattr("node.service.core.job_listing.LABEL_VALUES_MAX", 1)
+    monkeypatch.setattr("node.service.search.job_listing.LABEL_NAMES_MAX", 1)
+    monkeypatch.setattr("node.service.search.job_listing.LABEL_VALUES_MAX", 1)
     found = await (await api.get("/v1/labels")).json()
     assert found == {"items": [{"name": "env", "values": ["dev"], "has_more_values": True}], "has_more": True}

@@ -10,8 +10,8 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, LogEvent, Refused
-from httpapi.web import event_stream, log_follower, respond
-from httpapi.wire.sse import Event
+from httpapi.formats.sse import Event
+from httpapi.framework import event_stream, log_follower, respond
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.event_reader import EventReader
 from tests.support.httpapi.fixtures import Pair

@@ -93,7 +93,7 @@ async def test_error_names_an_unreachable_node(pair: Pair) -> None:
 
 
 async def test_oversized_response_from_a_peer_returns_502(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("httpapi.web.forwarding.PEER_BYTES_MAX", 1000)
+    monkeypatch.setattr("httpapi.framework.forwarding.PEER_BYTES_MAX", 1000)
     run_id = await run_on_n2(pair, b"output")
     app = web.Application()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from httpapi.web import event_stream
+from httpapi.framework import event_stream
 from node.runlogs.local import LogFolder
 from tests.support.httpapi.fixtures import Pair
 

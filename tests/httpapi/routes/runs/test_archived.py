@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestClient
 from httpapi.middleware.authorization import Access
 from node.history.query import Query
 from node.interface import shared_limit
-from node.service.core import history
+from node.service.search import history
 from statemachine.model.history_files import DAY_MS
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve

@@ -1,0 +1,289 @@
+"""Conversion of records to JSON response bodies."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterable
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from httpapi.formats import responses
+from httpapi.formats.job_definition import instant_or_null, job_definition, with_secrets_masked
+from node.base.clock import rfc3339
+from node.interface.access import Caller
+from node.interface.cluster import ClusterView, NodeView
+from node.interface.dead_runs import DeadGroups
+from node.interface.explanations import Explanation
+from node.interface.jobs import JobCreated, JobView, LabelsInUse, Preview, Upcoming, job_state
+from node.interface.runs import Heartbeat, RunCancelled
+from node.service.backfills import BackfillPlan, BackfillView
+from node.service.cluster.pause import ResumePreview
+from node.service.secrets import SecretView
+from node.service.teams import TeamView
+from statemachine.dead.causes import cause_of
+from statemachine.model.records import (
+    Attempt,
+    AuditEntry,
+    Calendar,
+    ClusterPause,
+    JobStats,
+    Run,
+    RunKind,
+    RunState,
+    Token,
+)
+from statemachine.model.workers import WorkerSession
+from statemachine.store.keys import parent_id_of
+
+Json = dict[str, Any]
+
+
+def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
+    """Return the fields of a response type, taken from `given` or else from the attributes of `source`.
+
+    A time field `x_at` comes from the attribute `x_ms`. Optional (UNSET) fields are left to the caller.
+    """
+    return {
+        key: given[key] if key in given else instant_or_null(getattr(source, ms)) if ms else getattr(source, key)
+        for key, ms in _fields(kind)
+    }
+
+
+@cache
+def _fields(kind: type[msgspec.Struct]) -> list[tuple[str, str | None]]:
+    """Return the JSON name of each field that is always present, with its `_ms` attribute if it is a time."""
+    return [
+        (field.encode_name, f"{field.name[:-3]}_ms" if field.name.endswith("_at") else None)
+        for field in msgspec.structs.fields(kind)
+        if field.default is not msgspec.UNSET
+    ]
+
+
+def job_created(created: JobCreated) -> Json:
+    return _fill(responses.JobCreatedResponse, created)
+
+
+def job(view: JobView) -> Json:
+    record, error = view.job, view.last_error
+    return {
+        "job_id": record.job_id,
+        **job_definition(record),
+        "state": job_state(record),
+        "health": view.health,
+        "last_error": error and _fill(responses.JobErrorResponse, error, at=rfc3339(error.at_ms)),
+        "paused_at": instant_or_null(record.paused_ms),
+        "pause_reason": record.pause_reason,
+        "paused_by": record.paused_by,
+        "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
+        "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
+        "version": record.version,
+        "next_run_at": instant_or_null(view.next_run_ms),
+        "created_at": rfc3339(record.created_ms),
+        "updated_at": rfc3339(record.updated_ms),
+        "stats": _stats(view.stats),
+        "notification_failures": [
+            _fill(responses.NotificationFailureResponse, failure, at=rfc3339(failure.at_ms))
+            for failure in view.notification_failures
+        ],
+    }
+
+
+def labels(found: LabelsInUse) -> Json:
+    return _fill(responses.LabelListResponse, found, items=[_fill(responses.LabelResponse, one) for one in found.items])
+
+
+def explanation(found: Explanation) -> Json:
+    findings = [_fill(responses.FindingResponse, finding) for finding in found.findings]
+    return _fill(responses.ExplanationResponse, found, findings=findings)
+
+
+def _stats(stats: JobStats) -> Json:
+    return _fill(
+        responses.JobStatsResponse,
+        stats,
+        runs=_fill(responses.RunCounts, stats),
+        attempts_retried=stats.retried,
+        last_run=_ended_run(stats.last_run_id, stats.last_ms),
+        last_success=_ended_run(stats.last_success_run_id, stats.last_success_ms),
+        last_failure=_ended_run(stats.last_failure_run_id, stats.last_failure_ms),
+    )
+
+
+def _ended_run(run_id: str | None, at_ms: int | None) -> Json | None:
+    return None if run_id is None or at_ms is None else {"run_id": run_id, "at": rfc3339(at_ms)}
+
+
+def run(record: Run, job_name: str | None) -> Json:
+    body = _fill(
+        responses.RunResponse,
+        record,
+        job_name=job_name,
+        fence_token=record.token,
+        attempts=[_attempt(attempt) for attempt in record.attempts],
+        log_url=f"/v1/runs/{record.run_id}/log",
+    )
+    if record.log_bytes is not None:
+        body["log_bytes"] = record.log_bytes
+    if record.retry_at_ms is not None:
+        body["retry_at"] = rfc3339(record.retry_at_ms)
+    for name in ("parked", "catch_up", "overlap_policy", "stop"):
+        if (value := getattr(record, name)) not in (None, False):
+            body[name] = value
+    if record.lease is not None:
+        body |= {"lease_until": rfc3339(record.lease.until_ms), "progress": record.lease.progress}
+    if record.until_ms is not None:
+        body |= {"until_at": rfc3339(record.until_ms), "count": record.count}
+    if record.fan_out is not None:
+        body["nodes"] = _fill(responses.NodeRunCounts, record.fan_out, total=record.fan_out.total)
+    if record.state is RunState.DEAD:
+        body["cause"] = cause_of(record)
+    if record.kind is RunKind.NODE:
+        body["parent_run_id"] = parent_id_of(record.run_id)
+    return body
+
+
+def _attempt(record: Attempt) -> Json:
+    return _fill(responses.AttemptResponse, record) | ({} if record.detail is None else {"detail": record.detail})
+
+
+def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:
+    stopping = (
+        f"The cancellation is accepted. The run ends when node {cancelled.run.node} has stopped its attempt, which can "
+        "take the job's kill_grace_s, or its lease_s if the node is down."
+    )
+    if cancelled.run.fan_out is not None:
+        stopping = "The cancellation is accepted. The run ends when all nodes have stopped their attempts."
+    detail = "The run is cancelled." if cancelled.effective else stopping
+    return run(cancelled.run, job_name) | {"effective": cancelled.effective, "detail": detail}
+
+
+def dead_run_groups(groups: DeadGroups) -> Json:
+    items = [
+        _fill(
+            responses.DeadRunGroupResponse,
+            group,
+            job_name=groups.job_names.get(group.job_id),
+            job_deleted=group.job_id in groups.deleted_job_ids,
+            count=group.runs,
+            first_at=rfc3339(group.first_stamp // 1000),
+            last_at=rfc3339(group.last_stamp // 1000),
+            sample_run_id=group.run_id,
+            sample_error=group.error,
+        )
+        for group in groups.page.items
+    ]
+    page = {"items": items, "next_cursor": groups.page.next_cursor, "total_runs": groups.total}
+    return _fill(responses.DeadRunGroupPageResponse, groups, **page)
+
+
+def heartbeat(run_id: str, beat: Heartbeat) -> Json:
+    return {"run_id": run_id, "lease_until": instant_or_null(beat.until_ms)}
+
+
+def backfill_plan(plan: BackfillPlan) -> Json:
+    return _fill(responses.BackfillPlanResponse, plan)
+
+
+def backfill(view: BackfillView) -> Json:
+    return _fill(responses.BackfillResponse, view.backfill, outstanding=view.outstanding)
+
+
+def calendar(record: Calendar) -> Json:
+    return _fill(responses.CalendarResponse, record, days=[_span(*span) for span in record.spans])
+
+
+def _span(first: int, last: int) -> str:
+    days = [datetime.date.fromordinal(day).isoformat() for day in (first, last)]
+    return days[0] if first == last else "/".join(days)
+
+
+def team(view: TeamView) -> Json:
+    record = view.team
+    return {"team": record.team} | _fill(  # the name comes first
+        responses.TeamResponse,
+        record,
+        notify=with_secrets_masked(record.notify),
+        jobs=view.jobs,
+        claims=view.held,
+        updated_at=rfc3339(record.updated_ms) if record.version else None,
+    )
+
+
+def cluster(view: ClusterView) -> Json:
+    return _fill(
+        responses.ClusterResponse,
+        view,
+        database=_fill(responses.DatabaseResponse, view.database),
+        archive=_fill(responses.ArchiveResponse, view.archive),
+        backups=_fill(responses.BackupsResponse, view.backups, interval_s=view.backup_interval_s),
+        keys=_fill(responses.KeyUseResponse, view.keys),
+        alarms=[_fill(responses.AlarmResponse, alarm) for alarm in view.alarms],
+        pause=_pause(view.pause),
+        workers=_fill(responses.WorkerTotalsResponse, view.workers),
+        nodes=[node(member) for member in view.nodes],
+    )
+
+
+def _pause(pause: ClusterPause | None) -> Json | None:
+    return None if pause is None else _fill(responses.ClusterPauseResponse, pause)
+
+
+def resume_preview(view: ResumePreview) -> Json:
+    jobs = [_fill(responses.ResumePreviewJobResponse, job) for job in view.jobs]
+    return _fill(responses.ResumePreviewResponse, view, pause=_pause(view.pause), jobs=jobs)
+
+
+def node(view: NodeView) -> Json:
+    keys = None if view.keys is None else _fill(responses.NodeKeysResponse, view.keys)
+    return _fill(responses.NodeResponse, view, keys=keys, kind_slots=dict(view.kind_slots), tags=dict(view.tags))
+
+
+def worker(session: WorkerSession) -> Json:
+    running = session.running if session.live else 0
+    return _fill(responses.WorkerResponse, session, state=_worker_state(session), running=running)
+
+
+def _worker_state(session: WorkerSession) -> responses.WorkerState:
+    if not session.live:
+        return "stopped"
+    if session.suspect:
+        return "unresponsive"
+    if session.draining:
+        return "draining"
+    return "available" if session.is_available else "clock_skewed"
+
+
+def upcoming(item: Upcoming) -> Json:
+    of_run = {name: item.run and getattr(item.run, name) for name in ("run_id", "state", "attempt")}
+    return _fill(responses.UpcomingResponse, item, at=rfc3339(item.at_ms), **of_run)
+
+
+def preview(view: Preview, *, schedule: Iterable[str], tz: str) -> Json:
+    return _fill(
+        responses.PreviewResponse,
+        view,
+        schedule=list(schedule),
+        tz=tz,
+        ticks=[rfc3339(tick_ms) for tick_ms in view.ticks_ms],
+        jitter_s=view.jitter_ms / 1000,
+        excluded=[rfc3339(tick_ms) for tick_ms in view.excluded_ms],
+    )
+
+
+def token(record: Token) -> Json:
+    return _fill(responses.TokenResponse, record)
+
+
+def caller(record: Caller) -> Json:
+    return _fill(responses.CallerResponse, record)
+
+
+def secret(view: SecretView) -> Json:
+    return _fill(responses.SecretResponse, view)
+
+
+def audit_entry(record: AuditEntry) -> Json:
+    renamed = {"caller": record.caller_id, "caller_name": record.caller, "outcome": record.code}
+    return _fill(responses.AuditResponse, record, at=rfc3339(record.at_ms), **renamed)

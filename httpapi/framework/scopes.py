@@ -1,0 +1,146 @@
+"""Team isolation: the scopes that routes declare, the checks that handlers call, and the redacted cluster status."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from httpapi.formats import render
+from httpapi.formats.problem import Forbidden
+from node.interface.access import CALLER
+from node.interface.cluster import ClusterView
+from node.interface.errors import NotFound
+from node.interface.paging import Consistency
+from node.service.scheduler import Scheduler
+
+Arguments = Mapping[str, Any]
+Scope = Callable[[Scheduler, Arguments], Awaitable[None]]
+"""A check of a handler's arguments that raises NotFound or Forbidden."""
+
+TEAM_FIELDS = frozenset((
+    "cluster_id", "node", "leader", "term", "applied_index", "quorum", "stale_s", "requires_tokens", "cluster_version",
+    "tzdata", "pause", "alarms", "nodes", "workers",
+))  # fmt: skip
+TEAM_NODE_FIELDS = frozenset((
+    "node", "http", "raft", "role", "live", "reachable", "buckets", "running", "claims", "slots", "kind_slots", "tags",
+    "applied_index", "skew_s", "draining", "disk_low", "digest_matches", "digest_index", "scrubbed_at", "version",
+    "cluster_version_min", "cluster_version_max",
+))  # fmt: skip
+"""The fields that a team token sees. The others are null, so that a new field is hidden until it is listed here."""
+
+
+# --- Scopes
+
+
+async def job(api: Scheduler, arguments: Arguments) -> None:
+    """Require that the job in the path belongs to the caller's team."""
+    await check_job(api, arguments["job_id"])
+
+
+async def run(api: Scheduler, arguments: Arguments) -> None:
+    """Require that the run in the path belongs to the caller's team."""
+    run_id = arguments["run_id"]
+    try:
+        # A run's team never changes, so a local read is enough. Logs must stay readable without a quorum.
+        found, _ = await api.runs.get(run_id, consistency="local")
+    except NotFound:
+        found, _ = await api.runs.get(run_id)
+    check_owner(found.team, "run", run_id)
+
+
+async def backfill(api: Scheduler, arguments: Arguments) -> None:
+    """Require that the backfill in the path belongs to the caller's team."""
+    view = await api.backfills.get(arguments["backfill_id"])
+    check_owner(view.backfill.team, "backfill", arguments["backfill_id"])
+
+
+async def team(api: Scheduler, arguments: Arguments) -> None:
+    """Require that the team in the path is the caller's team."""
+    check_owner(arguments["team"], "team", arguments["team"])
+
+
+async def body_team(api: Scheduler, arguments: Arguments) -> None:
+    """Require that the body's `team` field is the caller's team."""
+    check_team(arguments["body"].team)
+
+
+async def all_teams(api: Scheduler, arguments: Arguments) -> None:
+    """Reject every token that is limited to a team."""
+    raise Forbidden("This operation requires a token that is not limited to a team.")
+
+
+async def shared(api: Scheduler, arguments: Arguments) -> None:
+    """Allow every team: the route exposes no team's data."""
+
+
+async def in_handler(api: Scheduler, arguments: Arguments) -> None:
+    """Leave the check to the handler, which must call one of the functions below.
+
+    For lists, batches and streams, and for reads that would otherwise fetch the resource twice.
+    """
+
+
+# --- Checks for handlers. They accept everything from a caller that is not limited to a team.
+
+
+def caller_team() -> str | None:
+    """Return the team that the caller is limited to, if any."""
+    caller = CALLER.get()
+    return None if caller is None else caller.team
+
+
+def check_owner(owner: str, kind: str, name: str) -> None:
+    """Raise NotFound if the caller may not see resources of the team `owner`."""
+    if caller_team() not in (None, owner):
+        raise NotFound.of(kind, name)
+
+
+def check_team(requested: str | None) -> None:
+    """Raise Forbidden if the caller may not act for the requested team. None means all teams."""
+    own = caller_team()
+    if own is not None and requested != own:
+        raise Forbidden(
+            f"The token is for team {own}, not {requested or 'all teams'}. Set team to {own} (--team {own})."
+        )
+
+
+def team_filter(requested: str | None) -> str | None:
+    """Return the requested team, or the caller's if there is none. Raise Forbidden for another team."""
+    if requested is None:
+        return caller_team()
+    check_team(requested)
+    return requested
+
+
+async def check_job(api: Scheduler, job_id: str) -> None:
+    """Raise NotFound unless the job exists and belongs to the caller's team."""
+    if caller_team() is not None:
+        view, _ = await api.jobs.get(job_id)
+        check_owner(view.job.team, "job", job_id)
+
+
+async def check_job_history(api: Scheduler, job_id: str, consistency: Consistency = "linearizable") -> None:
+    """Like `check_job`, but also accept a deleted job whose latest run belongs to the caller's team."""
+    if caller_team() is None:
+        return
+    try:
+        owner = (await api.jobs.get(job_id, consistency=consistency))[0].job.team
+    except NotFound:
+        latest = (await api.runs.list(job_id, limit=1, consistency=consistency)).items
+        owner = latest[0].team if latest else ""
+    check_owner(owner, "job", job_id)
+
+
+def visible_status(view: ClusterView) -> dict[str, Any]:
+    """Render the cluster status for the current caller."""
+    body, caller, team = render.cluster(view), CALLER.get(), caller_team()
+    if team is not None or (caller is not None and not caller.may("admin")):
+        # A reason quotes a damaged key, which may hold bytes of any record, including tokens and the audit log.
+        body["alarms"] = [alarm | {"reason": None} for alarm in body["alarms"]]
+    if team is None:
+        return body
+    return _only(TEAM_FIELDS, body) | {"nodes": [_only(TEAM_NODE_FIELDS, node) for node in body["nodes"]]}
+
+
+def _only(names: frozenset[str], body: dict[str, Any]) -> dict[str, Any]:
+    return {name: value if name in names else None for name, value in body.items()}

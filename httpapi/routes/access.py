@@ -1,0 +1,128 @@
+"""Routes of API tokens and of the audit log."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from aiohttp import web
+
+from httpapi.formats import render
+from httpapi.formats.operations import Response
+from httpapi.formats.responses import AuditPageResponse, CallerResponse, TokenCreatedResponse, TokenPageResponse
+from httpapi.framework import parameters, scopes
+from httpapi.framework.parameters import (
+    IdempotencyKey,
+    Paging,
+    TeamFilter,
+)
+from httpapi.framework.respond import (
+    READ_HEADERS,
+    json_response,
+    page_response,
+)
+from httpapi.framework.routing import Routes
+from node.interface.access import AUDIT_VERBS, CALLER
+from node.service.audit import AuditFilter
+from node.service.scheduler import Scheduler
+from node.service.tokens import TokenRequest
+
+route = Routes(tag="tokens")
+
+audit_route = Routes(tag="audit")
+
+CALLER_ID = parameters.text("caller", "Filter by caller ID.")
+VERB = parameters.choice(
+    "verb", "Filter by action. `put_job` covers creating and updating a job.", Literal[AUDIT_VERBS]
+)
+ABOUT = parameters.text("about", "Filter by the ID or name of the affected resource.")
+FROM = parameters.instant("from", "Only entries at or after this time (RFC 3339 with an offset).")
+TO = parameters.range_end("Only entries before this time (RFC 3339 with an offset).")
+
+
+@route(
+    "GET",
+    "/v1/tokens",
+    role="admin",
+    scope=scopes.in_handler,
+    responses={200: Response("A page of tokens.", TokenPageResponse, headers=READ_HEADERS)},
+)
+async def list_tokens(api: Scheduler, team: TeamFilter, page: Paging) -> web.Response:
+    """List tokens, oldest first.
+
+    Token values are not stored, so they are never returned.
+    """
+    return page_response(await api.tokens.list(team=scopes.team_filter(team), **page), render.token)
+
+
+@route(
+    "POST",
+    "/v1/tokens",
+    role="admin",
+    scope=scopes.body_team,
+    example={"name": "billing-ci", "role": "editor", "team": "billing"},
+    responses={201: Response("The new token.", TokenCreatedResponse)},
+    errors=(409,),
+)
+async def create(api: Scheduler, body: TokenRequest, _key: IdempotencyKey) -> web.Response:
+    """Create a token.
+
+    The value, `token`, is returned only once. Names are unique within a team, so a
+    retry after a lost response fails with 409 even
+    with an `Idempotency-Key`. In that case, revoke the token and create another.
+    """
+    created = await api.tokens.create(body)
+    return json_response(render.token(created.token) | {"token": created.text}, status=201)
+
+
+@route(
+    "DELETE",
+    "/v1/tokens/{token_id}",
+    role="admin",
+    scope=scopes.in_handler,
+    responses={204: Response("The token was revoked.")},
+)
+async def revoke(api: Scheduler, token_id: str) -> web.Response:
+    """Revoke a token."""
+    await api.tokens.revoke(token_id, team=scopes.caller_team())
+    return web.Response(status=204)
+
+
+@route(
+    "GET",
+    "/v1/whoami",
+    role="viewer",
+    scope=scopes.shared,
+    responses={200: Response("The caller.", CallerResponse)},
+)
+async def whoami(api: Scheduler) -> web.Response:
+    """Get the name, role and team of the caller's token."""
+    caller = CALLER.get()
+    assert caller is not None, "the route requires a role"
+    return json_response(render.caller(caller))
+
+
+@audit_route(
+    "GET",
+    "/v1/audit",
+    role="admin",
+    scope=scopes.in_handler,
+    responses={200: Response("A page of audit entries.", AuditPageResponse, headers=READ_HEADERS)},
+)
+async def list_entries(
+    api: Scheduler,
+    team: TeamFilter,
+    caller_id: Annotated[str | None, CALLER_ID],
+    verb: Annotated[str | None, VERB],
+    about: Annotated[str | None, ABOUT],
+    from_ms: Annotated[int | None, FROM],
+    to_ms: Annotated[int | None, TO],
+    page: Paging,
+) -> web.Response:
+    """List audit log entries.
+
+    Lists every requested change that the cluster applied or rejected, newest first. Entries are kept for about 400
+    days, up to 100,000, and do not include request bodies. A short or empty page can still have a `next_cursor`.
+    """
+    team = scopes.team_filter(team)
+    where = AuditFilter(team=team, caller_id=caller_id, verb=verb, about=about, from_ms=from_ms, to_ms=to_ms)
+    return page_response(await api.audit.list(where=where, **page), render.audit_entry)

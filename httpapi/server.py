@@ -1,0 +1,241 @@
+"""The HTTP server that runs the API application on a socket.
+
+Even unparsable requests get a problem document, because the sender may be a Horae client behind a broken proxy. Each is
+logged as one short line, without a traceback.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+import ssl
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing, suppress
+from typing import Any, cast
+
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
+from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
+
+from httpapi.formats.decode import shorten
+from httpapi.formats.problem import ExpectationFailed, Unexpected, problem_response
+from httpapi.framework.parsing import has_undecoded_body
+from httpapi.framework.proxy import PROXY
+from httpapi.middleware.connections import CONNECTIONS, Connections
+from httpapi.middleware.core import harden_headers
+from node.interface.errors import Malformed
+
+READ_BUFFER_BYTES = 4 * 1024
+"""Maximum body data that aiohttp decodes ahead of the handler. That work is not charged to any time slice."""
+HEAD_BYTES_MAX = 32 * 1024
+"""Maximum bytes of request lines and headers between two responses. aiohttp alone allows 1 MiB per request."""
+PIPELINED_MAX = 2
+"""Maximum pipelined requests waiting on a connection. With more, it is closed after the next response."""
+UNSUPPORTED_ENCODING = "Unsupported Content-Encoding. Send the body uncompressed, or use gzip or deflate."
+
+logger = logging.getLogger("horae.http")
+
+BACKLOG = 1024
+ACCEPTS_MAX = 64
+"""Connections accepted per loop iteration."""
+RETRY_S = 0.5
+TLS_HANDSHAKE_S = 10.0
+TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+"""Some Python builds (conda-forge's, for example) lack the constant; 25 is its value on Linux."""
+UNSENT_BYTES_MAX = 64 * 1024
+"""Unsent data that the kernel buffers per connection. The rest stays in the node, where it counts against a limit."""
+RECEIVE_BUFFER_BYTES = 32 * 1024
+"""Socket receive buffer size. It limits each read, and therefore the TLS and HTTP parser buffers too."""
+
+
+class Listener:
+    """A listener that serves a bound socket with `protocol`. `close` also closes the socket.
+
+    It accepts connections in batches. uvloop's own server accepts one per loop iteration. While handlers keep the loop
+    busy, that is about 50 per second, and a health check would wait 20 seconds behind a full backlog.
+    """
+
+    def __init__(
+        self, listening: socket.socket, protocol: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None
+    ) -> None:
+        self._socket = listening
+        self._protocol = protocol
+        self._tls = tls
+        self._loop = asyncio.get_running_loop()
+        self._connecting: set[asyncio.Task[None]] = set()
+        listening.setblocking(False)
+        listening.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+        listening.listen(BACKLOG)
+        self._retry: asyncio.TimerHandle | None = None
+        self._resume()
+
+    def close(self) -> None:
+        """Stop accepting and abort unfinished TLS handshakes. Established connections stay open."""
+        if self._retry is not None:
+            self._retry.cancel()
+        self._loop.remove_reader(self._socket)
+        self._socket.close()
+        for task in self._connecting:
+            self._loop.call_soon(task.cancel)  # deferred, so that the task first hands its socket to the loop
+
+    def _resume(self) -> None:
+        self._loop.add_reader(self._socket, self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(ACCEPTS_MAX):
+            try:
+                connection, _ = self._socket.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                # Usually out of file descriptors. The socket stays readable, so polling it would spin.
+                logger.warning("cannot accept API connections: %s; retrying in %g s", error, RETRY_S)
+                self._loop.remove_reader(self._socket)
+                self._retry = self._loop.call_later(RETRY_S, self._resume)
+                return
+            task = self._loop.create_task(self._connect(connection))
+            self._connecting.add(task)
+            task.add_done_callback(self._connecting.discard)
+
+    async def _connect(self, connection: socket.socket) -> None:
+        timeout_s = None if self._tls is None else TLS_HANDSHAKE_S
+        with suppress(OSError):  # the client disconnected or failed the TLS handshake
+            await self._loop.connect_accepted_socket(
+                self._protocol, connection, ssl=self._tls, ssl_handshake_timeout=timeout_s
+            )
+
+
+class ProblemHandler(web.RequestHandler):
+    """A connection handler that sends aiohttp's own error responses as problem documents."""
+
+    def __init__(self, manager: web.Server, connections: Connections) -> None:
+        no_log: Any = None  # The middleware logs requests, and aiohttp's type hints do not allow None.
+        super().__init__(manager, loop=asyncio.get_running_loop(), access_log=no_log, read_bufsize=READ_BUFFER_BYTES)
+        self._connections = connections
+        self._head_bytes = 0
+        self._last_body = EMPTY_PAYLOAD
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._tracked = cast("asyncio.Transport", transport)  # aiohttp clears self.transport before connection_lost
+        self._connections.add(self._tracked)
+        if hasattr(transport, "set_read_buffer_limits"):  # a paused TLS transport would read 256 KiB ahead
+            transport.set_read_buffer_limits(high=1, low=0)
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._connections.remove(self._tracked)
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """Parse `data`. Close the connection if it exceeds HEAD_BYTES_MAX or PIPELINED_MAX."""
+        if self._payload_parser is not None:  # A WebSocket, which limits its own frames.
+            super().data_received(data)
+            return
+        requests, body_bytes = self._request_count, _received_bytes(self._last_body)
+        super().data_received(data)
+        body_bytes = _received_bytes(self._last_body) - body_bytes
+        for index in range(requests - self._request_count, 0):
+            self._last_body = self._messages[index][1]
+            body_bytes += _received_bytes(self._last_body)
+        self._head_bytes = max(0, self._head_bytes + len(data) - body_bytes)
+        # Inside a body, the count also includes data that the parser has not reached yet.
+        if len(self._messages) > PIPELINED_MAX or (self._head_bytes > HEAD_BYTES_MAX and self._last_body.is_eof()):
+            if self._waiter is not None and not self._messages:
+                self.force_close()
+            else:
+                self.close()
+
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        """Return the response to an unparsable request (400) or to an error outside the middleware."""
+        if request.writer.output_size > 0:
+            raise ConnectionError("cannot send an error: the response has already started")
+        if isinstance(exc, UnicodeEncodeError) and not request.headers.get("Expect", "").isascii():
+            return _expectation_failed(request)  # aiohttp could not quote the header in its own 417
+        response = _malformed_request(request, exc, message) if status == 400 else _internal_error(request, exc)
+        response.force_close()
+        harden_headers(response)
+        return response
+
+    def log_exception(self, *args: Any, **kw: Any) -> None:
+        """Log an exception. A malformed request body is the client's error, so it gets one line and no traceback."""
+        error = kw.get("exc_info")
+        if isinstance(error, web.RequestPayloadError | HttpProcessingError):
+            logger.info("cannot read the rest of a request body: %s", _one_line(error))
+            return
+        super().log_exception(*args, **kw)
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        if isinstance(resp, web.HTTPExpectationFailed):  # raised before any middleware is called
+            resp = _expectation_failed(request)
+        if has_undecoded_body(request):
+            # aiohttp would decode the unread rest without yielding. A closing connection discards it undecoded.
+            self.close()
+        if self._close:
+            resp.force_close()
+        self._head_bytes = 0
+        result = await super().finish_response(request, resp, start_time)
+        if isinstance(resp, web.Response):
+            resp.body = None  # aiohttp keeps the last response for as long as the connection is idle
+        return result
+
+
+def _received_bytes(body: StreamReader) -> int:
+    return 0 if body is EMPTY_PAYLOAD else body.total_raw_bytes
+
+
+def _expectation_failed(request: web.BaseRequest) -> web.Response:
+    error = ExpectationFailed(f"{ExpectationFailed.__doc__} Omit the Expect header.")
+    response = problem_response(error, method=request.method)
+    response.force_close()  # the client may or may not send the body
+    harden_headers(response)
+    return response
+
+
+def _malformed_request(request: web.BaseRequest, error: BaseException | None, message: str | None) -> web.Response:
+    if isinstance(error, ContentEncodingError):
+        logger.info("rejected request from %s: unsupported Content-Encoding", request.remote)
+        return problem_response(Malformed(UNSUPPORTED_ENCODING), method=request.method)
+    reason = f"{type(error).__name__}: {_one_line(message or error)}"
+    logger.info("rejected malformed HTTP request from %s: %s", request.remote, reason)
+    return problem_response(Malformed(f"Malformed HTTP request. {reason}"), method=request.method)
+
+
+def _one_line(error: object) -> str:
+    """Return a parser's message, which may quote client input, as one short ASCII line."""
+    return shorten(" ".join(str(error).split()).encode("ascii", "backslashreplace").decode())
+
+
+def _internal_error(request: web.BaseRequest, error: BaseException | None) -> web.Response:
+    occurrence = secrets.token_hex(8)
+    logger.error("request failed before it was routed: id=%s", occurrence, exc_info=error)
+    unexpected = Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
+    return problem_response(unexpected, method=request.method, instance=f"urn:horae:occurrence:{occurrence}")
+
+
+@asynccontextmanager
+async def serving(
+    app: web.Application, listening: socket.socket, *, close_s: float, tls: ssl.SSLContext | None = None
+) -> AsyncIterator[None]:
+    """Serve `app` on the socket, taking ownership of it. On exit, requests in progress get `close_s` to finish."""
+    runner = web.AppRunner(app, access_log=None, handle_signals=False, shutdown_timeout=close_s)
+    await runner.setup()
+    manager: Any = runner.server
+    if (proxy := app.get(PROXY)) is not None and proxy.prefix:  # middleware would be too late: it runs after routing
+        make_request = manager.request_factory
+        manager.request_factory = lambda message, *rest: make_request(proxy.without_prefix(message), *rest)
+    connections = app.get(CONNECTIONS) or Connections()
+    try:
+        with closing(Listener(listening, lambda: ProblemHandler(manager, connections), tls)):
+            yield
+    finally:
+        await runner.cleanup()

@@ -1,0 +1,1 @@
+"""The services that administer the whole cluster."""

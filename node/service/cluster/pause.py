@@ -1,0 +1,166 @@
+"""Cluster-wide pause and resume, and the preview of what a resume would start."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from node.cron.schedule import InvalidSchedule
+from node.policy.misfire import account_ticks
+from node.policy.plans import excluded_days_of
+from node.policy.validation import make_plan
+from node.service.core.base import BaseService
+from node.service.core.paging import in_turns
+from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
+from node.service.search.upcoming import JOBS_MAX, RUNS_MAX
+from raftlog.base.interface import Lane
+from statemachine.model.clock import is_clock_skewed
+from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState
+from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
+from statemachine.queries.read_view import ReadView
+
+CLOCK_WAIT_S = 8.0
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ResumePreviewJob:
+    """The missed ticks and waiting runs of one job."""
+
+    job_id: str
+    name: str
+    team: str
+    misfire_policy: str
+    missed_to_run: int
+    missed_to_skip: int
+    waiting_runs: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ResumePreview:
+    """The effect of resuming the cluster now. `complete` is False if only part of the backlog was counted."""
+
+    pause: ClusterPause | None
+    complete: bool
+    jobs_affected: int
+    missed_to_run: int
+    missed_to_skip: int
+    waiting_runs: int
+    jobs: Sequence[ResumePreviewJob]
+
+
+class Pause(BaseService):
+    """Cluster-wide pause and resume. Both use the work lane, so that overload or a full disk cannot block them."""
+
+    async def pause(self, *, reason: str | None = None) -> bool:
+        """Pause the cluster. Return True once no node can start an attempt, or False if that is not yet certain."""
+        command = PauseCluster(now_ms=self._clock.wall_ms(), reason=reason)
+        expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
+        return await read_after_commit("The cluster was paused", self._wait_effective())
+
+    async def resume(self, *, skip_missed: bool = False) -> None:
+        """Resume the cluster. With `skip_missed`, skip the ticks that are due and have not started."""
+        await self._wait_for_cluster_clock()
+        command = ResumeCluster(now_ms=self._clock.wall_ms(), skip_missed=skip_missed)
+        expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
+
+    async def preview(self, *, limit: int) -> ResumePreview:
+        """Count what a resume would start now, and list the `limit` jobs with the most runs."""
+        now_ms = self._clock.wall_ms()
+        async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
+            return await _preview(view, now_ms, limit)
+
+    async def _wait_for_cluster_clock(self) -> None:
+        """Give the cluster clock of a just-restored cluster a few seconds to jump to the present."""
+        deadline_s = self._clock.monotonic() + CLOCK_WAIT_S
+        while self._clock.monotonic() < deadline_s:
+            with self._reads.open_at(0) as (view, _):
+                if not is_clock_skewed(self._clock.wall_ms(), view.clock_ms()):
+                    return
+            await asyncio.sleep(EFFECTIVE_POLL_MAX_S)
+
+    async def _wait_effective(self) -> bool:
+        """Wait until every claim has been withdrawn or has started. Return False on timeout or after a resume."""
+        deadline_s = self._clock.monotonic() + EFFECTIVE_TIMEOUT_S
+        index = await self._reads.read_index()
+        while self._clock.monotonic() < deadline_s:
+            async with self._reads.scan_at(index) as (view, _):
+                if view.scheduling().pause is None:
+                    break
+                if not await _has_unstarted_claim(view):
+                    return True
+            await asyncio.sleep(EFFECTIVE_POLL_MAX_S)
+        return False
+
+
+async def _has_unstarted_claim(view: ReadView) -> bool:
+    async for run_id in in_turns(view.claimed_run_ids()):
+        run = view.run(run_id)
+        if run is not None and run.state is RunState.CLAIMED:
+            return True
+    return False
+
+
+async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
+    """Examine up to JOBS_MAX overdue jobs and RUNS_MAX waiting runs, and list the `limit` jobs with the most runs."""
+    timers = [timer.run_id for timer in view.timers_until(now_ms, RUNS_MAX + 1)]
+    claims = list(islice(view.claimed_run_ids(), RUNS_MAX + 1))
+    run_ids = [*claims, *islice(view.waiting_run_ids(), RUNS_MAX + 1), *timers]
+    is_restored = view.scheduling().is_restored
+    runs = [view.run(run_id) async for run_id in in_turns(run_ids[:RUNS_MAX])]
+    waiting = Counter(run.job_id for run in runs if run is not None and _may_start(run, is_restored))
+    due = [(tick.job_id, tick.due_ms) async for tick in in_turns(view.due_until(now_ms, JOBS_MAX + 1))]
+    first_missed: dict[str, int | None] = dict.fromkeys(waiting) | dict(due[:JOBS_MAX])
+    jobs = []
+    async for job_id, first_ms in in_turns(first_missed.items()):
+        job = view.job(job_id)
+        if job is not None and job.deleted_ms is None:
+            missed, skipped = (0, 0) if first_ms is None else _count_missed(view, job, first_ms, now_ms)
+            jobs.append(
+                ResumePreviewJob(
+                    job_id=job_id,
+                    name=job.name,
+                    team=job.team,
+                    misfire_policy=job.misfire_policy,
+                    missed_to_run=missed - skipped,
+                    missed_to_skip=skipped,
+                    waiting_runs=waiting[job_id],
+                )
+            )
+    jobs.sort(key=lambda job: (-job.missed_to_run - job.waiting_runs, job.team, job.name))
+    return ResumePreview(
+        pause=view.scheduling().pause,
+        complete=len(due) <= JOBS_MAX and len(run_ids) <= RUNS_MAX,
+        jobs_affected=len(jobs),
+        missed_to_run=sum(job.missed_to_run for job in jobs),
+        missed_to_skip=sum(job.missed_to_skip for job in jobs),
+        waiting_runs=sum(job.waiting_runs for job in jobs),
+        jobs=jobs[:limit],
+    )
+
+
+def _may_start(run: Run, is_restored: bool) -> bool:
+    """Return whether a new attempt may start. A running attempt is repeated if its node is gone or was replaced."""
+    return run.state is not RunState.RUNNING or is_restored or run.session == DISCONNECTED
+
+
+def _count_missed(view: ReadView, job: Job, first_ms: int, now_ms: int) -> tuple[int, int]:
+    """Return the number of ticks from `first_ms` to `now_ms`, and how many of them the ticker would skip at once."""
+    try:
+        plan = make_plan(job)
+    except InvalidSchedule:
+        return 0, 0  # written by another version, so it cannot be evaluated
+    account = account_ticks(
+        plan.ticks,
+        job,
+        expected_ms=first_ms,
+        now_ms=now_ms,
+        until_ms=now_ms,
+        jitter_ms=plan.jitter_ms,
+        runs_max=FIRE_RUNS_MAX,
+        excluded=excluded_days_of(view, job),
+    )
+    return 1 + plan.ticks.count_between(first_ms, now_ms), sum(skip.count for skip in account.skips)

@@ -1,0 +1,83 @@
+"""Search the archive's files in a thread, so that the search does not stall the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from threading import Event
+from typing import BinaryIO
+
+from node.archive.store import ArchiveStore
+from node.base.clock import Clock
+from node.history.selection import Newest, Selection
+from node.interface.errors import Unavailable
+from node.service.core.paging import PAGE_BYTES_MAX, SEARCH_S
+from statemachine.model.history_files import HistoryFile
+
+SEARCHES_MAX = 4
+"""Concurrent searches on one node. One team gets up to half."""
+EMPTY_SEARCH_S = 5.0
+"""SEARCH_S for a search that has found nothing yet."""
+
+_THREADS = ThreadPoolExecutor(SEARCHES_MAX, thread_name_prefix="history")
+"""Separate from the loop's default threads, which reads from a stalled object store would otherwise use up."""
+
+logger = logging.getLogger(__name__)
+
+
+class _Unreadable(Exception):
+    def __init__(self, file: HistoryFile) -> None:
+        self.file = file
+
+
+async def search(
+    store: ArchiveStore, clock: Clock, files: list[HistoryFile], selection: Selection, limit: int
+) -> Newest:
+    """Return the newest selected runs in `files`. Raise Unavailable if a file that is needed cannot be read.
+
+    If the local copy of such a file is missing or damaged, another member's is fetched first.
+    """
+    is_abandoned, started_s = Event(), clock.monotonic()
+
+    def is_out_of_time(found: int) -> bool:
+        if is_abandoned.is_set():
+            raise Unavailable("The request was cancelled.")
+        return clock.monotonic() - started_s > (SEARCH_S if found else EMPTY_SEARCH_S)
+
+    def run() -> Newest:
+        from node.history.query import Query  # only nodes that have an archive load pyarrow
+
+        query = Query(files, lambda file: _open(store, file), bytes_max=PAGE_BYTES_MAX, is_out_of_time=is_out_of_time)
+        return query.newest(selection, limit)
+
+    repaired: set[HistoryFile] = set()
+    try:
+        while True:
+            try:
+                return await asyncio.get_running_loop().run_in_executor(_THREADS, run)
+            except _Unreadable as error:
+                file = error.file
+            if file in repaired:
+                raise Unavailable(f"Cannot read the history file {file.path}. Retry, or use another node.")
+            repaired.add(file)
+            await store.fetch_intact([file])
+    finally:
+        is_abandoned.set()
+
+
+@contextmanager
+def _open(store: ArchiveStore, file: HistoryFile) -> Iterator[BinaryIO]:
+    try:
+        source = store.source(file)
+    except Unavailable:
+        raise _Unreadable(file) from None
+    try:
+        with source.open("rb", buffering=0) if isinstance(source, Path) else source as opened:
+            yield opened
+    except (OSError, ValueError) as error:
+        logger.warning("failed to read the history file %s: %s", file.path, error)
+        raise _Unreadable(file) from None
