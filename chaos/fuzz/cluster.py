@@ -16,7 +16,7 @@ from typing import Any, NoReturn, TypeVar
 from chaos.fuzz.target import Receiver
 from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
-from chaos.sim.hosts.node import SimulatedClock
+from chaos.sim.hosts.host import SimulatedClock
 from executor.base.interface import Executor
 from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig

@@ -117,13 +117,13 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     )
     return SeedVerdict(
         seed=seed,
-        trace=cluster.trace,
+        trace=cluster.world.trace,
         violations=find_violations(history),
         virtual_s=history.end_s,
         real_s=real_s,
         operations=len(history.operations),
         calls=len(history.calls),
-        entries=cluster.truth.last_index,
+        entries=cluster.world.truth.last_index,
         healthy_start_delay=start_delay(history, history.healed_s + RECOVERED_S),
         faults=_schedule(campaign, history),
         replay=about.command,

@@ -5,28 +5,24 @@ A simulation injects faults, heals them, and waits for the cluster to converge. 
 
 from __future__ import annotations
 
-import random
 from collections import Counter
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from functools import partial
-from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.recording.archived import with_archived_args
-from chaos.recording.recorder import TruthLog
 from chaos.recording.replica_state import Backlog, final_state
-from chaos.sim.environment.network import NO_PROCESS, Network
-from chaos.sim.environment.targets import RecordingReceiver, RecordingTarget
-from chaos.sim.environment.virtual_loop import Process, VirtualLoop
-from chaos.sim.faults import GPU_TAGS, LEARNER, ZONES, FaultInjector, tags_of
+from chaos.sim.environment.network import NO_PROCESS
+from chaos.sim.environment.virtual_loop import Process
+from chaos.sim.environment.world import World
+from chaos.sim.faults import LEARNER, FaultInjector
+from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.worker import SimulatedWorker
-from chaos.sim.outages import OutageTracker
 from chaos.sim.plan import HEAL_S, Plan
-from chaos.sim.zombies import race_with_zombie
 from chaos.workload.completions import CompletingTarget
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job
@@ -50,6 +46,9 @@ LEARNER_JOIN_S = (0.5, 8.0)
 SETTLED_POLL_S = 0.1
 BUSY_LOOP_CALLBACKS = 20_000
 """Number of callbacks within LEADER_POLL_S above which a process is in a busy loop. About 100 is normal."""
+ZONES = ("a", "b")
+GPU_TAGS = {"gpu": "yes"}
+"""The tags of the learner and the workers. The first member has them too, unless a learner is sure to stay."""
 
 
 class BusyLoop(Exception):
@@ -60,72 +59,48 @@ class SimulatedCluster:
     """One simulation, with node data under `root`. Call `run` to get the history, then `close`."""
 
     def __init__(self, seed: int, plan: Plan, root: Path) -> None:
-        self.seed = seed
+        self.world = world = World(seed, plan)
         self.plan = plan
-        self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
+        self.loop = world.loop
         self.loop.on_unhandled = self._on_unhandled
-        self.members = tuple(f"n{number}" for number in range(1, plan.nodes + 1))
-        self.network = Network(self.loop, plan, seed, self.trace_event)
-        self.truth = TruthLog(self.loop.time, lambda fact: self.trace_event("applied", fact))
-        self.truth.on_claimed = partial(race_with_zombie, self)
-        self.truth.archive.count_copies = self._count_copies
-        self.recorder = RecordingTarget(self.loop.time, self.trace_event)
-        self.recorder.on_accepted = self._on_accepted
-        self.receiver = RecordingReceiver(self.loop.time, self.trace_event)
         self.learners = (LEARNER,) if plan.has_learner else ()
-        tags = tags_of(self.members, self.learners, removable=plan.learner_removable)
+        tags = tags_of(self.world.members, self.learners, removable=plan.learner_removable)
         self.nodes = {
-            name: SimulatedNode(name, self, root, tags=tags[name], is_learner=name in self.learners)
-            for name in (*self.members, *self.learners)
+            name: SimulatedNode(name, world, root, tags=tags[name], call_peer=self.call_node)
+            for name in (*self.world.members, *self.learners)
         }
         self.workers = {
-            f"w{number}": SimulatedWorker(f"w{number}", self, {"zone": ZONES[number % len(ZONES)], **GPU_TAGS})
+            f"w{number}": SimulatedWorker(
+                f"w{number}", world, self.nodes, {"zone": ZONES[number % len(ZONES)], **GPU_TAGS}
+            )
             for number in range(1, plan.workers + 1)
         }
         """The stateless workers. Unlike `nodes`, they have no state and no API."""
-        self.network.endpoints.update(self.nodes)
         self.clients: list[Client | HostileWorkload] = []
         self.targets: list[CompletingTarget] = []
         """Targets that accepted an attempt for asynchronous completion."""
-        self.faults = FaultInjector(self)
-        self.event_counts: Counter[str] = Counter()
-        """Number of trace events of each kind."""
-        self._trace = blake2b(digest_size=16)
+        self.faults = FaultInjector(world, self.nodes, self.workers)
+        world.network.endpoints.update(self.nodes)
+        world.truth.on_claimed = self.faults.race_with_zombie
+        world.truth.archive.count_copies = self._count_copies
+        world.recorder.on_accepted = self._on_accepted
         self._client_process = Process("clients")
         self._errors: list[str] = []
         self._errors_before = error_counts.copy()
         self._leaders: dict[int, str] = {}
         self._leader_changes: list[LeaderObserved] = []
-        self._outages = OutageTracker()
         self._backlog = Backlog()
         self._callbacks = 0
-        self._healed_s: float | None = None
         self._leader_agreed_s: float | None = None
         self._index_at_healing = 0
         self._caught_up_s: float | None = None
 
-    @property
-    def trace(self) -> str:
-        """A hash of all trace events and their times."""
-        return self._trace.hexdigest()
-
-    @property
-    def is_healed(self) -> bool:
-        """True once fault injection has ended."""
-        return self._healed_s is not None
-
-    def trace_event(self, *facts: object) -> None:
-        """Add an event to the trace. The first value is its kind."""
-        self.event_counts[str(facts[0])] += 1
-        self._outages.on_event(self.loop.time(), *facts)
-        self._trace.update(repr((round(self.loop.time(), 9), facts)).encode())
-
     def run(self) -> History:
         """Run the simulation and return its history."""
-        for name in self.members:
+        for name in self.world.members:
             self.nodes[name].boot()
         for name in self.learners:
-            joins_s = random.Random(f"join {self.seed}").uniform(*LEARNER_JOIN_S)
+            joins_s = self.world.rng("join").uniform(*LEARNER_JOIN_S)
             self.loop.call_later(joins_s, self.nodes[name].boot, context=NO_PROCESS)
         for worker in self.workers.values():
             worker.boot()
@@ -144,16 +119,16 @@ class SimulatedCluster:
         except Exception as error:
             # The simulation cannot continue, but the partial history is still checked.
             self._errors.append(f"the simulation ended early: {type(error).__name__}: {error}")
-        return self._history(self._healed_s or self.loop.time())
+        return self._history(self.world.healed_s or self.loop.time())
 
     def _run_both_phases(self) -> None:
-        while self._healed_s is None and self.loop.time() < FAULTS_S_MAX:
+        while self.world.healed_s is None and self.loop.time() < FAULTS_S_MAX:
             self.loop.run_until(self.loop.time() + 1.0)
-        if self._healed_s is None:
+        if self.world.healed_s is None:
             self._heal()
-        assert self._healed_s is not None
-        self.loop.run_until(self._healed_s + self.plan.calm_s)
-        while self.loop.time() < self._healed_s + HEAL_S and not self._is_settled():
+        assert self.world.healed_s is not None
+        self.loop.run_until(self.world.healed_s + self.plan.calm_s)
+        while self.loop.time() < self.world.healed_s + HEAL_S and not self._is_settled():
             self.loop.run_until(self.loop.time() + SETTLED_POLL_S)
 
     def _is_settled(self) -> bool:
@@ -168,7 +143,7 @@ class SimulatedCluster:
         if any(operation.ended_s == float("inf") for client in self.clients for operation in client.operations):
             return False
         states = [node.read(ReadView.applied_index) for node in present]
-        before_ms = self.plan.epoch_ms + round(1000 * (self._healed_s or 0.0) + 1000 * RECOVERED_S)
+        before_ms = self.plan.epoch_ms + round(1000 * (self.world.healed_s or 0.0) + 1000 * RECOVERED_S)
         is_drained = partial(self._backlog.is_drained, job_ids=self._job_ids(), released_before_ms=before_ms)
         return len(set(states)) == 1 and present[0].read(is_drained)
 
@@ -176,12 +151,12 @@ class SimulatedCluster:
         """Return the nodes that have not been removed permanently."""
         return [node for node in self.nodes.values() if not node.is_removed]
 
-    def _machines(self) -> list[SimulatedNode | SimulatedWorker]:
+    def _hosts(self) -> list[Host]:
         return [*self.nodes.values(), *self.workers.values()]
 
     def close(self) -> None:
         self._client_process.alive = False
-        for node in self._machines():
+        for node in self._hosts():
             node.crash("shutdown", downtime_s=1e9)
             for process in node.dead:
                 process.close_tasks()
@@ -202,7 +177,7 @@ class SimulatedCluster:
         return [*long_jobs, *changes]
 
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
-        rng = random.Random(f"hostile {self.seed}")
+        rng = self.world.rng("hostile")
         workload = HostileWorkload(
             lambda name: Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng),
             sink_url="http://sink.example",
@@ -220,7 +195,7 @@ class SimulatedCluster:
         return [workload.work(), inject_faults()]
 
     def _client(self, number: int) -> Client:
-        rng = random.Random(f"client {self.seed} {number}")
+        rng = self.world.rng("client", number)
         return Client(
             f"c{number}", tuple(self.nodes), self.call_node, self.loop.time, rng, self.plan.epoch_ms, commands=True
         )
@@ -229,11 +204,11 @@ class SimulatedCluster:
         return await self.nodes[node].call(call)
 
     def _count_copies(self, file: HistoryFile) -> int:
-        return sum(file.path in self.nodes[name].machine.archive.ever_stored for name in self.members)
+        return sum(file.path in self.nodes[name].machine.archive.ever_stored for name in self.world.members)
 
     def _on_accepted(self, call: Assignment) -> None:
         """Start a target that completes the attempt later, even if the calling node crashes."""
-        rng = random.Random(f"target {self.seed} {call.run_id} {call.fence_token}")
+        rng = self.world.rng("target", call.run_id, call.fence_token)
         name = f"target {len(self.targets)}"
         target = CompletingTarget(Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng))
         self.targets.append(target)
@@ -243,14 +218,14 @@ class SimulatedCluster:
 
     def _heal(self) -> None:
         """Heal all faults and stop the clients."""
-        self.trace_event("heal")
-        self._healed_s = self.loop.time()
+        self.world.trace_event("heal")
+        self.world.healed_s = self.loop.time()
         known = [node.status.applied_index for node in self.nodes.values() if node.status is not None]
         self._index_at_healing = max(known, default=0)
         for client in self.clients:
             client.stop()
-        self.network.heal()
-        for node in self._machines():
+        self.world.network.heal()
+        for node in self._hosts():
             node.repair()
 
     def _monitor(self) -> None:
@@ -267,17 +242,17 @@ class SimulatedCluster:
         self.loop.call_later(LEADER_POLL_S, self._monitor, context=NO_PROCESS)
 
     def _observe_leader(self, statuses: Sequence[LogStatus]) -> None:
-        voters = [status for status in statuses if status.node in self.members]
+        voters = [status for status in statuses if status.node in self.world.members]
         known = Counter((status.term, status.leader) for status in voters if status.leader is not None)
         (term, leader), votes = known.most_common(1)[0] if known else ((0, None), 0)
-        if votes <= len(self.members) // 2:
+        if votes <= len(self.world.members) // 2:
             leader = None
         last = self._leader_changes[-1] if self._leader_changes else None
         if last is None or (last.node, last.term) != (leader, term):
             self._leader_changes.append(LeaderObserved(at_s=self.loop.time(), node=leader, term=term))
 
     def _observe_recovery(self, statuses: Sequence[LogStatus]) -> None:
-        if self._healed_s is None or len(statuses) < len(self._present()):
+        if self.world.healed_s is None or len(statuses) < len(self._present()):
             return
         leaders = {status.leader for status in statuses}
         if self._leader_agreed_s is None and len(leaders) == 1 and None not in leaders:
@@ -288,9 +263,9 @@ class SimulatedCluster:
     def _on_unhandled(self, process: Process, error: BaseException) -> None:
         """Record an unhandled exception and crash its node, as the real processes would exit."""
         self._errors.append(f"{process.name}: {type(error).__name__}: {error}")
-        self.trace_event("unhandled error", process.name, type(error).__name__)
-        for node in self._machines():
-            if node.consists_of(process):
+        self.world.trace_event("unhandled error", process.name, type(error).__name__)
+        for node in self._hosts():
+            if process in node.processes:
                 self.loop.call_soon(node.crash, "unhandled error", context=NO_PROCESS)
 
     def _contained_errors(self) -> list[str]:
@@ -310,30 +285,42 @@ class SimulatedCluster:
             for node in self.nodes.values()
             if node.raft is not None
         ]
-        pruned = [entry.run_id for entry in self.truth.truth if isinstance(entry, Pruned)]
+        pruned = [entry.run_id for entry in self.world.truth.truth if isinstance(entry, Pruned)]
         return History(
             operations=[
                 *(one for client in self.clients for one in client.operations),
                 *(one for target in self.targets for one in target.operations),
             ],
-            truth=self.truth.truth,
-            calls=list(self.recorder.calls),
-            call_ends=list(self.recorder.ends),  # Copied, because `close` appends more.
+            truth=self.world.truth.truth,
+            calls=list(self.world.recorder.calls),
+            call_ends=list(self.world.recorder.ends),  # Copied, because `close` appends more.
             faults=self.faults.injected,
             states=[
-                self.truth.pruned_records.restore_into(with_archived_args(state, self.truth.truth), pruned)
+                self.world.truth.pruned_records.restore_into(with_archived_args(state, self.world.truth.truth), pruned)
                 for state in states
             ],
             healed_s=healed_s,
             leader_agreed_s=self._leader_agreed_s,
             end_s=self.loop.time(),
             epoch_ms=self.plan.epoch_ms,
-            errors=[*self._errors, *self.truth.divergences, *self.truth.failures.values(), *self._contained_errors()],
-            outages=self._outages.all(),
+            errors=[
+                *self._errors,
+                *self.world.truth.divergences,
+                *self.world.truth.failures.values(),
+                *self._contained_errors(),
+            ],
+            outages=self.world.outages.all(),
             leaders=self._leader_changes,
-            notifications=list(self.receiver.notifications),
-            votes=self.network.votes,
+            notifications=list(self.world.receiver.notifications),
+            votes=self.world.network.votes,
             workers=(*self.learners, *self.workers),
-            tags={node.name: node.tags for node in self._machines()},
+            tags={node.name: node.tags for node in self._hosts()},
             caught_up_s=self._caught_up_s,
         )
+
+
+def tags_of(members: Sequence[str], learners: Sequence[str], *, removable: bool) -> dict[str, Mapping[str, str]]:
+    """Return the placement tags of each node. `removable` is True if the learner may be removed permanently."""
+    zones = {name: {"zone": ZONES[number % len(ZONES)]} for number, name in enumerate((*members, *learners))}
+    special = (*learners, *members[:1]) if removable or not learners else learners
+    return {name: zone | (GPU_TAGS if name in special else {}) for name, zone in zones.items()}

@@ -10,17 +10,19 @@ import math
 import random
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from chaos.history.events import Fault
+from chaos.history.events import Claimed, Fault
 from chaos.sim.environment.disk import CORRUPTIONS, DISK_FAULTS
 from chaos.sim.environment.network import CONNECTION_TIMEOUT_S, NO_PROCESS, Link
 from chaos.sim.environment.targets import TARGET_CRASH_POINTS
+from chaos.sim.environment.world import World
+from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
-
-if TYPE_CHECKING:
-    from chaos.sim.cluster import SimulatedCluster
-    from chaos.sim.hosts.node import SimulatedNode
+from chaos.sim.hosts.worker import SimulatedWorker
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import Finish
 
 HEAL_DELAY_S_MAX = 16.0
 """Maximum time between the last fault and healing."""
@@ -51,11 +53,10 @@ DRIFT_S = 8
 CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
 
 TARGET_SLOWDOWN = 100.0
+ZOMBIE_RATE = 0.5
+"""Probability that a run's second or later claim is followed by a report under the previous fencing token."""
 
 LEARNER = "l1"
-ZONES = ("a", "b")
-GPU_TAGS = {"gpu": "yes"}
-"""The tags of the learner and the workers. The first member has them too, unless a learner is sure to stay."""
 WORKER_CUTS_S = (0.3, 3.0, 9.0)
 WORKER_PAUSES_S = (0.5, 4.0, 9.0)
 REMOVAL_RATE = 0.4
@@ -74,69 +75,95 @@ _DURATION = re.compile(r"(\d+(?:\.\d+)?)s")
 class FaultInjector:
     """The simulator's nemesis: schedules the faults of a plan and injects them."""
 
-    def __init__(self, cluster: SimulatedCluster) -> None:
-        self.cluster = cluster
-        self.rng = self._rng_for("none yet")
+    def __init__(
+        self, world: World, nodes: Mapping[str, SimulatedNode], workers: Mapping[str, SimulatedWorker]
+    ) -> None:
+        self.world = world
+        self.nodes = nodes
+        self.workers = workers
+        self.rng = self.world.rng("fault", "none yet")
         """Random generator of the current fault. Do not use it in a delayed step: the next fault replaces it."""
         self.skewed_node: SimulatedNode | None = None
         """The only node whose wall clock may have a large offset."""
         self.injected: list[Fault] = []
 
-    def _rng_for(self, label: object) -> random.Random:
-        return random.Random(f"fault {self.cluster.seed} {label}")
-
     def start(self, done: Callable[[], None]) -> None:
         """Schedule the plan's faults, and a call of `done` after the last one."""
-        plan = self.cluster.plan
+        plan = self.world.plan
         at_s = 0.0
         for number in range(1, plan.steps + 1):
-            rng = self._rng_for(number)
+            rng = self.world.rng("fault", number)
             at_s += rng.expovariate(1 / plan.fault_every_s)
             if plan.only is None or number in plan.only:
-                self.cluster.loop.call_later(at_s, self._inject, number, rng, context=NO_PROCESS)
+                self.world.loop.call_later(at_s, self._inject, number, rng, context=NO_PROCESS)
         # Wait before healing, so that the last faults can take effect.
-        rest_s = self._rng_for("the last").uniform(2.0, HEAL_DELAY_S_MAX)
-        self.cluster.loop.call_later(at_s + rest_s, done, context=NO_PROCESS)
+        rest_s = self.world.rng("fault", "the last").uniform(2.0, HEAL_DELAY_S_MAX)
+        self.world.loop.call_later(at_s + rest_s, done, context=NO_PROCESS)
 
     def _inject(self, number: int, rng: random.Random) -> None:
         self.rng = rng
-        kind = rng.choice(self.cluster.plan.faults)
+        kind = rng.choice(self.world.plan.faults)
         description = KINDS[kind](self)
-        self.injected.append(
-            _parse_fault(self.cluster.loop.time(), f"{kind} {description}".strip(), self.cluster.members)
-        )
-        self.cluster.trace_event("fault", number, kind, description)
+        self.injected.append(_parse_fault(self.world.loop.time(), f"{kind} {description}".strip(), self.world.members))
+        self.world.trace_event("fault", number, kind, description)
 
     def later(self, delay_s: float, act: Callable[..., None], *args: Any) -> None:
         """Schedule a later step of a fault. It is skipped if the cluster has been healed by then."""
 
         def maybe() -> None:
-            if not self.cluster.is_healed:
+            if not self.world.is_healed:
                 act(*args)
 
-        self.cluster.loop.call_later(delay_s, maybe, context=NO_PROCESS)
+        self.world.loop.call_later(delay_s, maybe, context=NO_PROCESS)
 
     def pick_node(self) -> SimulatedNode:
         """Pick the leader half of the time, otherwise a random member.
 
         It always draws the same random numbers, so the fault's other parameters do not depend on who leads.
         """
-        prefer_leader, which, name = self.rng.random() < 0.5, self.rng.random(), self.rng.choice(self.cluster.members)
-        leaders = [node for node in self.cluster.nodes.values() if node.is_leader]
+        prefer_leader, which, name = self.rng.random() < 0.5, self.rng.random(), self.rng.choice(self.world.members)
+        leaders = [node for node in self.nodes.values() if node.is_leader]
         if leaders and prefer_leader:
             return leaders[int(which * len(leaders))]
-        return self.cluster.nodes[name]
+        return self.nodes[name]
 
     def links(self, apart: Callable[[str, str], bool]) -> set[Link]:
         """Return the directed links between members for which `apart(source, target)` is true."""
-        members = self.cluster.members
+        members = self.world.members
         return {(one, other) for one in members for other in members if one != other and apart(one, other)}
+
+    def cut_off(self, name: str, seconds: float, peers: Sequence[str] = ()) -> None:
+        """Cut the links in both directions between a host and `peers` (default: all members)."""
+        others = [peer for peer in peers or self.world.members if peer != name]
+        self.world.network.cut_links({link for peer in others for link in ((name, peer), (peer, name))}, seconds)
 
     def draw_crash_point(self) -> CrashPoint | None:
         """Pick the point at which a node crashes, or None to crash it immediately."""
         immediate = self.rng.random() < IMMEDIATE_KILL_RATE
         point = CrashPoint(self.rng.choice(EDGES), self.rng.choice(MOMENTS))
         return None if immediate else point
+
+    def race_with_zombie(self, claim: Claimed) -> None:
+        """With probability ZOMBIE_RATE, have a random node report a result under the claim's previous fencing token.
+
+        Pauses and partitions rarely produce this order, because a node that loses its lease discards its results.
+        Fencing must not depend on that, so every seed injects such reports until the faults are healed.
+        """
+        if claim.token == 1 or self.world.is_healed:
+            return
+        rng = self.world.rng("zombie", claim.run_id, claim.token)
+        if rng.random() < ZOMBIE_RATE:
+            node = self.nodes[rng.choice(self.world.members)]
+            now_ms = node.clock.wall_ms()
+            report = Finish(
+                now_ms=now_ms,
+                run_id=claim.run_id,
+                token=claim.token - 1,
+                outcome=rng.choice([AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED]),
+                started_ms=now_ms,
+                finished_ms=now_ms,
+            )
+            node.propose_again(encode_command(report), event="zombie")
 
 
 def _parse_fault(at_s: float, description: str, members: Sequence[str]) -> Fault:
@@ -165,7 +192,7 @@ def kill(faults: FaultInjector) -> str:
 def kill_all(faults: FaultInjector) -> str:
     """Kill all nodes, as in a power failure."""
     point = faults.draw_crash_point()
-    for node in faults.cluster.nodes.values():
+    for node in faults.nodes.values():
         node.kill_at(point)
     return str(point or "immediately")
 
@@ -176,11 +203,11 @@ def kill_chain(faults: FaultInjector) -> str:
     The leader stays down, so every write that it acknowledged must be on the disks of the followers that restart.
     """
     leader = faults.pick_node()
-    others = [name for name in faults.cluster.members if name != leader.name]
+    others = [name for name in faults.world.members if name != leader.name]
     bystander = faults.rng.choice(others)
-    faults.cluster.network.cut_links(faults.links(lambda one, other: bystander in (one, other)), 1.5)
+    faults.cut_off(bystander, 1.5)
     moment_s, later_s = faults.rng.uniform(0.0, 0.5), faults.rng.uniform(0.0, 0.2)
-    crashing = [faults.cluster.nodes[name] for name in others if name != bystander]
+    crashing = [faults.nodes[name] for name in others if name != bystander]
     for node in crashing:
         faults.later(moment_s, node.kill_at, BEFORE_APPEND)
     faults.later(moment_s, _crash_after, faults, leader, crashing, later_s, CHAIN_POLLS_MAX)
@@ -214,31 +241,29 @@ def pause(faults: FaultInjector) -> str:
     seconds *= faults.rng.uniform(0.8, 1.2)
     node.pause(which, seconds)
     if which != "node" and seconds > CONNECTION_TIMEOUT_S:
-        faults.cluster.loop.call_later(
-            CONNECTION_TIMEOUT_S, faults.cluster.network.time_out, node.name, context=NO_PROCESS
-        )
+        faults.world.loop.call_later(CONNECTION_TIMEOUT_S, faults.world.network.time_out, node.name, context=NO_PROCESS)
     return f"{node.name} {which} {seconds:.1f}s"
 
 
 def rolling(faults: FaultInjector) -> str:
     """Restart all nodes gracefully, one at a time."""
-    order = faults.rng.sample(faults.cluster.members, len(faults.cluster.members))
+    order = faults.rng.sample(faults.world.members, len(faults.world.members))
     _roll(faults, order)
     return " ".join(order)
 
 
 def _roll(faults: FaultInjector, order: list[str]) -> None:
-    node = faults.cluster.nodes[order[0]]
+    node = faults.nodes[order[0]]
     node.drain()
-    _roll_when_back(faults, order, node.starts, faults.cluster.loop.time() + ROLLING_WAIT_S_MAX)
+    _roll_when_back(faults, order, node.starts, faults.world.loop.time() + ROLLING_WAIT_S_MAX)
 
 
 def _roll_when_back(faults: FaultInjector, order: list[str], starts: int, until_s: float) -> None:
-    node, rest = faults.cluster.nodes[order[0]], order[1:]
+    node, rest = faults.nodes[order[0]], order[1:]
     back = node.starts > starts and node.node is not None
     if not rest:
         return
-    if back or faults.cluster.loop.time() > until_s:
+    if back or faults.world.loop.time() > until_s:
         _roll(faults, rest)
     else:
         faults.later(ROLLING_POLL_S, _roll_when_back, faults, order, starts, until_s)
@@ -253,7 +278,7 @@ def transfer(faults: FaultInjector) -> str:
 
 
 def _transfer_leadership(faults: FaultInjector) -> None:
-    for node in faults.cluster.nodes.values():
+    for node in faults.nodes.values():
         if node.is_leader:
             node.transfer_leadership()
 
@@ -263,23 +288,23 @@ def _transfer_leadership(faults: FaultInjector) -> None:
 
 def partition(faults: FaultInjector) -> str:
     """Split the cluster into two random groups."""
-    side = {name for name in faults.cluster.members if faults.rng.random() < 0.5}
+    side = {name for name in faults.world.members if faults.rng.random() < 0.5}
     seconds = faults.rng.choice(CUTS_S)
-    faults.cluster.network.cut_links(faults.links(lambda one, other: (one in side) != (other in side)), seconds)
+    faults.world.network.cut_links(faults.links(lambda one, other: (one in side) != (other in side)), seconds)
     return f"{sorted(side)} {seconds}s"
 
 
 def isolate(faults: FaultInjector) -> str:
     """Cut all links to and from one node."""
     node, seconds = faults.pick_node(), faults.rng.choice(CUTS_S)
-    faults.cluster.network.cut_links(faults.links(lambda one, other: node.name in (one, other)), seconds)
+    faults.cut_off(node.name, seconds)
     return f"{node.name} {seconds}s"
 
 
 def one_way(faults: FaultInjector) -> str:
     """Cut either the inbound or the outbound links of one node."""
     node, seconds, inbound = faults.pick_node(), faults.rng.choice(CUTS_S), faults.rng.random() < 0.5
-    faults.cluster.network.cut_links(faults.links(lambda one, other: (other if inbound else one) == node.name), seconds)
+    faults.world.network.cut_links(faults.links(lambda one, other: (other if inbound else one) == node.name), seconds)
     return f"{node.name} {'inbound' if inbound else 'outbound'} {seconds}s"
 
 
@@ -291,26 +316,26 @@ def flap(faults: FaultInjector) -> str:
     at_s = 0.0
     for _ in range(times):
         down_s = faults.rng.uniform(0.05, 1.5)
-        faults.later(at_s, faults.cluster.network.cut_links, links, down_s)
+        faults.later(at_s, faults.world.network.cut_links, links, down_s)
         at_s += down_s + faults.rng.uniform(0.05, 1.0)
     return f"{node.name} {times} times"
 
 
 def swizzle(faults: FaultInjector) -> str:
     """Cut off several nodes in turn and reconnect them in random order (FoundationDB's swizzle-clogging)."""
-    count = faults.rng.randint(2, len(faults.cluster.members))
-    names = faults.rng.sample(faults.cluster.members, count)
+    count = faults.rng.randint(2, len(faults.world.members))
+    names = faults.rng.sample(faults.world.members, count)
     frees_s = [2.0 + faults.rng.uniform(0.0, 4.0) for _ in names]
     for step, (name, free_s) in enumerate(zip(names, frees_s, strict=True)):
         clogged_s = step * 0.5
         links = faults.links(lambda one, other, name=name: name in (one, other))  # type: ignore[misc]
-        faults.later(clogged_s, faults.cluster.network.cut_links, links, free_s - clogged_s)
+        faults.later(clogged_s, faults.world.network.cut_links, links, free_s - clogged_s)
     return " ".join(names)
 
 
 def ring(faults: FaultInjector) -> str:
     """Partition the nodes so that each sees a different majority: its neighbours on a ring."""
-    members = faults.rng.sample(faults.cluster.members, len(faults.cluster.members))
+    members = faults.rng.sample(faults.world.members, len(faults.world.members))
     reach = (len(members) // 2) // 2 or 1
     place = {name: number for number, name in enumerate(members)}
 
@@ -319,13 +344,13 @@ def ring(faults: FaultInjector) -> str:
         return min(steps, len(members) - steps) > reach
 
     seconds = faults.rng.choice(NETWORK_FAULTS_S)
-    faults.cluster.network.cut_links(faults.links(apart), seconds)
+    faults.world.network.cut_links(faults.links(apart), seconds)
     return f"{' '.join(members)} {seconds}s"
 
 
 def bridge(faults: FaultInjector) -> str:
     """Split the cluster into two halves, with one node that can reach both."""
-    members = faults.rng.sample(faults.cluster.members, len(faults.cluster.members))
+    members = faults.rng.sample(faults.world.members, len(faults.world.members))
     middle = len(members) // 2
     left, right = set(members[:middle]), set(members[middle + 1 :])
 
@@ -333,7 +358,7 @@ def bridge(faults: FaultInjector) -> str:
         return (one in left and other in right) or (one in right and other in left)
 
     seconds = faults.rng.choice(NETWORK_FAULTS_S)
-    faults.cluster.network.cut_links(faults.links(apart), seconds)
+    faults.world.network.cut_links(faults.links(apart), seconds)
     return f"{' '.join(members)} {seconds}s"
 
 
@@ -341,7 +366,7 @@ def lag(faults: FaultInjector) -> str:
     """Add latency to some links."""
     links, where = _some_links(faults)
     by_s, seconds = faults.rng.choice(LAGS_S), faults.rng.choice(NETWORK_FAULTS_S)
-    faults.cluster.network.delay_links(links, by_s, seconds)
+    faults.world.network.delay_links(links, by_s, seconds)
     return f"{where} +{by_s}s for {seconds}s"
 
 
@@ -349,7 +374,7 @@ def narrow(faults: FaultInjector) -> str:
     """Limit the bandwidth of some links."""
     links, where = _some_links(faults)
     rate, seconds = faults.rng.choice(BYTES_PER_S), faults.rng.choice(NETWORK_FAULTS_S)
-    faults.cluster.network.throttle_links(links, rate, seconds)
+    faults.world.network.throttle_links(links, rate, seconds)
     return f"{where} {rate:.0f} B/s for {seconds}s"
 
 
@@ -362,7 +387,7 @@ def _some_links(faults: FaultInjector) -> tuple[set[Link], str]:
 
 def reset(faults: FaultInjector) -> str:
     """Reset one connection."""
-    faults.cluster.network.reset_random(faults.rng)
+    faults.world.network.reset_random(faults.rng)
     return ""
 
 
@@ -370,13 +395,13 @@ def reset_storm(faults: FaultInjector) -> str:
     """Reset many connections within three seconds."""
     times = faults.rng.randint(3, 15)
     for pick in [faults.rng.random() for _ in range(times)]:
-        faults.later(pick * 3.0, faults.cluster.network.reset_nth, pick)
+        faults.later(pick * 3.0, faults.world.network.reset_nth, pick)
     return f"{times} times"
 
 
 def old_socket(faults: FaultInjector) -> str:
     """Replace a connection, then deliver messages from the old one."""
-    faults.cluster.network.replay_old_connection(faults.rng)
+    faults.world.network.replay_old_connection(faults.rng)
     return ""
 
 
@@ -388,7 +413,7 @@ def slow_disk(faults: FaultInjector) -> str:
     node, slow_s, seconds = faults.pick_node(), faults.rng.choice([0.05, 0.3, 2.0, 8.0]), faults.rng.choice([1.0, 5.0])
     if node.raft is not None:
         node.raft.slow_s = slow_s
-        faults.cluster.loop.call_later(seconds, _restore_disk_speed, node.raft, context=NO_PROCESS)
+        faults.world.loop.call_later(seconds, _restore_disk_speed, node.raft, context=NO_PROCESS)
     return f"{node.name} +{slow_s}s for {seconds}s"
 
 
@@ -420,18 +445,18 @@ def wipe_chain(faults: FaultInjector) -> str:
     The acknowledged writes then exist only on the crashed nodes, so the remaining nodes must not elect a leader.
     """
     leader = faults.pick_node()
-    others = [name for name in faults.cluster.members if name != leader.name]
+    others = [name for name in faults.world.members if name != leader.name]
     order = faults.rng.sample(others, len(others))
     bystanders, (wiped, *rest) = order[: len(order) // 2], order[len(order) // 2 :]
     moment_s = faults.rng.uniform(0.2, 1.2)
     if not _all_disks_intact(faults):
         return "skipped"
-    faults.cluster.nodes[wiped].machine.wipe_pending = True
+    faults.nodes[wiped].machine.wipe_pending = True
     cut = faults.links(lambda one, other: (one in bystanders) != (other in bystanders))
-    faults.cluster.network.cut_links(cut, moment_s + 0.3)
+    faults.world.network.cut_links(cut, moment_s + 0.3)
     for name in (leader.name, *rest):
-        faults.later(moment_s, faults.cluster.nodes[name].crash, "killed in a chain", 5.0)
-    faults.later(moment_s, faults.cluster.nodes[wiped].replace_disk)
+        faults.later(moment_s, faults.nodes[name].crash, "killed in a chain", 5.0)
+    faults.later(moment_s, faults.nodes[wiped].replace_disk)
     return f"{wiped}, leader {leader.name}"
 
 
@@ -450,7 +475,7 @@ def _if_allowed(faults: FaultInjector, act: Callable[[], None]) -> str:
 
 
 def _all_disks_intact(faults: FaultInjector) -> bool:
-    return all(faults.cluster.nodes[name].is_disk_intact for name in faults.cluster.members)
+    return all(faults.nodes[name].is_disk_intact for name in faults.world.members)
 
 
 # Clocks
@@ -462,9 +487,9 @@ def clock(faults: FaultInjector) -> str:
     """
     node, by_s, drifts = faults.pick_node(), faults.rng.choice(JUMPS_S), faults.rng.random() < 0.2
     if abs(by_s) > SMALL_OFFSET_S_MAX:
-        by_s += math.copysign(OFFSET_SPACING_S * list(faults.cluster.nodes).index(node.name), by_s)
+        by_s += math.copysign(OFFSET_SPACING_S * list(faults.nodes).index(node.name), by_s)
         faults.skewed_node = node
-        for other in faults.cluster.nodes.values():
+        for other in faults.nodes.values():
             other.clock.offset_s = max(min(other.clock.offset_s, SMALL_OFFSET_S_MAX), -SMALL_OFFSET_S_MAX)
     if drifts:
         for second in range(DRIFT_S):
@@ -482,7 +507,7 @@ def _drift(faults: FaultInjector, node: SimulatedNode, to_s: float) -> None:
 def freeze(faults: FaultInjector) -> str:
     """Stop a node's wall clock for a while."""
     node, seconds = faults.pick_node(), faults.rng.choice(CLOCK_GLITCHES_S)
-    node.clock.frozen_s = faults.cluster.loop.time()
+    node.clock.frozen_s = faults.world.loop.time()
     faults.later(seconds, _thaw, node)
     return f"{node.name} {seconds}s"
 
@@ -509,19 +534,19 @@ def _stop_strobe(node: SimulatedNode) -> None:
 def slow_targets(faults: FaultInjector) -> str:
     """Make one node's target calls take 100 times as long."""
     node, seconds = faults.pick_node(), faults.rng.choice(DURATIONS_S)
-    node.target_slowdown = TARGET_SLOWDOWN
+    node.target_faults.slowdown = TARGET_SLOWDOWN
     faults.later(seconds, _restore_target_speed, node)
     return f"{node.name} for {seconds}s"
 
 
 def _restore_target_speed(node: SimulatedNode) -> None:
-    node.target_slowdown = 1.0
+    node.target_faults.slowdown = 1.0
 
 
 def target(faults: FaultInjector) -> str:
     """Kill a node during its next target call."""
     node, edge = faults.pick_node(), faults.rng.choice(TARGET_CRASH_POINTS)
-    node.target_crash_point = edge
+    node.target_faults.crash_point = edge
     return f"{node.name} {edge}"
 
 
@@ -529,7 +554,7 @@ def echo(faults: FaultInjector) -> str:
     """Propose old result reports again as new proposals, as a node would after a lost lease or a lost response."""
     node, times = faults.pick_node(), faults.rng.randint(1, 20)
     picks = [faults.rng.random() for _ in range(times)]
-    reports = faults.cluster.truth.reports
+    reports = faults.world.truth.reports
     for pick in picks:
         if reports:
             node.propose_again(reports[int(pick * len(reports))])
@@ -537,13 +562,6 @@ def echo(faults: FaultInjector) -> str:
 
 
 # The learner
-
-
-def tags_of(members: Sequence[str], learners: Sequence[str], *, removable: bool) -> dict[str, Mapping[str, str]]:
-    """Return the placement tags of each node. `removable` is True if the learner may be removed permanently."""
-    zones = {name: {"zone": ZONES[number % len(ZONES)]} for number, name in enumerate((*members, *learners))}
-    special = (*learners, *members[:1]) if removable or not learners else learners
-    return {name: zone | (GPU_TAGS if name in special else {}) for name, zone in zones.items()}
 
 
 def learner(faults: FaultInjector) -> str:
@@ -555,10 +573,10 @@ def learner(faults: FaultInjector) -> str:
         rng.choice(WORKER_CUTS_S),
         rng.choice(WORKER_PAUSES_S),
     )
-    node, network, members = faults.cluster.nodes.get(LEARNER), faults.cluster.network, faults.cluster.members
+    node = faults.nodes.get(LEARNER)
     if node is None or node.is_removed:
         return "skipped"
-    if faults.cluster.plan.learner_removable and removable:
+    if faults.world.plan.learner_removable and removable:
         node.is_removed = True
         node.crash("killed permanently")
         return f"{LEARNER} is removed"
@@ -569,9 +587,9 @@ def learner(faults: FaultInjector) -> str:
     elif which == "is paused":
         node.pause("both", pause_s)
         if pause_s > CONNECTION_TIMEOUT_S:
-            faults.later(CONNECTION_TIMEOUT_S, network.time_out, LEARNER)
+            faults.later(CONNECTION_TIMEOUT_S, faults.world.network.time_out, LEARNER)
     elif which == "is cut off":
-        network.cut_links({link for name in members for link in ((LEARNER, name), (name, LEARNER))}, cut_s)
+        faults.cut_off(LEARNER, cut_s)
     else:
         node.replace_disk()
     return f"{LEARNER} {which}"
@@ -582,22 +600,19 @@ def learner(faults: FaultInjector) -> str:
 
 def worker(faults: FaultInjector) -> str:
     """Inject one of WORKER_FAULTS into a stateless worker, or into the member that it is connected to."""
-    rng, cluster = faults.rng, faults.cluster
+    rng = faults.rng
     which, pick, edge = rng.choice(WORKER_FAULTS), rng.random(), rng.choice(TARGET_CRASH_POINTS)
     cut_s, pause_s, by_s = rng.choice(WORKER_CUTS_S), rng.choice(WORKER_PAUSES_S), rng.choice(JUMPS_S)
-    if not cluster.workers:
+    if not faults.workers:
         return "skipped"
-    node = list(cluster.workers.values())[int(pick * len(cluster.workers))]
-    member = node.member or cluster.nodes[cluster.members[0]]
-
-    def cut(names: Sequence[str]) -> None:
-        cluster.network.cut_links({link for name in names for link in ((node.name, name), (name, node.name))}, cut_s)
+    node = list(faults.workers.values())[int(pick * len(faults.workers))]
+    member = node.member or faults.nodes[faults.world.members[0]]
 
     match which:
         case "is killed":
             node.crash()
         case "is killed in a call":
-            node.target_crash_point = edge
+            node.target_faults.crash_point = edge
         case "is removed" | "reboots":
             node.is_removed |= which == "is removed"
             node.crash(which)
@@ -607,9 +622,9 @@ def worker(faults: FaultInjector) -> str:
         case "is paused":
             node.pause(pause_s)
         case "is cut off":
-            cut(cluster.members)
+            faults.cut_off(node.name, cut_s)
         case "is cut off from its member":
-            cut([member.name])
+            faults.cut_off(node.name, cut_s, [member.name])
         case "has its member killed":
             member.crash()
         case "has its member paused":

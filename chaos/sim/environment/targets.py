@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Protocol
+from dataclasses import dataclass
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notification
@@ -84,18 +84,16 @@ class ScriptedNoop:
         """Do nothing; there are no resources to release."""
 
 
-class Caller(Protocol):
-    """The node that calls a target."""
+@dataclass(slots=True)
+class TargetFaults:
+    """The faults that currently affect one host's target calls."""
 
-    @property
-    def name(self) -> str: ...
-
-    target_slowdown: float
-    """Current multiplier for the duration of this node's target calls."""
-    target_crash_point: str | None
-    """One of TARGET_CRASH_POINTS at which the next call kills the node, or None."""
-
-    def crash_in_target_call(self) -> None: ...
+    crash: Callable[[], None]
+    """Kills the host."""
+    slowdown: float = 1.0
+    """Multiplier for the duration of a call."""
+    crash_point: str | None = None
+    """One of TARGET_CRASH_POINTS at which the next call kills the host, or None."""
 
 
 class ScriptedHttp:
@@ -105,9 +103,11 @@ class ScriptedHttp:
     before it reports the result), /long (large output) and /later (completes asynchronously).
     """
 
-    def __init__(self, caller: Caller, recorder: RecordingTarget, rng: random.Random, *, failing: float) -> None:
-        self._caller = caller
-        self._node = caller.name
+    def __init__(
+        self, node: str, faults: TargetFaults, recorder: RecordingTarget, rng: random.Random, *, failing: float
+    ) -> None:
+        self._node = node
+        self._faults = faults
         self._recorder = recorder
         self._rng = rng
         self._failing = failing
@@ -127,10 +127,10 @@ class ScriptedHttp:
     async def _act(self, assignment: Assignment, output: OutputSink) -> Outcome:
         script = str(assignment.target["url"]).rpartition("/")[2]
         if script == "deadly" and self._rng.random() < KILL_RATE:
-            self._caller.target_crash_point = AFTER_CALL
+            self._faults.crash_point = AFTER_CALL
         if script == LATER:
             self._recorder.on_accepted(assignment)
-        duration_s = self._duration_s(script) * self._caller.target_slowdown
+        duration_s = self._duration_s(script) * self._faults.slowdown
         if duration_s >= assignment.timeout_s:
             await asyncio.sleep(assignment.timeout_s)
             return TIMED_OUT
@@ -145,9 +145,9 @@ class ScriptedHttp:
         return SUCCEEDED
 
     async def _maybe_crash(self, edge: str) -> None:
-        if self._caller.target_crash_point == edge:
-            self._caller.target_crash_point = None
-            self._caller.crash_in_target_call()
+        if self._faults.crash_point == edge:
+            self._faults.crash_point = None
+            self._faults.crash()
             await asyncio.sleep(0)  # The process is dead, so this never returns unless the faults were healed.
 
     def _duration_s(self, script: str) -> float:

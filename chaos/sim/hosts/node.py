@@ -8,26 +8,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from chaos.recording.archived import missing_files
-from chaos.recording.recorder import TruthLog
 from chaos.sim.environment.channels import ArchiveTransport
 from chaos.sim.environment.disk import SimulatedLogFolder, SimulatedMachine
-from chaos.sim.environment.network import NO_PROCESS, Network
-from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
+from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.environment.targets import (
-    RecordingReceiver,
-    RecordingTarget,
-    ScriptedHttp,
-    ScriptedNoop,
     ScriptedReceiver,
 )
-from chaos.sim.environment.virtual_loop import Process, VirtualLoop
+from chaos.sim.environment.virtual_loop import Process
+from chaos.sim.environment.world import World
+from chaos.sim.hosts.host import SHUTDOWN_TIMEOUT_S, Host
 from chaos.sim.hosts.raft_process import CrashPoint, RaftProcess
-from chaos.sim.plan import Plan
 from chaos.workload.requests import Call, NodeUnreachable
 from node.base.config import ArchiveSettings, NodeConfig
 from node.base.keyring import Keyring, KeyStore
@@ -48,110 +43,45 @@ from statemachine.reader import StateReader
 CLIENT = Caller(caller_id="chaos", name="chaos", role="admin")
 """The identity of every client. Writes are audited under it, as if they came through the API."""
 
-DOWNTIME_S_MAX = 20.0
-RESTART_S = 0.2
-"""Restart delay after the faults are healed."""
 START_RETRY_S = 1.0
 """Delay before retrying a failed start."""
-SHUTDOWN_TIMEOUT_S = 5.0
 ARCHIVE = ArchiveSettings(after_s=ARCHIVE_AFTER_MS / 1000, wait_s=2.0, file_runs_min=10, merge_files=3, grace_s=5.0)
-STROBE_S = 0.05
-"""Interval between the jumps of a strobing clock."""
 
 
-class Simulation(Protocol):
-    """The parts of SimulatedCluster that a node uses."""
-
-    loop: VirtualLoop
-    plan: Plan
-    seed: int
-    members: tuple[str, ...]
-    network: Network
-    truth: TruthLog
-    recorder: RecordingTarget
-    receiver: RecordingReceiver
-
-    @property
-    def is_healed(self) -> bool: ...
-
-    def trace_event(self, *facts: object) -> None: ...
-
-    async def call_node(self, node: str, call: Call) -> Any: ...
-
-
-class SimulatedClock:
-    """A node's wall and monotonic clocks, each with its own offset or drift."""
-
-    def __init__(self, loop: VirtualLoop, epoch_ms: int, *, rate: float, offset_s: float, booted_s: float) -> None:
-        self._loop = loop
-        self._epoch_ms = epoch_ms
-        self.rate = rate
-        self._booted_s = booted_s
-        self.offset_s = offset_s
-        """Seconds by which the wall clock is ahead of true time."""
-        self.strobe_s = 0.0
-        """Extra offset applied during every other STROBE_S interval."""
-        self.frozen_s: float | None = None
-        """The true time at which the wall clock stopped, or None."""
-
-    @classmethod
-    def draw(cls, loop: VirtualLoop, plan: Plan, rng: random.Random) -> SimulatedClock:
-        rate = 1.0 + rng.uniform(-plan.drift, plan.drift)
-        offset_s = rng.uniform(-plan.clock_offset_s, plan.clock_offset_s)
-        return cls(loop, plan.epoch_ms, rate=rate, offset_s=offset_s, booted_s=rng.uniform(0.0, 1e6))
-
-    def wall_ms(self) -> int:
-        now_s = self._loop.now_s if self.frozen_s is None else self.frozen_s
-        strobe_s = self.strobe_s if self.strobe_s and int(self._loop.now_s / STROBE_S) % 2 else 0.0
-        return self._epoch_ms + int((now_s + self.offset_s + strobe_s) * 1000)
-
-    def monotonic(self) -> float:
-        return self._booted_s + self._loop.now_s * self.rate
-
-    boottime = monotonic
-
-    def repair(self) -> None:
-        """Reset the wall clock to true time."""
-        self.offset_s = self.strobe_s = 0.0
-        self.frozen_s = None
-
-
-class SimulatedNode:
-    """A node across all its restarts. It implements the network's Endpoint."""
+class SimulatedNode(Host):
+    """A node across all its restarts. It implements the network's Endpoint. `call_peer` sends a request to a node."""
 
     def __init__(
-        self, name: str, sim: Simulation, root: Path, *, tags: Mapping[str, str] | None = None, is_learner: bool = False
+        self,
+        name: str,
+        world: World,
+        root: Path,
+        *,
+        tags: Mapping[str, str],
+        call_peer: Callable[[str, Call], Awaitable[Any]],
     ) -> None:
-        rng = random.Random(f"machine {sim.seed} {name}")
-        self.name = name
-        self.tags = tags or {}
-        self.is_learner = is_learner
+        super().__init__(name, world, tags, world.rng("machine", name))
+        self.is_learner = name not in world.members
         """True for a replica that has no vote and no buckets."""
-        self.is_removed = False
-        """True if the node must never restart."""
         self.incarnation = 0
-        self._boots = 0
-        self._sim = sim
-        self.machine = SimulatedMachine(root / name, random.Random(f"disk {sim.seed} {name}"), sim.trace_event)
-        self.target_slowdown = 1.0
-        """Current multiplier for the duration of its target calls."""
-        self.target_crash_point: str | None = None
-        """One of TARGET_CRASH_POINTS at which the next target call kills the node, or None."""
-        self.clock = SimulatedClock.draw(sim.loop, sim.plan, rng)
-        commands_rng = random.Random(f"commands {sim.seed} {name}")
-        self.supervisor = Supervisor(name, sim.loop, self.clock.boottime, sim.recorder, commands_rng)
+        self.starts = 0
+        """The number of start attempts so far."""
+        self._call_peer = call_peer
+        self.machine = SimulatedMachine(root / name, world.rng("disk", name), world.trace_event)
         self.raft: RaftProcess | None = None
         self.process = Process(name)
         self.node: Node | None = None
         """None until the node process has started."""
         self._client: LogClient | None = None
         self._callers: dict[asyncio.Future[Any], None] = {}
-        self.dead: list[Process] = []
+
+    @property
+    def processes(self) -> Sequence[Process]:
+        return () if self.raft is None else (self.process, self.raft.process)
 
     # Lifecycle
 
     def boot(self) -> None:
-        """Start both processes, unless the node is running or was removed."""
         if self.incarnation or self.is_removed:
             return
         try:
@@ -161,76 +91,61 @@ class SimulatedNode:
                 raise
             self._on_start_failure(error)
             return
-        self.incarnation = self._boots
-        self._sim.trace_event("boot", self.name, self.incarnation)
+        self.incarnation = self.starts
+        self._world.trace_event("boot", self.name, self.incarnation)
         self.process = Process(f"{self.name} node process {self.incarnation}", rate=self.clock.rate)
-        self._sim.network.up(self.name)
+        self._world.network.up(self.name)
         self.raft.wake()
-        self._sim.loop.call_soon(self._start_node_process, context=self.process.context)
+        self._world.loop.call_soon(self._start_node_process, context=self.process.context)
 
     def _start_raft_process(self) -> RaftProcess:
-        self._boots += 1
+        self.starts += 1
         return RaftProcess(
             name=self.name,
-            members=self._sim.members,
+            world=self._world,
             machine=self.machine,
             bootstrap=not self.machine.wiped and not self.is_learner,
             learner=self.is_learner,
-            process=Process(f"{self.name} Raft process {self._boots}", rate=self.clock.rate),
-            loop=self._sim.loop,
-            network=self._sim.network,
-            plan=self._sim.plan,
+            process=Process(f"{self.name} Raft process {self.starts}", rate=self.clock.rate),
             rng=self._rng("log"),
             clock=self.clock.monotonic,
-            truth=self._sim.truth,
             ended=self._on_raft_exit,
         )
 
     def _on_start_failure(self, error: Exception) -> None:
         """Retry a start that a disk fault prevented. A corrupt disk is replaced first."""
-        self._sim.trace_event("start failed", self.name, type(error).__name__)
+        self._world.trace_event("start failed", self.name, type(error).__name__)
         if self.machine.damaged:
             self.machine.wipe()
-        self._sim.loop.call_later(START_RETRY_S, self.boot, context=NO_PROCESS)
+        self._world.loop.call_later(START_RETRY_S, self.boot, context=NO_PROCESS)
 
     def _rng(self, stream: str) -> random.Random:
-        return random.Random(f"{stream} {self._sim.seed} {self.name} {self._boots}")
+        return self._world.rng(stream, self.name, self.starts)
 
     def _start_node_process(self) -> None:
-        self._sim.loop.create_task(self._work())
+        self._world.loop.create_task(self._work())
 
     def _on_raft_exit(self, reason: str) -> None:
-        self._sim.loop.call_soon(self.crash, f"killed {reason}", context=NO_PROCESS)
+        self._world.loop.call_soon(self.crash, f"killed {reason}", context=NO_PROCESS)
 
     def crash(self, reason: str = "killed", downtime_s: float | None = None) -> None:
-        """Kill both processes, losing uncommitted writes. The node restarts after `downtime_s` (default: random)."""
         if not self.incarnation or self.raft is None:
             return
-        self._sim.trace_event("crash", self.name, reason)
-        if downtime_s is None:
-            downtime_s = self._draw_downtime_s()
         self.incarnation = 0
-        for process in (self.process, self.raft.process):
-            process.kill()
-            self.dead.append(process)
+        self._kill(reason)
         self.raft.close()
-        self._sim.network.down(self.name)
+        self._world.network.down(self.name)
         self.raft = self.node = self._client = None
         for caller in list(self._callers):
             if not caller.done():
                 caller.set_exception(NodeUnreachable(definite=False))
-        self._sim.loop.call_later(downtime_s, self.boot, context=NO_PROCESS)
-
-    def _draw_downtime_s(self) -> float:
-        if self._sim.is_healed:
-            return RESTART_S
-        return min(self._rng("away").expovariate(1 / self._sim.plan.downtime_s), DOWNTIME_S_MAX)
+        self._boot_later(downtime_s, self._rng("away"))
 
     def drain(self) -> None:
         """Drain, exit and restart, as after SIGTERM."""
         if self.node is not None:
-            self._sim.trace_event("leave", self.name)
-            self._sim.loop.call_soon(self.node.runtime.stop, context=self.process.context)
+            self._world.trace_event("leave", self.name)
+            self._world.loop.call_soon(self.node.runtime.stop, context=self.process.context)
 
     async def _work(self) -> None:
         """Run the node process."""
@@ -240,38 +155,29 @@ class SimulatedNode:
         try:
             await node.runtime.run()
         except Exception as error:  # Left to the task, it would be reported only by a later garbage collection.
-            self._sim.loop.call_exception_handler({"exception": error})
+            self._world.loop.call_exception_handler({"exception": error})
             return
-        self._sim.loop.call_soon(self.crash, "left", context=NO_PROCESS)
+        self._world.loop.call_soon(self.crash, "left", context=NO_PROCESS)
 
     def _compose(self, log: LogClient, reader: StateReader) -> Node:
-        plan, rng = self._sim.plan, self._rng("targets")
-        http = ScriptedHttp(self, self._sim.recorder, rng, failing=plan.failing)
         dependencies = NodeDependencies(
             archive_folder=self.machine.archive,
-            archive_transport=ArchiveTransport(self.name, self._sim.network, plan.delay_s, self._sim.call_node),
+            archive_transport=ArchiveTransport(
+                self.name, self._world.network, self._world.plan.delay_s, self._call_peer
+            ),
             log=log,
             reader=reader,
-            executors={
-                "http": http,
-                "command": ScriptedCommands(self.supervisor),
-                "noop": ScriptedNoop(self.name, self._sim.recorder),
-            },
+            executors=self._executors(self._rng("targets")),
             logs=RunLogs(SimulatedLogFolder(self.machine), node=self.name),
-            sender=ScriptedReceiver(self.name, self._sim.receiver, self._rng("receiver")),
+            sender=ScriptedReceiver(self.name, self._world.receiver, self._rng("receiver")),
             clock=self.clock,
             random=self._rng("node"),
         )
         identity = Identity(node=self.name, raft_addresses={}, tzdata="simulated")
         return compose(self._config(), dependencies, identity, version="simulated")
 
-    def crash_in_target_call(self) -> None:
-        """Crash during a target call, unless the faults are healed."""
-        if not self._sim.is_healed:
-            self.crash("killed by its target")
-
     def _config(self) -> NodeConfig:
-        plan = self._sim.plan
+        plan = self._world.plan
         return NodeConfig(
             node=self.name,
             http=f"{self.name}:80",
@@ -285,29 +191,13 @@ class SimulatedNode:
             keys=KeyStore(Keyring.of_secret(b"the secret of a simulated cluster")),
         )
 
-    def consists_of(self, process: Process) -> bool:
-        return self.raft is not None and process in (self.process, self.raft.process)
-
     # Faults
 
     def pause(self, which: str, seconds: float) -> None:
         """Pause a process as SIGSTOP does. `which` is "node", "log" (the Raft process) or "both"."""
-        if self.raft is None:
-            return
-        self._sim.trace_event("pause", self.name, which, round(seconds, 3))
-        paused = {"both": (self.process, self.raft.process), "node": (self.process,), "log": (self.raft.process,)}[
-            which
-        ]
-        for process in paused:
-            self._sim.loop.pause(process)
-            self._sim.loop.call_later(seconds, self._sim.loop.resume, process, context=NO_PROCESS)
-
-    def resume(self) -> None:
-        """End all pauses."""
         if self.raft is not None:
-            for process in (self.process, self.raft.process):
-                process.pauses = 0
-                self._sim.loop.resume(process)
+            paused = {"both": self.processes, "node": [self.process], "log": [self.raft.process]}
+            self._pause(which, paused[which], seconds)
 
     def kill_at(self, point: CrashPoint | None) -> None:
         """Crash at the given point, or immediately if it is None."""
@@ -339,21 +229,12 @@ class SimulatedNode:
         return has_joined and not self.read(lambda view: missing_files(view, self.machine.archive))
 
     def repair(self) -> None:
-        """Clear all faults and start the node if it is down."""
-        self.resume()
-        self.clock.repair()
         self.machine.disk_fault = None
-        self.target_slowdown, self.target_crash_point = 1.0, None
         if self.raft is not None:
             self.raft.repair()
-        self.boot()
+        super().repair()
 
     # Raft operations
-
-    @property
-    def starts(self) -> int:
-        """The number of start attempts so far."""
-        return self._boots
 
     def transfer_leadership(self) -> None:
         """Ask the node to transfer its leadership."""
@@ -367,13 +248,13 @@ class SimulatedNode:
         async def send(log: LogClient) -> None:
             with contextlib.suppress(LogError):
                 await request(log)
-                self._sim.trace_event(event, self.name)
+                self._world.trace_event(event, self.name)
 
         if self._client is not None and self.incarnation:
             # Create the task in the node process's context, so that it dies with the process.
             client = self._client
-            start = lambda: self._sim.loop.create_task(send(client))  # noqa: E731
-            self._sim.loop.call_soon(start, context=self.process.context)
+            start = lambda: self._world.loop.create_task(send(client))  # noqa: E731
+            self._world.loop.call_soon(start, context=self.process.context)
 
     # Client requests
 
@@ -381,14 +262,14 @@ class SimulatedNode:
         """Serve a client request. Raises NodeUnreachable, or the service's error."""
         if self.node is None:
             raise NodeUnreachable(definite=True)
-        response = self._sim.loop.create_future()
+        response = self._world.loop.create_future()
         self._callers[response] = None
         response.add_done_callback(self._callers.pop)
-        self._sim.loop.call_soon(self._serve, call, self.node, response, context=self.process.context)
+        self._world.loop.call_soon(self._serve, call, self.node, response, context=self.process.context)
         return await response
 
     def _serve(self, call: Call, node: Node, response: asyncio.Future[Any]) -> None:
-        self._sim.loop.create_task(_respond(call(node.service), response))
+        self._world.loop.create_task(_respond(call(node.service), response))
 
     # Inspection
 

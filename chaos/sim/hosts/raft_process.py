@@ -14,11 +14,10 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any, NamedTuple, cast
 
-from chaos.recording.recorder import RecordingMachine, TruthLog
+from chaos.recording.recorder import RecordingMachine
 from chaos.sim.environment.disk import SimulatedMachine
-from chaos.sim.environment.network import Network
 from chaos.sim.environment.virtual_loop import Process, VirtualHandle, VirtualLoop
-from chaos.sim.plan import Plan
+from chaos.sim.environment.world import World
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, Message, frame
 from raftlog.ipc.protocol import socket_path
@@ -65,17 +64,13 @@ class RaftProcess:
         self,
         *,
         name: str,
-        members: tuple[str, ...],
+        world: World,
         machine: SimulatedMachine,
         bootstrap: bool,
         learner: bool = False,
         process: Process,
-        loop: VirtualLoop,
-        network: Network,
-        plan: Plan,
         rng: random.Random,
         clock: Callable[[], float],
-        truth: TruthLog,
         ended: Callable[[str], None],
     ) -> None:
         self.name = name
@@ -83,9 +78,9 @@ class RaftProcess:
         self.crash_point: CrashPoint | None = None
         self.slow_s = 0.0
         """Current extra latency of each commit."""
-        self._loop = loop
-        self._network = network
-        self._plan = plan
+        self._loop = world.loop
+        self._network = world.network
+        self._plan = plan = world.plan
         self._rng = rng
         self._clock = clock
         self._ended = ended
@@ -96,7 +91,9 @@ class RaftProcess:
         self._wake_s = float("inf")
         self._machine = machine
         self._applied_index = self._last_index = 0
-        identity = Identity(node=name, members=members, cluster_id="simulated", bootstrap=bootstrap, learner=learner)
+        identity = Identity(
+            node=name, members=world.members, cluster_id="simulated", bootstrap=bootstrap, learner=learner
+        )
         self.disk = machine.open()
         try:
             self.node = RaftNode(
@@ -105,7 +102,7 @@ class RaftProcess:
                     log_keep_entries=plan.log_keep_entries, snapshot_chunk_bytes=plan.snapshot_chunk_bytes
                 ),
                 disk=self.disk,
-                applier=RecordingMachine(name, self.disk.environment, truth, self._charge),
+                applier=RecordingMachine(name, self.disk.environment, world.truth, self._charge),
                 clock=lambda: self._clock() + self._charged_s,
                 random=rng,
             )
@@ -116,7 +113,7 @@ class RaftProcess:
         self.reader = StateReader(self.disk.environment)
         self._service = LogService(node=self.node, clock=self._clock)
         self._address = str(socket_path(machine.directory))
-        loop.unix_listeners[self._address] = self._accept
+        self._loop.unix_listeners[self._address] = self._accept
 
     def _charge(self) -> None:
         self._charged_s += APPLY_S

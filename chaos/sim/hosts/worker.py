@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import random
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping, Sequence
 
 from chaos.sim.environment.channels import RETRANSMIT_S, SimulatedChannel
 from chaos.sim.environment.network import NO_PROCESS
-from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
-from chaos.sim.environment.targets import ScriptedHttp, ScriptedNoop
 from chaos.sim.environment.virtual_loop import Process
-from chaos.sim.hosts.node import DOWNTIME_S_MAX, RESTART_S, SHUTDOWN_TIMEOUT_S, SimulatedClock, SimulatedNode
+from chaos.sim.environment.world import World
+from chaos.sim.hosts.host import SHUTDOWN_TIMEOUT_S, Host
+from chaos.sim.hosts.node import SimulatedNode
 from node.agent.agent import Agent
 from node.base.config import NodeConfig
 from node.base.worker_protocol import Channel, ChannelClosed, JoinRejected
@@ -21,40 +19,32 @@ from statemachine.model.records import Token
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Command, CreateToken, RevokeToken
 
-if TYPE_CHECKING:
-    from chaos.sim.cluster import SimulatedCluster
-
 TOKEN_POLL_S = 0.5
 """Interval at which the operator asks for a worker's token until the cluster has it."""
 HEALED_DELAY_S = 0.02
 """Highest mean latency to a member after healing. A committed start crosses it three times, within the 2 s bound."""
 
 
-class SimulatedWorker:
+class SimulatedWorker(Host):
     """A worker across all its restarts. It has a token of its own, and gets a new one if that is rejected."""
 
-    def __init__(self, name: str, sim: SimulatedCluster, tags: Mapping[str, str]) -> None:
-        self.name = name
-        self.tags = tags
-        self._sim = sim
-        self._rng = rng = random.Random(f"machine {sim.seed} {name}")
-        self._slots = rng.choice(sim.plan.worker_slots)
-        self.clock = SimulatedClock.draw(sim.loop, sim.plan, rng)
-        commands_rng = random.Random(f"commands {sim.seed} {name}")
-        self.supervisor = Supervisor(name, sim.loop, self.clock.boottime, sim.recorder, commands_rng)
-        self.target_slowdown = 1.0
-        self.target_crash_point: str | None = None
-        self.is_removed = False
-        """True if the worker must never restart."""
+    def __init__(self, name: str, world: World, nodes: Mapping[str, SimulatedNode], tags: Mapping[str, str]) -> None:
+        self._rng = world.rng("machine", name)
+        self._slots = self._rng.choice(world.plan.worker_slots)
+        super().__init__(name, world, tags, self._rng)
+        self._nodes = nodes
         self.process: Process | None = None
         self.agent: Agent | None = None
-        self.dead: list[Process] = []
         self._tokens = 1
+
+    @property
+    def processes(self) -> Sequence[Process]:
+        return () if self.process is None else (self.process,)
 
     @property
     def member(self) -> SimulatedNode | None:
         """The member that the worker is connected to."""
-        return None if self.agent is None else self._sim.nodes.get(self.agent.link.member or "")
+        return None if self.agent is None else self._nodes.get(self.agent.link.member or "")
 
     # Lifecycle
 
@@ -62,35 +52,31 @@ class SimulatedWorker:
         """Start the process once its token exists, unless it is running or was removed."""
         if self.process is not None or self.is_removed:
             return
-        members = [self._sim.nodes[name] for name in self._sim.members if self._sim.nodes[name].node is not None]
+        members = [self._nodes[name] for name in self._world.members if self._nodes[name].node is not None]
         if not any(member.read(lambda view: view.token(self._token_id)) for member in members):
             token = Token(token_id=self._token_id, name=self._token_id, role="worker", digest=bytes(TOKEN_DIGEST_BYTES))
             self._propose(lambda now_ms: CreateToken(now_ms=now_ms, token=token), "token")
-            self._sim.loop.call_later(TOKEN_POLL_S, self.boot, context=NO_PROCESS)
+            self._world.loop.call_later(TOKEN_POLL_S, self.boot, context=NO_PROCESS)
             return
-        self._sim.trace_event("boot", self.name, len(self.dead) + 1)
+        self._world.trace_event("boot", self.name, len(self.dead) + 1)
         self.process = Process(f"{self.name} worker process {len(self.dead) + 1}", rate=self.clock.rate)
-        self._sim.loop.create_task(self._work(), context=self.process.context)
+        self._world.loop.create_task(self._work(), context=self.process.context)
 
     async def _work(self) -> None:
-        sim, rng = self._sim, random.Random(f"worker {self._sim.seed} {self.name} {len(self.dead)}")
+        world, rng = self._world, self._world.rng("worker", self.name, len(self.dead))
         self.agent = Agent(
             config=NodeConfig(
                 node=self.name,
                 http="",
                 raft="",
                 slots=self._slots,
-                ahead=sim.plan.ahead,
+                ahead=world.plan.ahead,
                 tags=self.tags,
                 shutdown_timeout_s=SHUTDOWN_TIMEOUT_S,
             ),
-            addresses=[f"{name}:80" for name in sim.members],
+            addresses=[f"{name}:80" for name in world.members],
             connect=self._connect,
-            executors={
-                "http": ScriptedHttp(self, sim.recorder, rng, failing=sim.plan.failing),
-                "command": ScriptedCommands(self.supervisor),
-                "noop": ScriptedNoop(self.name, sim.recorder),
-            },
+            executors=self._executors(rng),
             clock=self.clock,
             random=rng.random,
             version="simulated",
@@ -100,73 +86,48 @@ class SimulatedWorker:
         except* JoinRejected:
             self._tokens += 1
         except* Exception as errors:  # Left to the task, it would be reported only by a later garbage collection.
-            sim.loop.call_exception_handler({"exception": errors})
-        sim.loop.call_soon(self.crash, "left", context=NO_PROCESS)
+            world.loop.call_exception_handler({"exception": errors})
+        world.loop.call_soon(self.crash, "left", context=NO_PROCESS)
 
     async def _connect(self, address: str) -> Channel:
-        sim, member = self._sim, self._sim.nodes[address.partition(":")[0]]
+        world, member = self._world, self._nodes[address.partition(":")[0]]
         links = (self.name, member.name), (member.name, self.name)
-        await asyncio.sleep(sim.plan.delay_s)
-        while not sim.network.cut.isdisjoint(links):  # noqa: ASYNC110  # virtual time
+        await asyncio.sleep(world.plan.delay_s)
+        while not world.network.cut.isdisjoint(links):  # noqa: ASYNC110  # virtual time
             await asyncio.sleep(RETRANSMIT_S)
         if member.node is None or self.process is None:
             raise ChannelClosed("connection refused")
         near, far = (
-            SimulatedChannel(sim.loop, sim.network, link, process, self._rng, self._delay_s)
+            SimulatedChannel(world.loop, world.network, link, process, self._rng, self._delay_s)
             for link, process in zip(links, (self.process, member.process), strict=True)
         )
         near.peer, far.peer = far, near
-        sim.loop.create_task(member.node.service.workers.serve(far, self._token_id), context=member.process.context)
+        world.loop.create_task(member.node.service.workers.serve(far, self._token_id), context=member.process.context)
         return near
 
     def _delay_s(self) -> float:
-        return min(self._sim.plan.delay_s, HEALED_DELAY_S) if self._sim.is_healed else self._sim.plan.delay_s
+        return min(self._world.plan.delay_s, HEALED_DELAY_S) if self._world.is_healed else self._world.plan.delay_s
 
     def crash(self, reason: str = "killed", downtime_s: float | None = None) -> None:
-        """Kill the process. It restarts after `downtime_s` (default: random)."""
-        if self.process is None:
-            return
-        self._sim.trace_event("crash", self.name, reason)
-        self.process.kill()
-        self.dead.append(self.process)
-        self.process = self.agent = None
-        if downtime_s is None:
-            drawn_s = min(self._rng.expovariate(1 / self._sim.plan.downtime_s), DOWNTIME_S_MAX)
-            downtime_s = RESTART_S if self._sim.is_healed else drawn_s
-        self._sim.loop.call_later(downtime_s, self.boot, context=NO_PROCESS)
-
-    def consists_of(self, process: Process) -> bool:
-        return process is self.process
+        if self.process is not None:
+            self._kill(reason)
+            self.process = self.agent = None
+            self._boot_later(downtime_s, self._rng)
 
     # Faults
-
-    def crash_in_target_call(self) -> None:
-        if not self._sim.is_healed:
-            self.crash("killed by its target")
 
     def drain(self) -> None:
         """Drain, exit and restart, as after SIGTERM."""
         if self.process is not None and self.agent is not None:
-            self._sim.trace_event("leave", self.name)
-            self._sim.loop.call_soon(self.agent.stop, context=self.process.context)
+            self._world.trace_event("leave", self.name)
+            self._world.loop.call_soon(self.agent.stop, context=self.process.context)
 
     def pause(self, seconds: float) -> None:
         if self.process is not None:
-            self._sim.trace_event("pause", self.name, "both", round(seconds, 3))
-            self._sim.loop.pause(self.process)
-            self._sim.loop.call_later(seconds, self._sim.loop.resume, self.process, context=NO_PROCESS)
+            self._pause("both", self.processes, seconds)
 
     def revoke_token(self) -> None:
         self._propose(lambda now_ms: RevokeToken(now_ms=now_ms, token_id=self._token_id), "revoked")
-
-    def repair(self) -> None:
-        """Clear all faults and start the worker if it is down."""
-        if self.process is not None:
-            self.process.pauses = 0
-            self._sim.loop.resume(self.process)
-        self.clock.repair()
-        self.target_crash_point = None
-        self.boot()
 
     @property
     def _token_id(self) -> str:
@@ -174,5 +135,5 @@ class SimulatedWorker:
 
     def _propose(self, command_at: Callable[[int], Command], event: str) -> None:
         """Propose a command through a random member. The token API is not used, because its secrets are random."""
-        member = self._sim.nodes[self._rng.choice(self._sim.members)]
+        member = self._nodes[self._rng.choice(self._world.members)]
         member.propose_again(encode_command(command_at(member.clock.wall_ms())), event)

@@ -19,7 +19,8 @@ from chaos.checkers.cluster import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import BucketsAssigned, Fault, History, Outage, Sample, SessionOpened, TokenChanged, VoteSent
-from chaos.sim.faults import LEARNER, tags_of
+from chaos.sim.cluster import tags_of
+from chaos.sim.faults import LEARNER
 from chaos.sim.plan import Plan
 from statemachine.model.records import Lease, Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params, paused

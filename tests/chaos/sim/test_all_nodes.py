@@ -86,7 +86,7 @@ def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
     cluster.workers["w1"].crash(downtime_s=15.0)
     observe(12)
     cluster.faults.start(cluster._heal)
-    while not cluster.is_healed:
+    while not cluster.world.is_healed:
         observe(1)
     observe(10)
     for job in cluster.nodes["n1"].read(ReadView.jobs):
@@ -102,8 +102,8 @@ def test_every_tick_has_one_result_per_node(seed: int, tmp_path: Path) -> None:
     with closing(SimulatedCluster(seed, plan, tmp_path)) as cluster:
         cluster.loop.on_unhandled = None
         runs = simulate(cluster)
-        nodes, calls = sorted([*cluster.nodes, *cluster.workers]), list(cluster.recorder.calls)
-        ends = {(one.run_id, one.token): one.at_s for one in cluster.recorder.ends}
+        nodes, calls = sorted([*cluster.nodes, *cluster.workers]), list(cluster.world.recorder.calls)
+        ends = {(one.run_id, one.token): one.at_s for one in cluster.world.recorder.ends}
 
     assert [one for one in runs.values() if one.state not in FINAL_STATES] == []
     node_runs = defaultdict(list)

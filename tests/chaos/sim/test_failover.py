@@ -59,10 +59,10 @@ def stall(cluster: SimulatedCluster, node: SimulatedNode) -> None:
 
 def disconnect(cluster: SimulatedCluster, node: SimulatedNode) -> None:
     """Reset the node's connections and block new ones. To the others, this looks like a crash."""
-    cluster.network.cut_links(cluster.faults.links(lambda one, other: node.name in (one, other)), 6.5)
-    for pair in cluster.network.connections:
+    cluster.world.network.cut_links(cluster.faults.links(lambda one, other: node.name in (one, other)), 6.5)
+    for pair in cluster.world.network.connections:
         if node.name in pair:
-            cluster.network.reset_nth((sorted(cluster.network.connections).index(pair) + 0.5) / 3)
+            cluster.world.network.reset_nth((sorted(cluster.world.network.connections).index(pair) + 0.5) / 3)
 
 
 def session_ends_s(history: History) -> list[float]:

@@ -36,7 +36,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
     finally:
         cluster.close()
     assert find_violations(history) == []
-    return history, cluster.event_counts
+    return history, cluster.world.event_counts
 
 
 @pytest.mark.long
@@ -70,7 +70,7 @@ def test_callbacks_queued_in_a_pause_do_not_run_after_a_disk_error_exit(tmp_path
     broken: list[str] = []
     cluster.loop.on_unhandled = lambda process, error: broken.append(f"{process.name}: {error!r}")
     try:
-        for name in cluster.members:
+        for name in cluster.world.members:
             cluster.nodes[name].boot()
         cluster.loop.run_until(5.0)
         node = cluster.nodes["n1"]
@@ -80,8 +80,8 @@ def test_callbacks_queued_in_a_pause_do_not_run_after_a_disk_error_exit(tmp_path
         node.machine.disk_fault = ERRORS
         node.pause("log", 5.0)
         cluster.loop.run_until(12.0)
-        assert cluster.event_counts["disk error"] > 0
-        assert cluster.event_counts["crash"] > 0
+        assert cluster.world.event_counts["disk error"] > 0
+        assert cluster.world.event_counts["crash"] > 0
         assert broken == []
     finally:
         cluster.close()

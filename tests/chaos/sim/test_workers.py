@@ -24,7 +24,7 @@ SETTLED_S = 12.0
 FAULTS: dict[str, Callable[[SimulatedCluster, SimulatedNode], None]] = {
     "killed": lambda cluster, node: node.crash(downtime_s=SETTLED_S),
     "paused": lambda cluster, node: node.pause("both", SETTLED_S),
-    "isolated": lambda cluster, node: cluster.network.cut_links(
+    "isolated": lambda cluster, node: cluster.world.network.cut_links(
         cluster.faults.links(lambda one, other: node.name in (one, other)), SETTLED_S
     ),
 }
@@ -48,7 +48,7 @@ def run(cluster: SimulatedCluster, seconds: float) -> None:
 
 
 def session_events(cluster: SimulatedCluster, node: str) -> list[type]:
-    entries = (one for one in cluster.truth.truth if isinstance(one, SessionOpened | SessionEnded))
+    entries = (one for one in cluster.world.truth.truth if isinstance(one, SessionOpened | SessionEnded))
     return [type(entry) for entry in entries if entry.node == node]
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.sim.hosts.node import SimulatedClock
+from chaos.sim.hosts.host import SimulatedClock
 from node.agent.agent import Agent
 from node.base.config import NodeConfig
 from node.base.worker_protocol import ChannelClosed
