@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from node.archive.compaction import FILE_RUNS_MAX
 from node.archive.folder import FOLDER_NAME, ArchiveFolder, sha256_of
+from node.archive.parquet.columns import ended_ms_of, table_of
+from node.archive.parquet.files import write_sorted
 from node.base.ulid import encode_ulid
-from node.history.columns import ended_ms_of, table_of
-from node.history.parquet import write_sorted
 from raftlog.offline import open_stopped
 from statemachine.machine import Machine
 from statemachine.model.history_files import DAY_MS, HistoryFile, HistoryStatus

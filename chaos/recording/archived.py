@@ -61,7 +61,7 @@ def archived_runs(view: ReadView, folders: Sequence[ArchiveFolder]) -> dict[str,
     """Return the newest copy of each run in the listed files. Each is read from the first folder that has it intact."""
     runs: list[Run] = []
     for file in view.history_files():
-        from node.history.parquet import read_runs
+        from node.archive.parquet.files import read_runs
 
         folder = next((folder for folder in folders if folder.is_intact(file)), None)
         runs += () if folder is None else read_runs(folder.path_of(file))

@@ -1,1 +1,1 @@
-"""The life cycle of the history archive: archiving, replication, compaction and expiry."""
+"""The history archive: Parquet files of old runs, and their replication, compaction and expiry."""

@@ -12,10 +12,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.archive.compaction import expired_files, merges
-from node.archive.expiry import find_kept_runs
+from node.archive.compaction import expired_files, find_kept_runs, merges
 from node.archive.manifest import ArchiveError, Manifest
-from node.archive.selection import Batch, Selection
+from node.archive.scan import ArchiveScan, Batch
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
@@ -45,7 +44,7 @@ class Archiver:
         self._reader = reader
         self._clock = clock
         self._manifest = Manifest(store, log, reader, clock)
-        self._selection = Selection(reader, config.archive)
+        self._scan = ArchiveScan(reader, config.archive)
         self._changing = asyncio.Lock()
         """Held while the manifest changes, and until a new file's runs are deleted, so that no merge replaces it."""
         self._caught_up_s = clock.monotonic()
@@ -84,10 +83,10 @@ class Archiver:
     async def archive(self) -> bool:
         """Run one pass. Return whether more runs are waiting. Raise ArchiveError or OSError."""
         now_ms = self._now_ms()
-        batches = [] if now_ms is None else await self._selection.next_pass(now_ms)
+        batches = [] if now_ms is None else await self._scan.next_pass(now_ms)
         for batch in batches:
             await self._archive(batch)
-        if batches and self._selection.is_full:
+        if batches and self._scan.is_full:
             return True
         self._caught_up_s, self.last_error = self._clock.monotonic(), None
         return False
@@ -190,25 +189,25 @@ class Archiver:
 
 
 def _write(path: Path, batch: Batch) -> None:
-    from node.history.parquet import write_tables  # pyarrow is large, and a small cluster rarely needs it
+    from node.archive.parquet.files import write_tables
 
     write_tables(path, batch.tables())
 
 
 def _read(store: ArchiveStore, file: HistoryFile) -> Iterator[Run]:
-    from node.history.parquet import read_runs
+    from node.archive.parquet.files import read_runs
 
     yield from read_runs(store.source(file))
 
 
 def _merge(store: ArchiveStore, sources: Sequence[HistoryFile], path: Path) -> int:
-    from node.history.parquet import merge_files
+    from node.archive.parquet.files import merge_files
 
     return merge_files([store.source(file) for file in sources], path)
 
 
 def _filter(store: ArchiveStore, file: HistoryFile, path: Path, mask: bytes) -> int:
-    from node.history.parquet import filter_file
+    from node.archive.parquet.files import filter_file
 
     return filter_file(store.source(file), path, mask)
 

@@ -1,14 +1,19 @@
-"""Choose the files to merge and the files that have expired."""
+"""Choose the files that have expired, the runs in them that a raised retention keeps, and the files to merge."""
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import accumulate
+from typing import NamedTuple
 
-from node.archive.selection import Partition, partition_of
+from node.archive.scan import SLICE_PAUSE_S, SLICE_ROWS, Partition, partition_of, retention_class
+from node.archive.store import ArchiveStore
+from statemachine.history.retention import retention_of, retention_rule
 from statemachine.model.history_files import DAY_MS, HistoryFile
+from statemachine.reader import StateReader
 
 FILE_RUNS_MAX = 2_000_000
 """Runs per merged file: about 50 MB. At 100 million runs a day, 90 days are at most 9,000 files."""
@@ -25,6 +30,44 @@ def expired_files(files: Iterable[HistoryFile], now_ms: int, keep_days: float) -
         for file in files
         if file.ended_ms < now_ms - (keep_days if file.keep_hours is None else file.keep_hours / 24) * DAY_MS
     ]
+
+
+class KeptRuns(NamedTuple):
+    """The runs of an expired file that move to a new file."""
+
+    mask: bytes
+    """One byte per run, in file order: 1 to keep it, else 0."""
+    keep_hours: int | None
+    """The shortest retention class among them. Runs of a longer class move again when the new file expires."""
+
+
+async def find_kept_runs(
+    store: ArchiveStore, reader: StateReader, file: HistoryFile, now_ms: int, keep_days: float
+) -> KeptRuns:
+    """Apply the current retention of each job in the file. `keep_days` is the cluster's setting.
+
+    Only the job ids are read, in a thread. Each job is looked up once. Raise Unavailable, OSError or ValueError.
+    """
+    mask, classes, batches = bytearray(), set[int | None](), _job_counts(store, file)
+    while counts := await asyncio.to_thread(lambda: next(batches, None)):
+        for start in range(0, len(counts), SLICE_ROWS):
+            with reader.read_view() as view:
+                for job_id, runs in counts[start : start + SLICE_ROWS]:
+                    job = view.job(job_id)
+                    team = None if job is None else view.team(job.team)
+                    if job is None or file.ended_ms < retention_rule(job, team, keep_days, now_ms).after_ms:
+                        mask += b"\0" * runs
+                    else:
+                        mask += b"\1" * runs
+                        classes.add(retention_class(retention_of(job, team)[0]))
+            await asyncio.sleep(SLICE_PAUSE_S)
+    return KeptRuns(bytes(mask), min(classes, key=lambda hours: hours or keep_days * 24, default=None))
+
+
+def _job_counts(store: ArchiveStore, file: HistoryFile) -> Iterator[list[tuple[str, int]]]:
+    from node.archive.parquet.files import job_counts
+
+    yield from job_counts(store.source(file))
 
 
 def merges(files: Iterable[HistoryFile], now_ms: int, fan_in: int) -> Iterator[list[HistoryFile]]:

@@ -1,155 +1,73 @@
-"""Find the runs to archive, and group them into files.
-
-The scan runs on the event loop in short slices. In a thread, it would hold the GIL for longer at a time.
-"""
+"""The description of a list of runs. Both tiers order such a list by run id, newest first."""
 
 from __future__ import annotations
 
-import asyncio
-import sys
-from dataclasses import dataclass, field
-from importlib import import_module
-from itertools import islice
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import NamedTuple
 
-from node.base.config import ArchiveSettings
-from statemachine.history.archive import StoredRun
-from statemachine.history.retention import ended_ms, retention_of
-from statemachine.model.history_files import DAY_MS
-from statemachine.model.records import FINAL_STATES, Run, Team
-from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
-
-KEEP_HOURS = (1, 6, *(24 * days for days in (1, 2, 3, 7, 14, 30, 45, 60, 90, 120, 180, 270, 365, 400)))
-"""The retention classes. A `keep_days` is rounded up to one, so that teams cannot multiply the number of files."""
-SLICE_ROWS = 256
-"""Rows read without yielding: about 3 ms."""
-SLICE_PAUSE_S = 0.002
-PASS_RUNS_MAX = 100_000
-PASS_BYTES_MAX = 32 * 1024 * 1024
-"""Limits on the runs that one pass holds in memory, in number and stored size."""
-PASS_KEPT_MAX = 20_000
-"""Old runs that must stay, such as unfinished ones, after which a pass stops. The next pass continues there."""
-_COLUMNS = "node.history.columns"
+from statemachine.model.limits import TIME_MS_MAX
+from statemachine.model.records import Run, RunState
 
 
-class Partition(NamedTuple):
-    """The partition key shared by all runs of a history file."""
-
-    day: int
-    keep_hours: int | None
-    late_day: int
-    """The day on which the runs ended if that was long after they were due, else 0. Without it, backfills would keep
-    extending the retention of the files that they are merged with."""
+def bound_at(due_ms: int) -> str:
+    """Return the smallest run id that is due at `due_ms`."""
+    return f"{min(max(due_ms, 0), TIME_MS_MAX + 1):012x}-0"
 
 
-def partition_of(due_ms: int, ended_at_ms: int, keep_hours: int | None) -> Partition:
-    day, ended_day = due_ms // DAY_MS, ended_at_ms // DAY_MS
-    return Partition(day, keep_hours, ended_day if ended_day > day + 1 else 0)
+def due_ms_of(run_id: str) -> int:
+    return int(run_id[:12], 16)
 
 
-@dataclass(slots=True)
-class Batch:
-    """The runs for one file, mostly as Arrow tables, which are smaller than records."""
-
-    partition: Partition
-    items: list[tuple[str, int]] = field(default_factory=list)
-    """(run id, checksum), as in ArchiveRuns."""
-    due_ms: list[int] = field(default_factory=list)
-    ended_ms: list[int] = field(default_factory=list)
-    _runs: list[Run] = field(default_factory=list)
-    _tables: list[Any] = field(default_factory=list)
-
-    def add(self, run: Run, checksum: int) -> None:
-        self.items.append((run.run_id, checksum))
-        self.due_ms.append(run.due_ms)
-        self.ended_ms.append(ended_ms(run))
-        self._runs.append(run)
-        if len(self._runs) == 2 * SLICE_ROWS:
-            self.tables()
-
-    def tables(self) -> list[Any]:
-        from node.history.columns import table_of  # pyarrow is large, and a small cluster rarely needs it
-
-        if self._runs:
-            self._tables.append(table_of(self._runs))
-            self._runs = []
-        return self._tables
+FIRST, END = bound_at(0), bound_at(TIME_MS_MAX + 1)
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Selection:
-    """The position of the scan. It is only a hint: a new leader starts with a new one.
+    """The runs with ids in [`from_id`, `before_id`) that match the filters."""
 
-    Each pass reads the runs that have just become old enough. It then continues a sweep of the older ones, for runs
-    that ended late, backfills and history from before the upgrade.
-    """
+    job_id: str | None = None
+    team: str | None = None
+    states: frozenset[RunState] = frozenset()
+    """Empty matches any state."""
+    node: str | None = None
+    """Matches the node of any attempt."""
+    labels: tuple[tuple[str, str | None], ...] = ()
+    """Labels of the job, as in `JobFilter`. Runs do not have them, so neither `matches` nor the archive checks them."""
+    job_ids: tuple[str, ...] | None = None
+    """Sorted ids of the only jobs that can have the labels. They narrow a search of the archive."""
+    from_id: str = FIRST
+    before_id: str = END
+    ended_from_ms: int = 0
+    """Archived runs that ended earlier have expired."""
 
-    def __init__(self, reader: StateReader, settings: ArchiveSettings) -> None:
-        self._reader = reader
-        self._settings = settings
-        self._recent_id: str | None = None
-        self._sweep_id = ""
-        self._batches: dict[Partition, Batch] = {}
-        self._runs = self._bytes = 0
+    @classmethod
+    def of_run(cls, job_id: str, run_id: str, ended_from_ms: int = 0) -> Selection:
+        return cls(job_id=job_id, from_id=run_id, before_id=run_id + "\0", ended_from_ms=ended_from_ms)
+
+    def matches(self, run: Run) -> bool:
+        """Return whether the run has the selected job, team, state and node."""
+        return (
+            self.job_id in (None, run.job_id)
+            and self.team in (None, run.team)
+            and (not self.states or run.state in self.states)
+            and (self.node in (None, run.node) or any(attempt.node == self.node for attempt in run.attempts))
+        )
 
     @property
-    def is_full(self) -> bool:
-        """True if the last pass stopped at its limit, so that more runs may be waiting."""
-        return self._runs >= PASS_RUNS_MAX or self._bytes >= PASS_BYTES_MAX
+    def due_range_ms(self) -> tuple[int, int]:
+        """The first and last due time that a selected run can have."""
+        last_ms = due_ms_of(self.before_id)
+        return due_ms_of(self.from_id), last_ms - (self.before_id == bound_at(last_ms))
 
-    async def next_pass(self, now_ms: int) -> list[Batch]:
-        """Return the batches that are worth a file. `now_ms` is the cluster clock."""
-        before_ms = now_ms - round(self._settings.after_s * 1000)
-        self._runs = self._bytes = 0
-        recent_id = min(self._recent_id or "g", f"{max(before_ms, 0):012x}")
-        self._recent_id = await self._scan(recent_id, before_ms, before_ms) or f"{max(before_ms, 0):012x}"
-        self._sweep_id = await self._scan(self._sweep_id, int(recent_id[:12], 16), before_ms, PASS_KEPT_MAX) or ""
-        batches, self._batches = self._batches.values(), {}
-        return [batch for batch in batches if self._is_ready(batch, before_ms)]
-
-    def _is_ready(self, batch: Batch, before_ms: int) -> bool:
-        """Return whether a batch is large, or has waited long enough. Small backfills would make a file per day."""
-        has_waited = min(batch.ended_ms) < before_ms - self._settings.wait_s * 1000 and not batch.partition.late_day
-        return has_waited or len(batch.items) >= self._settings.file_runs_min
-
-    async def _scan(self, after_id: str, due_before_ms: int, before_ms: int, kept_max: int | None = None) -> str | None:
-        """Collect runs. Return the id at which a limit stopped the scan, or None if it reached `due_before_ms`."""
-        kept = 0
-        while not self.is_full and (kept_max is None or kept < kept_max):
-            with self._reader.read_view() as view:
-                rows = list(islice(view.stored_runs(after_id, due_before_ms), SLICE_ROWS))
-                kept += len(rows) - self._collect(view, rows, before_ms)
-            if self._runs >= SLICE_ROWS and _COLUMNS not in sys.modules:
-                await asyncio.to_thread(import_module, _COLUMNS)  # before a batch needs it: it would stall the loop
-            if len(rows) < SLICE_ROWS:
-                return None
-            after_id = rows[-1].run.run_id
-            await asyncio.sleep(SLICE_PAUSE_S)
-        return after_id
-
-    def _collect(self, view: ReadView, rows: list[StoredRun], before_ms: int) -> int:
-        """Add the runs that may be archived to their batches, and return their number."""
-        before, teams = self._runs, dict[str, Team | None]()
-        for run, checksum, size_bytes in rows:
-            if run.state not in FINAL_STATES:
-                continue
-            job = view.job(run.job_id)
-            if job is None or not view.is_archivable(job, run, before_ms):
-                continue
-            if run.team not in teams:
-                teams[run.team] = view.team(run.team)
-            keep_days, keep_runs = retention_of(job, teams[run.team])
-            # Only the database can count a job's runs, and a file is not worth writing for less than an hour.
-            if keep_runs is not None or (keep_days is not None and keep_days * 24 < KEEP_HOURS[0]):
-                continue
-            partition = partition_of(run.due_ms, ended_ms(run), retention_class(keep_days))
-            batch = self._batches.get(partition) or self._batches.setdefault(partition, Batch(partition))
-            batch.add(run, checksum)
-            self._runs += 1
-            self._bytes += size_bytes
-        return self._runs - before
+    def overlaps(self, from_ms: int, until_ms: int) -> bool:
+        """Return whether a selected run can be due between the two times, inclusive."""
+        first_ms, last_ms = self.due_range_ms
+        return from_ms <= last_ms and first_ms <= until_ms
 
 
-def retention_class(keep_days: float | None) -> int | None:
-    """Return the `keep_hours` of the files for a job's or team's `keep_days`."""
-    return None if keep_days is None else next(hours for hours in KEEP_HOURS if hours >= keep_days * 24)
+class Newest(NamedTuple):
+    """The newest runs of a selection, newest first."""
+
+    runs: list[Run]
+    cut_at: str | None = None
+    """Set if older runs may exist. `runs` then has every selected run from this id on."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
+from node.archive.selection import Selection, bound_at
 from node.explain.evidence import Evidence
 from node.explain.job import current_error, explain_job, notable_runs
 from node.explain.runs import explain_run, related_run_ids
 from node.explain.ticks import explain_time, record_of, tick_before
-from node.history.selection import Selection, bound_at
 from node.interface.access import CALLER
 from node.interface.errors import NotFound
 from node.interface.explanations import Explanation

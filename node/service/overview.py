@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Literal, NamedTuple
 from zlib import crc32
 
+from node.archive.selection import bound_at
 from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
-from node.history.selection import bound_at
 from node.interface.paging import Consistency, Read
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of

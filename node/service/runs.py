@@ -16,7 +16,7 @@ import msgspec
 
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_TEAM, write_paced
-from node.history.selection import END, Newest, Selection, bound_at
+from node.archive.selection import END, Newest, Selection, bound_at
 from node.interface.dead_runs import DeadFilter
 from node.interface.errors import Conflict, Fenced, FieldError, HoraeError, Invalid, NotFound, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions, Read

@@ -143,13 +143,14 @@ def binary(tmp_path: Path) -> Iterator[Binary]:
 def test_the_bundled_parts_of_pyarrow_can_write_and_read_history_files(binary: Binary) -> None:
     code = """if True:
         from pathlib import Path
-        import node.history.query
-        from node.history.parquet import merge_files, read_runs, write_runs
+        import node.archive.parquet.query
+        from node.archive.parquet.columns import table_of
+        from node.archive.parquet.files import merge_files, read_runs, write_tables
         from statemachine.model.records import Run, RunKind, RunState
         times = dict(due_ms=0, release_ms=0, created_ms=0)
         job = dict(job_id="a", job_version=1, team="t", priority=5)
         run = Run(run_id="000000000000-a", kind=RunKind.SCHEDULED, state=RunState.DEAD, **times, **job)
-        write_runs(Path("a"), [run])
+        write_tables(Path("a"), [table_of([run])])
         merge_files([Path("a"), Path("a")], Path("b"))
         print(list(read_runs(Path("b"))) == [run])
     """

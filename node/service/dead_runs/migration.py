@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from node.history.selection import Selection
+from node.archive.selection import Selection
 from node.interface.errors import HoraeError
 from node.service.core.base import BaseService, Dependencies
 from node.service.search.dead_list import DEAD

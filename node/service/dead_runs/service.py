@@ -7,7 +7,7 @@ from dataclasses import asdict, replace
 from itertools import islice
 from typing import Unpack
 
-from node.history.selection import Selection
+from node.archive.selection import Selection
 from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
 from node.interface.errors import Conflict, FieldError, Invalid, Unavailable
 from node.interface.paging import Page, PageOptions

@@ -11,9 +11,9 @@ from pathlib import Path
 from threading import Event
 from typing import BinaryIO
 
+from node.archive.selection import Newest, Selection
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
-from node.history.selection import Newest, Selection
 from node.interface.errors import Unavailable
 from node.service.core.paging import PAGE_BYTES_MAX, SEARCH_S
 from statemachine.model.history_files import HistoryFile
@@ -49,7 +49,7 @@ async def search(
         return clock.monotonic() - started_s > (SEARCH_S if found else EMPTY_SEARCH_S)
 
     def run() -> Newest:
-        from node.history.query import Query  # only nodes that have an archive load pyarrow
+        from node.archive.parquet.query import Query  # only nodes that have an archive load pyarrow
 
         query = Query(files, lambda file: _open(store, file), bytes_max=PAGE_BYTES_MAX, is_out_of_time=is_out_of_time)
         return query.newest(selection, limit)

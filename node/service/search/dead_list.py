@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from node.history.selection import FIRST, Newest, Selection, bound_at
+from node.archive.selection import FIRST, Newest, Selection, bound_at
 from node.interface.dead_runs import DeadFilter
 from node.interface.errors import FieldError, Invalid, NotFound
 from node.interface.paging import Read

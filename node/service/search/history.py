@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
-from node.history.selection import END, FIRST, Newest, Selection
+from node.archive.selection import END, FIRST, Newest, Selection
 from node.interface.errors import NotFound, Unavailable
 from node.interface.paging import Consistency, Read
 from node.interface.shared_limit import SharedLimit

@@ -16,8 +16,8 @@ from heapq import merge
 from itertools import chain, cycle, takewhile
 from operator import attrgetter
 
+from node.archive.selection import FIRST, Newest, Selection
 from node.base.clock import Clock
-from node.history.selection import FIRST, Newest, Selection
 from node.interface.jobs import JobFilter
 from node.interface.shared_limit import SharedLimit
 from node.service.core.paging import SEARCH_S, in_turns

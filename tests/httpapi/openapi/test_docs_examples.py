@@ -26,7 +26,7 @@ BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMANDS = {"", "sh", "bash", "text"}
 """Checked by tests/cluster/docs/test_docs_run.py, tests/horae/cli/test_examples.py."""
 DUCKDB_QUERIES = ("docs/history.md", "sql")
-"""Checked by tests/node/history/test_columns.py."""
+"""Checked by tests/node/archive/parquet/test_columns.py."""
 
 
 class Example(NamedTuple):

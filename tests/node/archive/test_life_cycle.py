@@ -13,13 +13,13 @@ from aiohttp.test_utils import TestClient
 from click.testing import CliRunner
 
 from horae.cli.cluster.group import cluster
-from node.archive import selection
+from node.archive import scan
 from node.archive.bucket import ArchiveBucket
 from node.archive.manifest import ArchiveError
+from node.archive.parquet.files import read_runs
 from node.archive.replica import SCRUB_EVERY_S
 from node.archive.store import ArchiveStore
 from node.base.keyring import Keyring
-from node.history.parquet import read_runs
 from node.interface.errors import Conflict
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.backups.stores import FolderBackupStore
@@ -86,9 +86,9 @@ async def test_few_runs_wait_for_more(nodes: Nodes) -> None:
 
 
 async def test_backlog_is_archived_in_bounded_passes(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(selection, "SLICE_ROWS", 2)
-    monkeypatch.setattr(selection, "PASS_RUNS_MAX", 4)
-    monkeypatch.setattr(selection, "PASS_KEPT_MAX", 2)
+    monkeypatch.setattr(scan, "SLICE_ROWS", 2)
+    monkeypatch.setattr(scan, "PASS_RUNS_MAX", 4)
+    monkeypatch.setattr(scan, "PASS_KEPT_MAX", 2)
     kept = await finish_runs(backend, 3, keep_runs=5)
     run_ids = await archive_runs(backend, count=9)
     for _ in range(3):

@@ -7,7 +7,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from node.history.parquet import write_runs
+from node.archive.parquet.columns import table_of
+from node.archive.parquet.files import write_tables
 from statemachine.history.retention import ended_ms
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
@@ -35,6 +36,11 @@ def finished_run(job_id: str, due_ms: int, nonce: str = "", **fields: Any) -> Ru
         ),
     }
     return Run(job_id=job_id, due_ms=due_ms, **defaults | times | fields)
+
+
+def write_runs(path: Path, runs: Sequence[Run]) -> None:
+    """Write finished runs, given in any order, to a new file."""
+    write_tables(path, [table_of(runs[start : start + 1024]) for start in range(0, max(len(runs), 1), 1024)])
 
 
 def write_history_file(folder: Path, sequence: int, runs: Sequence[Run]) -> HistoryFile:

@@ -11,7 +11,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.middleware.authorization import Access
-from node.history.query import Query
+from node.archive.parquet.query import Query
 from node.interface import shared_limit
 from node.service.search import history
 from statemachine.model.history_files import DAY_MS

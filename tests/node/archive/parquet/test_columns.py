@@ -8,7 +8,7 @@ from pathlib import Path
 import duckdb
 import pytest
 
-from node.history.columns import SCHEMA
+from node.archive.parquet.columns import SCHEMA
 from statemachine.model.records import RunState
 from tests.support.node.history import finished_run, write_history_file
 from tests.support.paths import ROOT

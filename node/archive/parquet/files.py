@@ -16,8 +16,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from node.history.columns import KEY, SCHEMA, nodes_of, runs_of, table_of
-from node.history.job_index import IndexBuilder
+from node.archive.parquet.columns import KEY, SCHEMA, nodes_of, runs_of
+from node.archive.parquet.job_index import IndexBuilder
 from statemachine.model.records import Run, RunState
 
 Source = Path | BinaryIO
@@ -39,11 +39,6 @@ _ENCODINGS = {
     "id_suffix": "DELTA_BYTE_ARRAY",
     "due_at": "DELTA_BINARY_PACKED",
 }
-
-
-def write_runs(path: Path, runs: Sequence[Run]) -> None:
-    """Write finished runs, given in any order, to a new file."""
-    write_tables(path, [table_of(runs[start : start + 1024]) for start in range(0, max(len(runs), 1), 1024)])
 
 
 def write_tables(path: Path, parts: Sequence[pa.Table]) -> None:

@@ -9,12 +9,12 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
-from node.history import job_index, parquet
-from node.history.job_index import find_groups
-from node.history.parquet import merge_files, read_runs, write_runs
-from node.history.selection import Selection
+from node.archive.parquet import files, job_index
+from node.archive.parquet.files import merge_files, read_runs
+from node.archive.parquet.job_index import find_groups
+from node.archive.selection import Selection
 from statemachine.model.records import Attempt, AttemptLease, AttemptOutcome, Run, RunState
-from tests.support.node.history import finished_run
+from tests.support.node.history import finished_run, write_runs
 
 DUE_MS = 1_800_000_000_000
 FAILED = Attempt(
@@ -35,7 +35,7 @@ VARIED = [
 
 @pytest.fixture(autouse=True)
 def small_groups(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parquet, "GROUP_ROWS", 50)
+    monkeypatch.setattr(files, "GROUP_ROWS", 50)
 
 
 def written(path: Path, runs: list[Run]) -> Path:
@@ -68,7 +68,7 @@ def test_a_merge_keeps_the_newest_copy_of_each_run(tmp_path: Path) -> None:
 
 
 def test_large_runs_make_smaller_row_groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parquet, "GROUP_BYTES_MAX", 10_000)
+    monkeypatch.setattr(files, "GROUP_BYTES_MAX", 10_000)
     runs = [finished_run("a", DUE_MS + tick, reason="x" * (20_000 if tick == 7 else 2000)) for tick in range(20)]
     metadata = pq.read_metadata(written(tmp_path / "f", runs))
     assert max(metadata.row_group(number).num_rows for number in range(metadata.num_row_groups)) <= 4
@@ -112,11 +112,11 @@ def test_damage_to_the_index_never_hides_a_job(tmp_path: Path) -> None:
 
 
 def test_runs_are_counted_by_job_and_filtered_in_file_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parquet, "GROUP_ROWS_MIN", 16)
+    monkeypatch.setattr(files, "GROUP_ROWS_MIN", 16)
     runs = [finished_run(f"job{job:02}", DUE_MS + tick) for job in range(30) for tick in range(job + 1)]
     source = written(tmp_path / "all", runs)
-    job_ids = [job_id for counts in parquet.job_counts(source) for job_id, count in counts for _ in range(count)]
+    job_ids = [job_id for counts in files.job_counts(source) for job_id, count in counts for _ in range(count)]
     assert job_ids == [run.job_id for run in runs]
     kept = [run for run in runs if run.job_id.endswith("7")]
-    assert parquet.filter_file(source, tmp_path / "kept", bytes(run in kept for run in runs)) == len(kept)
+    assert files.filter_file(source, tmp_path / "kept", bytes(run in kept for run in runs)) == len(kept)
     assert list(read_runs(tmp_path / "kept")) == kept

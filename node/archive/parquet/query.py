@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import replace
@@ -14,11 +16,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from node.history.columns import ENDED, KEY, SCHEMA, ended_ms_of, ran_on, runs_of
-from node.history.job_index import RowGroup, find_groups
-from node.history.parquet import open_parquet
-from node.history.read_ahead import ReadAhead
-from node.history.selection import Newest, Selection, bound_at, due_ms_of
+from node.archive.parquet.columns import ENDED, KEY, SCHEMA, ended_ms_of, ran_on, runs_of
+from node.archive.parquet.files import open_parquet
+from node.archive.parquet.job_index import RowGroup, find_groups
+from node.archive.selection import Newest, Selection, bound_at, due_ms_of
 from statemachine.history.retention import ended_ms
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.records import Run, RunState
@@ -28,6 +29,8 @@ OpenFile = Callable[[HistoryFile], AbstractContextManager[BinaryIO]]
 _NEWEST_FIRST = [(name, "descending") for name in ("due_at", "job_id", "id_suffix")]
 _REPETITIVE = ("team", "kind", "state", "node", "outcome", "extra")
 """Columns with few distinct strings. Not expanding them makes a read 40% faster."""
+TAIL_BYTES = 32 * 1024
+"""Bytes to read from the end of a file. In a small file, they include the footer and the job index."""
 
 
 class Query:
@@ -92,7 +95,7 @@ class Query:
     def _read(self, file: HistoryFile, results: _Results) -> Iterator[list[Run]]:
         """Yield the file's runs that could enter the results, one row group at a time."""
         with self._open_file(file) as opened:
-            buffer = ReadAhead(opened, file.size_bytes)
+            buffer = _ReadAhead(opened, file.size_bytes)
             source, parquet = cast(BinaryIO, buffer), None
             for group in reversed(find_groups(source, results.wanted)):
                 if results.wanted.overlaps(group.from_ms, group.until_ms):
@@ -188,3 +191,41 @@ def _is_in_range(rows: pa.Table, selection: Selection) -> pa.ChunkedArray:
 
     is_kept = pc.greater_equal(ended_ms_of(rows), selection.ended_from_ms)
     return pc.and_(is_kept, pc.and_not(is_before(selection.before_id), is_before(selection.from_id)))
+
+
+class _ReadAhead(io.RawIOBase):
+    """A read-only file that holds the end of `file`, and one other range, in memory.
+
+    It combines the many small reads of a query into a few large ones. In S3, each read is a request.
+    """
+
+    def __init__(self, file: BinaryIO, size_bytes: int) -> None:
+        self._file, self._size, self._position = file, size_bytes, 0
+        self._tail = self._range = self._fetch(max(size_bytes - TAIL_BYTES, 0), size_bytes)
+
+    def load(self, start: int, end: int) -> None:
+        """Hold this range in place of the previous one."""
+        if start < self._tail[0]:
+            self._range = self._fetch(start, end)
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        self._position = offset + (0, self._position, self._size)[whence]
+        return self._position
+
+    def read(self, size: int = -1) -> bytes:
+        start = self._position
+        end = self._position = self._size if size < 0 else min(start + size, self._size)
+        for offset, data in (self._tail, self._range):
+            if offset <= start and end <= offset + len(data):
+                return data[start - offset : end - offset]
+        return self._fetch(start, end)[1]
+
+    def _fetch(self, start: int, end: int) -> tuple[int, bytes]:
+        self._file.seek(start)
+        return start, self._file.read(max(min(end, self._size) - start, 0))

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from node.history import parquet
-from node.history.query import Query
-from node.history.selection import END, FIRST, Selection, bound_at
+from node.archive.parquet import files as parquet
+from node.archive.parquet.query import Query
+from node.archive.selection import END, FIRST, Selection, bound_at
 from statemachine.history.retention import ended_ms
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.records import Run, RunState

@@ -18,7 +18,7 @@ from zlib import crc32
 
 import msgspec
 
-from node.history.selection import Selection
+from node.archive.selection import Selection
 from statemachine.model.records import RunState
 
 _TRAILER = Struct("<II4s")

@@ -1,1 +1,0 @@
-"""Archived run history: the Parquet file format, and queries over the files."""
