@@ -13,8 +13,7 @@ import msgspec
 import pytest
 
 from executor.registry import REGISTRY
-from horae.cli.job.create import create
-from horae.cli.job.update import update
+from horae.cli.job.definition import create, update
 from horae.cli.support.job_options import job_flags
 from httpapi.formats.decode import build
 from httpapi.formats.job_definition import job_definition

@@ -11,8 +11,7 @@ import click
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import selector_option
-from horae.cli.support.output import Json, output_option, sanitize, show, wants_table
-from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, output_option, progress, sanitize, show, wants_table
 
 if TYPE_CHECKING:
     from horae.cli.apply.execute import ApplyResult

@@ -1,4 +1,4 @@
-"""`horae cluster backup`, `verify-backup` and `restore`."""
+"""`horae cluster backup`, `verify-backup`, `restore` and `forget-history`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import click
 from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import fields, format_time, output_option, plural, sanitize, show
+from horae.cli.support.output import Json, fields, format_time, output_option, plural, sanitize, show
 
 if TYPE_CHECKING:
     from node.service.backups.format import BackupHeader, ReadHistory
@@ -290,3 +290,37 @@ def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]
         raise CommandFailed(f"{action}: {error}") from None
     except OSError as error:
         raise CommandFailed(f"{action}: {error.filename or 'write error'}: {error.strerror or error}") from None
+
+
+@click.command("forget-history")
+@click.option("-y", "--yes", is_flag=True, help="Remove the lost files. Without this, they are only listed.")
+@server_option
+@output_option
+def forget_history(yes: bool, server: str, output: str | None) -> None:
+    """Give up the history files of which no copy is left.
+
+    Queries that need a lost file fail until it is removed from the archive. If a backup has the file, copy it into the
+    history folder of a member instead (see docs/runbooks/archive.md).
+
+    Warning: a member that does not respond may have a copy. It deletes that copy when it returns.
+
+    \b
+    Examples:
+      horae cluster forget-history
+      horae cluster forget-history --yes
+    """
+    result = call(server, lambda client: client.forget_history(dry_run=not yes))
+    show(result, output, lambda body: _lost_files(body, removed=yes))
+
+
+def _lost_files(result: Json, *, removed: bool) -> str:
+    if not result["files"]:
+        return "no history file is lost"
+    lost = f"{plural(len(result['files']), 'file')} with {plural(result['runs'], 'run')}"
+    lines = [
+        *result["files"],
+        f"Removed {lost}." if removed else f"Found no copy of {lost}. Pass --yes to remove them.",
+    ]
+    if result["unreachable"]:
+        lines.append(f"These members did not respond, and may have copies: {', '.join(result['unreachable'])}.")
+    return "\n".join(map(sanitize, lines))

@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import os
 import re
 import secrets
 import shutil
+import stat
 import tempfile
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,7 +27,6 @@ import click
 import msgspec
 
 from horae.cli.cluster.authority import CertificateAuthority
-from horae.cli.cluster.files import write_private
 from horae.cli.support.api import CommandFailed
 from node.base.access_keys import SECRET_BYTES, new_token, token_digest
 from node.base.clock import SystemClock
@@ -266,3 +267,33 @@ def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return ipaddress.ip_address(host)
     except ValueError:
         return None
+
+
+def write_private(path: Path, data: bytes, *, like: Path | None = None) -> None:
+    """Create or replace a file atomically and durably, following symbolic links. Raises CommandFailed.
+
+    The file gets the owner and mode of `like`, or of the file it replaces, so that a node can still read what root
+    wrote. Otherwise its mode is 0600.
+    """
+    path = path.resolve()
+    like = like or path
+    try:
+        with tempfile.NamedTemporaryFile(dir=path.parent, prefix=f".{path.name}.", delete=False) as file:
+            try:
+                if like.exists():
+                    before = like.stat()
+                    os.fchown(file.fileno(), before.st_uid, before.st_gid)
+                    os.fchmod(file.fileno(), stat.S_IMODE(before.st_mode) & ~stat.S_IRWXO)
+                file.write(data)
+                file.flush()
+                os.fsync(file.fileno())
+                Path(file.name).replace(path)
+            finally:
+                Path(file.name).unlink(missing_ok=True)
+        directory = os.open(path.parent, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+    except OSError as error:
+        raise CommandFailed(f"Cannot write {path}: {error.strerror or error}") from None

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 import click
 
-from horae.cli.cluster.alarm import alarm
-from horae.cli.cluster.backup import backup, restore, verify_backup
-from horae.cli.cluster.drain import drain, purge
-from horae.cli.cluster.history import forget_history
+from horae.cli.cluster.backup import backup, forget_history, restore, verify_backup
 from horae.cli.cluster.init import init, init_node, renew_certs
 from horae.cli.cluster.keys import keys
-from horae.cli.cluster.members import add, remove, transfer
+from horae.cli.cluster.nodes import add, drain, purge, remove, transfer, workers
 from horae.cli.cluster.offline import defrag, recover
 from horae.cli.cluster.pause import pause, resume
-from horae.cli.cluster.status import status
-from horae.cli.cluster.workers import workers
+from horae.cli.cluster.status import alarm, status
 
 
 @click.group()

@@ -24,8 +24,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from horae.cli.cluster.directory import update_secret_copies
-from horae.cli.cluster.files import write_private
+from horae.cli.cluster.directory import update_secret_copies, write_private
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.connection import current_token
 from horae.cli.support.output import Json, sanitize

@@ -11,9 +11,8 @@ from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import TIME, team_option
-from horae.cli.support.output import Json, cell, format_time, output_option, show, table
+from horae.cli.support.output import Json, cell, format_time, output_option, progress, show, table
 from horae.cli.support.paging import page_options, with_page_hint
-from horae.cli.support.progress import progress
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:

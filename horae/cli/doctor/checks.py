@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from statistics import median_low
 from typing import Literal, NamedTuple
 
-from horae.cli.cluster.drain import describe_held_runs
+from horae.cli.cluster.nodes import describe_held_runs
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
 from horae.cli.support.output import Json, cell

@@ -13,8 +13,7 @@ import click
 
 from horae.cli.apply.diff import Change, format_diff, is_same
 from horae.cli.apply.execute import TRIES_MAX, errors_of
-from horae.cli.job.change import VERSION_CONFLICT, Outcome, change_job, format_errors
-from horae.cli.job.manifest import manifest_of, merge
+from horae.cli.job.manifest import VERSION_CONFLICT, Outcome, change_job, format_errors, manifest_of, merge
 from horae.cli.support.api import TARGET_NOT_GRANTED, CommandFailed, call
 from horae.cli.support.manifests import dump_yaml, read_manifests
 from horae.cli.support.output import Json, sanitize

@@ -6,16 +6,13 @@ import click
 
 from horae.cli.apply.command import apply
 from horae.cli.commands.backfill import backfill_job
-from horae.cli.commands.batch import batch
-from horae.cli.job.create import create
-from horae.cli.job.edit import edit
+from horae.cli.job.batch import batch
+from horae.cli.job.definition import create, edit, export, update
 from horae.cli.job.explain import explain
-from horae.cli.job.export import export
 from horae.cli.job.listing import list_jobs, show_job
 from horae.cli.job.logs import logs
 from horae.cli.job.state import delete, pause, release, resume
 from horae.cli.job.trigger import run_job
-from horae.cli.job.update import update
 from horae.cli.support.suggestions import ResourceGroup
 
 

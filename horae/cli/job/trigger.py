@@ -6,13 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.job.options import key_option
-from horae.cli.run.show import format_state
+from horae.cli.run.state import format_state
 from horae.cli.support.api import call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
-from horae.cli.support.options import POSITIVE_DURATION, team_option
+from horae.cli.support.options import POSITIVE_DURATION, key_option, team_option
 from horae.cli.support.output import Json, output_option, show
 from horae.cli.support.times import format_duration
 

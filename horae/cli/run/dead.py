@@ -7,13 +7,21 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.run.options import job_argument
 from horae.cli.support.api import CommandFailed, call, find_job_id
 from horae.cli.support.completers import complete_dead_runs, complete_jobs
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, fields, fitted_table, output_option, plural, show
+from horae.cli.support.options import optional_job_argument
+from horae.cli.support.output import (
+    PROGRESS_MIN_ITEMS,
+    Json,
+    fields,
+    fitted_table,
+    output_option,
+    plural,
+    progress,
+    show,
+)
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, with_page_hint
-from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
 
@@ -29,7 +37,7 @@ INCOMPLETE = (
 
 
 @click.command()
-@job_argument
+@optional_job_argument
 @click.option("--team", help="Show only this team's dead runs. With JOB, selects the job's team.")
 @page_options(has_all=False)
 @watch_option

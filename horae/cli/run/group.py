@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import click
 
-from horae.cli.run.async_completion import complete, heartbeat
-from horae.cli.run.cancel import cancel
 from horae.cli.run.dead import dead, dismiss, redrive
-from horae.cli.run.listing import list_runs
+from horae.cli.run.listing import list_runs, show_run
 from horae.cli.run.logs import logs
-from horae.cli.run.show import show_run
+from horae.cli.run.state import cancel, complete, heartbeat
 from horae.cli.support.suggestions import ResourceGroup
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import re
 import sys
 from dataclasses import dataclass, field
@@ -9,19 +10,25 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.run.show import fetch_node_runs
-from horae.cli.run.terminal import RESET, TerminalFilter
+from horae.cli.run.listing import fetch_node_runs
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import Command
-from horae.cli.support.output import Json, cell
+from horae.cli.support.output import Command, Json, cell
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 _CUT_MARKER = re.compile(rb"\n\[horae: \d+ bytes were omitted\]\n")
 """The text that replaces the middle of a long stored log. A followed log does not contain it."""
+
+RESET = b"\x1b[0m"
+_CONTROL = re.compile(
+    r"(?P<allowed>\x1b\[[0-9;:]{0,64}[mK])"  # colours, and erasing the line, as progress bars do
+    r"|\x1b\[[0-?]{0,64}[@-~]"
+    r"|[\x00-\x07\x0b\x0c\x0e-\x1f\x7f-\x9f]"
+)
+_UNFINISHED = re.compile(r"\x1b(\[[0-?]{0,64})?\Z")
 
 
 def log_options(command: Command) -> Command:
@@ -53,6 +60,27 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool, tail: int 
       horae run logs -f 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
     """
     call(server, lambda client: LogPrinter(client, attempt=attempt, follow=follow, tail=tail).print_run(run_id))
+
+
+class TerminalFilter:
+    """A filter that keeps text and colours, and removes other control sequences.
+
+    A job's author or target chooses the output. Unfiltered, it could set the reader's clipboard or redraw the screen.
+    """
+
+    def __init__(self) -> None:
+        self._decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
+        self._held = ""
+        self.has_styles = False
+        """Whether the output may have changed the terminal's colours, so that RESET must follow it."""
+
+    def feed(self, chunk: bytes) -> bytes:
+        """Return the printable part of the next chunk. A sequence that the chunk ends in is held back."""
+        text = self._held + self._decoder.decode(chunk)
+        end = unfinished.start() if (unfinished := _UNFINISHED.search(text)) else len(text)
+        text, self._held = _CONTROL.sub(r"\g<allowed>", text[:end]), text[end:]
+        self.has_styles |= "\x1b" in text
+        return text.encode()
 
 
 @dataclass

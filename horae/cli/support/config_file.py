@@ -12,7 +12,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.options import Command, Duration, setting
+from horae.cli.support.options import Duration, setting
+from horae.cli.support.output import Command
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
 TABLES = {"peers": 'such as n1 = "10.0.0.1:7101"', "tags": 'such as zone = "eu"'}

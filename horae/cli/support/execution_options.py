@@ -6,7 +6,8 @@ from pathlib import Path
 
 import click
 
-from horae.cli.support.options import Command, Duration, NumberRange, setting, tag_option, target_options
+from horae.cli.support.options import Duration, NumberRange, setting, tag_option, target_options
+from horae.cli.support.output import Command
 from horae.server.execution import CONTAINER_SLOTS_DEFAULT, LOG_FORMATS, LOG_LEVELS
 from node.base.config import (
     AHEAD_DEFAULT,

@@ -6,14 +6,13 @@ import math
 import re
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from horae.cli.support.completers import complete_teams
+from horae.cli.support.completers import complete_jobs, complete_teams
+from horae.cli.support.output import Command
 from horae.cli.support.times import parse_duration, parse_time
-
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 class Number(click.types.FloatParamType):
@@ -166,6 +165,11 @@ selector_option = click.option(
 )
 """Passes `selector`, a tuple of NAME and NAME=VALUE terms. It is empty only if the option is absent."""
 
+version_option = click.option("--version", type=click.IntRange(1), help="Fail unless the job has this version.")
+key_option = click.option(
+    "--idempotency-key",
+    help="Unique key for this request. Repeating the command with the same key has no further effect.",
+)
 team_option = click.option(
     "--team", shell_complete=complete_teams, help="Team that owns the job, if its name is ambiguous."
 )
@@ -192,3 +196,20 @@ smtp_option = setting(
     "mailtos://USER:PASSWORD@smtp.example.com:587?from=horae@example.com. Set a password in the environment or the "
     "configuration file, where other users cannot see it.",
 )
+
+
+def optional_job_argument(command: Command) -> Command:
+    """Add the optional argument JOB. It can also be given as --job, like for `horae run redrive`."""
+
+    def remember(context: click.Context, parameter: click.Parameter, job: str | None) -> None:
+        context.meta[__name__] = job
+
+    def choose(context: click.Context, parameter: click.Parameter, job: str | None) -> str | None:
+        option: str | None = context.meta.get(__name__)
+        if job is not None and option is not None:
+            raise click.UsageError("Specify either JOB or --job.", context)
+        return option if job is None else job
+
+    option = click.option("--job", "job_option", hidden=True, is_eager=True, expose_value=False, callback=remember)
+    argument = click.argument("job", metavar="[JOB]", required=False, callback=choose, shell_complete=complete_jobs)
+    return argument(option(command))

@@ -1,4 +1,4 @@
-"""Output formatting: tables, JSON and YAML."""
+"""Output formatting: tables, JSON, YAML and progress bars."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import re
 import shutil
 import sys
 import textwrap
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, TypeVar
 
@@ -36,6 +37,9 @@ STATE_COLUMNS = frozenset(
 
 INSTANT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{3})?Z", re.ASCII)
 """A time as the API writes it."""
+
+PROGRESS_MIN_ITEMS = 20
+"""Bulk commands show no progress bar for fewer items than this."""
 
 
 def _output_option(*formats: str) -> Callable[[Command], Command]:
@@ -229,3 +233,21 @@ def _format_field(name: str, value: Any) -> str:
         value = msgspec.json.encode(value).decode()
     text = "-" if value is None else _printable(str(value))
     return colorize(text) if name in STATE_COLUMNS else text
+
+
+@contextmanager
+def progress(label: str, total: int | None, *, min_total: int = 1) -> Iterator[Callable[..., None]]:
+    """Yield a function `advance(steps=1)`. `total` is None if unknown.
+
+    The bar is hidden if `total` is below `min_total` or stderr is not a terminal.
+    """
+    if (total is not None and total < min_total) or sys.stderr is None or not sys.stderr.isatty():
+        yield lambda steps=1: None
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+
+    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
+        task = bar.add_task(label, total=total)
+        yield lambda steps=1: bar.advance(task, steps)

@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 
-from horae.cli.run.terminal import TerminalFilter
+from horae.cli.run.logs import TerminalFilter
 from tests.support.horae.cli import Horae, shown_job
 from tests.support.httpapi.threaded import Server
 

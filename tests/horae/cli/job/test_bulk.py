@@ -56,7 +56,7 @@ def test_unclear_selection_changes_nothing(horae: Horae, server: Server, jobs: N
 
 def test_delete_needs_confirmation(horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "--yes" in horae("job", "delete", "-l", "env=prod", input="y\n", exit_code=2).stderr
-    monkeypatch.setattr("horae.cli.job.bulk.is_interactive", lambda: True)
+    monkeypatch.setattr("horae.cli.job.state.is_interactive", lambda: True)
     assert "red/b\nDelete 2 jobs?" in horae("job", "delete", "-l", "env=prod", input="\n", exit_code=1).stderr
     horae("job", "delete", "a", "--dry-run")
     assert len(server.backend.jobs()) == 3

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from horae.cli.support.progress import progress
+from horae.cli.support.output import progress
 
 
 class Screen(io.StringIO):

@@ -10,8 +10,7 @@ import click
 
 from horae.cli.support.api import call
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, output_option, sanitize, wants_table
-from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, output_option, progress, sanitize, wants_table
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from horae.cli.commands.batch import BYTES_MAX, LINES_MAX, read_chunks
+from horae.cli.job.batch import BYTES_MAX, LINES_MAX, read_chunks
 from horae.cli.main import main
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server

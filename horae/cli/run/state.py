@@ -1,4 +1,4 @@
-"""The `horae run` commands with which a target reports on an asynchronous attempt."""
+"""The `horae run` commands that cancel a run, or report on its asynchronous attempt."""
 
 from __future__ import annotations
 
@@ -6,11 +6,10 @@ from typing import IO, Any
 
 import click
 
-from horae.cli.run.show import format_state
 from horae.cli.support.api import call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.output import Json, output_option, sanitize, show
 
 _run_argument = click.argument("run_id", envvar="HORAE_RUN_ID", shell_complete=complete_runs)
 
@@ -23,6 +22,30 @@ _fence_token_option = click.option(
     type=click.IntRange(0),
     help="Fencing token that identifies the attempt. The target receives it in the Horae-Fence-Token header.",
 )
+
+
+@click.command()
+@click.argument("run_id", shell_complete=complete_runs)
+@click.option("--reason", help="Reason for cancelling the run.")
+@server_option
+@output_option
+def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> None:
+    """Cancel an unfinished run.
+
+    A running attempt is stopped, and the run is not retried. A command or container gets its job's --kill-grace to
+    exit, so it may still be running when this command returns.
+
+    \b
+    Example:
+      horae run cancel 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --reason 'wrong input'
+    """
+    show(call(server, lambda client: client.cancel_run(run_id, reason=reason)), output, _cancelled)
+
+
+def _cancelled(run: Json) -> str:
+    if run["effective"]:
+        return format_state(run)
+    return f"run {run['run_id']} is being cancelled. {sanitize(run['detail'])}"
 
 
 @click.command()
@@ -76,3 +99,7 @@ def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, pr
 def _extended(run: Json) -> str:
     until = run["lease_until"]
     return f"run {run['run_id']} is in progress" + (f"; send the next heartbeat before {until}" if until else "")
+
+
+def format_state(run: Json) -> str:
+    return f"run {run['run_id']} is {run['state']}"

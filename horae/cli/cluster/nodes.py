@@ -1,20 +1,81 @@
-"""`horae cluster drain` and `horae cluster purge`."""
+"""The `horae cluster` commands that change the members, drain a node and list the workers."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from horae.cli.support.api import CommandFailed, call
+from horae.cli.support.completers import complete_nodes
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import POSITIVE_DURATION
-from horae.cli.support.output import Json, output_option, plural, show
+from horae.cli.support.output import Json, output_option, plural, sanitize, show, table
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 POLL_S = 0.25
+
+
+@click.command()
+@click.argument("node", required=False, shell_complete=complete_nodes)
+@server_option
+@output_option
+def transfer(node: str | None, server: str, output: str | None) -> None:
+    """Transfer leadership to another node.
+
+    Without NODE, the most up-to-date follower is chosen. A transfer is faster than an election, so use it before
+    maintenance on the leader.
+
+    \b
+    Examples:
+      horae cluster transfer n2
+      horae cluster transfer
+    """
+
+    response = call(server, lambda client: client.transfer_leadership(to=node))
+    show(response, output, lambda result: f"node {result['leader']} is the leader")
+
+
+@click.command()
+@click.argument("node")
+@click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the new member (its --raft setting).")
+@server_option
+@output_option
+def add(node: str, server: str, output: str | None, raft: str) -> None:
+    """Add a voting member to the cluster.
+
+    First start NODE with an empty data directory and with --peers listing the current members and itself. Wait until it
+    is ready. To add capacity without adding a voter, use `horae worker` instead.
+
+    \b
+    Example:
+      horae cluster add n4 --raft 10.0.0.4:7101
+    """
+    show(call(server, lambda client: client.add_member(node, raft=raft)), output, _members)
+
+
+@click.command()
+@click.argument("node", shell_complete=complete_nodes)
+@server_option
+@output_option
+def remove(node: str, server: str, output: str | None) -> None:
+    """Remove a voting member from the cluster.
+
+    NODE may be running or down. A leader transfers leadership first. A running node keeps executing jobs without a vote
+    until you stop it.
+
+    \b
+    Example:
+      horae cluster remove n3
+    """
+    show(call(server, lambda client: client.remove_member(node)), output, _members)
+
+
+def _members(response: Json) -> str:
+    return sanitize(f"members: {', '.join(response['members'])}")
 
 
 @click.command()
@@ -50,7 +111,7 @@ def drain(node: str, server: str, output: str | None, wait: bool, deadline_s: fl
         result = await client.drain(node=node, undo=undo, deadline_s=deadline_s)
         return await _wait_drained(client, result) if wait else result
 
-    show(call(server, work), output, _as_text)
+    show(call(server, work), output, _drain_state)
 
 
 @click.command()
@@ -117,7 +178,46 @@ async def _reread(client: Client, node: Json) -> Json:
     return found or {**node, "draining": False}
 
 
-def _as_text(node: Json) -> str:
+def _drain_state(node: Json) -> str:
     state = "draining" if node["draining"] else "active"
     owned = f"{plural(node['buckets'], 'bucket')} and {plural(node['claims'], 'run')}"
     return f"node {node['node']} is {state} and owns {owned}"
+
+
+@click.command()
+@click.option("--prefix", help="Show only the workers whose node ID starts with this text.")
+@page_options()
+@server_option
+@output_option
+def workers(server: str, output: str | None, prefix: str | None, **paging: Any) -> None:
+    """List the workers.
+
+    A worker that has stopped is listed for ten minutes, or for as long as it holds runs.
+
+    \b
+    Example:
+      horae cluster workers --prefix gpu-
+    """
+    work = page_fetcher(lambda client, **at: client.workers(prefix=prefix, **at), **paging)
+    show(call(server, work), output, _worker_table)
+
+
+def describe_workers(totals: Json) -> str:
+    """Summarize the workers in one line."""
+    if not totals["known"]:
+        return "none"
+    counts = f"{totals['live']} live ({totals['available']} available), {totals['known'] - totals['live']} stopped"
+    return f"{counts}; {totals['running']} running, {totals['slots']} slots (see `horae cluster workers`)"
+
+
+def _worker_table(page: Json) -> str:
+    columns = ("NODE", "STATE", "RUNNING", "CLAIMS", "SLOTS", "TAGS", "MEMBER", "VERSION", "LAST SEEN")
+    rows = [
+        [
+            *(item["node"], item["state"], item["running"], item["claims"], item["slots"]),
+            ",".join(f"{name}={value}" for name, value in item["tags"].items()) or None,
+            *(item["http"], item["version"], item["renewed_at"]),
+        ]
+        for item in page["items"]
+    ]
+    return with_page_hint(table(columns, rows), page)

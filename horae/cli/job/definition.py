@@ -1,4 +1,4 @@
-"""The `horae job update` command."""
+"""The `horae job` commands that create, change and export the definitions of jobs."""
 
 from __future__ import annotations
 
@@ -8,19 +8,62 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.job.options import version_option
+from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import CommandFailed, call, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
-from horae.cli.support.job_options import JobUpdateCommand, given_flags, job_flags, target_type
-from horae.cli.support.options import team_option
-from horae.cli.support.output import Json, output_option
+from horae.cli.support.job_options import (
+    JobCommand,
+    JobUpdateCommand,
+    build_request,
+    given_flags,
+    job_flags,
+    target_type,
+)
+from horae.cli.support.options import key_option, team_option, version_option
+from horae.cli.support.output import Json, format_next_run, output_option, sanitize, show
 
 if TYPE_CHECKING:
-    from horae.cli.job.change import Outcome
+    from horae.cli.job.manifest import Outcome
     from httpapi.client.client import Client
 
 _EXCLUSIVE = {"schedule": "run_at", "run_at": "schedule"}
+
+
+@click.command(cls=JobCommand)
+@click.option(
+    "-f", "--file", type=click.File("rb"), help="Read the job from a JSON file, or from standard input with -."
+)
+@key_option
+@server_option
+@output_option
+def create(server: str, output: str | None, idempotency_key: str | None, **options: Any) -> None:
+    """Create a job from options or from a JSON file.
+
+    Select the target with --url, --image, --command, --namespace, --grpc or --noop. A DURATION is a number with units,
+    such as 90s, 5m, 1h30m or 2d. A plain number means seconds, or days for --keep-days.
+
+    \b
+    Examples:
+      horae job create --name hello --schedule '@every 5s' --noop
+      horae job create --name report --schedule '0 2 * * *' --tz Europe/Berlin \\
+          --url https://billing.example/report --header 'X-Env: prod' --args '{"kind": "daily"}'
+      horae job create --name once --run-at 2030-01-01T09:00:00 --tz Asia/Tokyo --url https://a.example
+      horae job create --name export --schedule @daily --tz UTC --image registry.example/export:4 \\
+          --command 'export --full' --env REGION=eu --memory-mb 512 --cpu 0.5
+      horae job create --name sync --schedule '@every 5m' --timeout 4m --command 'rsync -a /srv/in /srv/out'
+      horae job create -f job.json
+    """
+    body = build_request(options)
+
+    async def work(client: Client) -> Json:
+        return await client.create_job(body, idempotency_key=idempotency_key)
+
+    show(call(server, work), output, _created)
+
+
+def _created(job: Json) -> str:
+    return f"created job {job['job_id']}, {format_next_run(job)}"
 
 
 @click.command(cls=JobUpdateCommand)
@@ -62,7 +105,7 @@ def update(
       horae job update export --image registry.example/export:5
     """
     from horae.cli.apply.execute import TRIES_MAX
-    from horae.cli.job.change import VERSION_CONFLICT, change_job, format_errors, show_outcome
+    from horae.cli.job.manifest import VERSION_CONFLICT, change_job, format_errors, show_outcome
     from httpapi.client.client import Refused
     from node.interface.errors import Invalid
 
@@ -141,7 +184,7 @@ def _remove(entries: dict[str, Any], name: str, *, ignore_case: bool) -> None:
         del entries[key]
 
 
-def _fields(kind: str) -> dict[str, list[str]]:
+def _unsettable_fields(kind: str) -> dict[str, list[str]]:
     """Return the keys of every field that can be unset, by its path and by its flag name."""
     fields = {}
     for flag in job_flags().of(kind):
@@ -154,7 +197,7 @@ def _fields(kind: str) -> dict[str, list[str]]:
 
 def _field_keys(text: str, kind: str) -> list[str]:
     """Resolve a value of --unset. The key of a map entry may contain dots. Raises UsageError."""
-    fields = _fields(kind)
+    fields = _unsettable_fields(kind)
     if text in fields:
         return fields[text]
     maps = [flag.keys for flag in job_flags().of(kind) if flag.kind == "object"]
@@ -169,3 +212,89 @@ def _field_keys(text: str, kind: str) -> list[str]:
 def _complete_fields(prefix: str) -> list[str]:
     names = {flag.name[2:].removeprefix("no-") for kind in job_flags().targets for flag in job_flags().of(kind)}
     return sorted(name for name in names - {"name", "team"} if name.startswith(prefix))
+
+
+@click.command()
+@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@team_option
+@server_option
+@output_option
+def edit(server: str, output: str | None, team: str | None, job: str) -> None:
+    """Edit a job as YAML in $VISUAL or $EDITOR.
+
+    If the job is invalid, the editor reopens with the errors at the top. Changes that others make in the meantime are
+    merged, and the editor reopens if they touch the same fields. If the edit cannot be saved, its file is kept. Leave
+    a masked secret as it is to keep its value.
+
+    \b
+    Examples:
+      horae job edit nightly-report
+      EDITOR='code --wait' horae job edit nightly-report --team billing
+    """
+    from horae.cli.job.edit_session import EditSession
+    from horae.cli.job.manifest import show_outcome
+
+    outcome = EditSession(server, call(server, lambda client: find_job(client, job, team))).run()
+    if outcome is None:
+        click.echo("Edit cancelled, no changes made.", err=True)
+    else:
+        show_outcome(outcome, output)
+
+
+@click.command()
+@selection_options(team_selects_all=True)
+@server_option
+@click.option(
+    "-o", "--output", type=click.Choice(["yaml", "json"]), default="yaml", show_default=True, help="Output format."
+)
+def export(server: str, output: str, selection: Selection) -> None:
+    """Print jobs as manifests for `horae job apply`.
+
+    Defaults and status are omitted. A paused job has `state: paused`. Literal signing secrets and
+    notification URLs cannot be read back, so they appear as placeholders. Applying a placeholder keeps the job's stored
+    value, but cannot create a job. References such as ${secret:NAME} are exported as they are.
+
+    \b
+    Examples:
+      horae job export nightly-report > nightly-report.yaml
+      horae job export -l env=prod
+      horae job export --team billing
+      horae job export --all -o json
+    """
+    from horae.cli.job.manifest import manifest_of, masked_paths
+
+    jobs = call(server, selection.jobs)
+    if not jobs:
+        raise CommandFailed("No jobs match the selection.")
+    manifests = [manifest_of(job) | _pause(job) | _source(job) for job in jobs]
+    if output == "json":
+        show({"items": manifests}, "json", str)
+    else:
+        show(manifests, "table", _documents)
+    masked = [(manifest, paths) for manifest in manifests if (paths := masked_paths(manifest))]
+    if masked:
+        click.echo(
+            "Warning: these credentials were exported as placeholders. Applying them keeps the stored values. To "
+            "create the jobs elsewhere, replace them with the values or with ${secret:NAME}.",
+            err=True,
+        )
+    for manifest, paths in masked:
+        click.echo(sanitize(f"  {manifest['team']}/{manifest['name']}: {', '.join(paths)}"), err=True)
+
+
+def _pause(job: Json) -> dict[str, Any]:
+    """Return the fields that keep a paused job from running when the manifest creates it."""
+    if job["paused_at"] is None:
+        return {}
+    return {"state": "paused"} | ({"pause_reason": job["pause_reason"]} if job["pause_reason"] else {})
+
+
+def _source(job: Json) -> dict[str, Any]:
+    """Return the field by which a later import recognises a job that the manifest creates."""
+    return {"source": job["source"]} if job.get("source") else {}
+
+
+def _documents(manifests: Sequence[Json]) -> str:
+    from horae.cli.support.manifests import dump_yaml
+
+    return "---\n".join(map(dump_yaml, manifests)).removesuffix("\n")
