@@ -100,7 +100,7 @@ async def test_run_that_is_already_due_is_omitted(idle: LiveNode) -> None:
     assert await listed(idle) == []
     with idle.read_view() as state:
         assert (
-            await node.service.upcoming.upcoming(
+            await node.service.search.upcoming.upcoming(
                 state, now_ms=run.release_ms, until_ms=run.release_ms + 1000, team=None, after=None, limit=9
             )
             == []
