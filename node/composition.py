@@ -8,13 +8,13 @@ from random import Random
 
 from executor.base.interface import Executor
 from node.alerts.sender import AlertSender
-from node.archive.bucket import ArchiveBucket
 from node.archive.folder import ArchiveFolder
 from node.archive.peers import ArchivePeers, Transport
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
+from node.base.s3 import S3Store
 from node.base.ulid import UlidSource
 from node.leader.delivery import Delivery, Sender
 from node.leader.log_tails import LogTails
@@ -66,7 +66,7 @@ class NodeDependencies:
     alerts: AlertSender = field(default_factory=AlertSender)
     logs: RunLogs
     archive_folder: ArchiveFolder
-    archive_bucket: ArchiveBucket | None = None
+    archive_bucket: S3Store | None = None
     archive_transport: Transport | None = None
     """None if the node has no peers."""
     clock: Clock

@@ -51,17 +51,17 @@ from httpapi.framework.forwarding import Peers
 from httpapi.middleware.authorization import Access
 from httpapi.server import BACKLOG, serving
 from node.alerts.sender import AlertSender
-from node.archive.bucket import ArchiveBucket
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
+from node.archive.store import open_archive_bucket
 from node.base.clock import SystemClock
 from node.base.config import ConfigError, split_address
 from node.base.keyring import KeyFile, KeyringError
+from node.base.s3 import S3Store
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
 from node.interface.errors import Rebuilding
 from node.runlogs.local import LogFolder
-from node.runlogs.remote import LogStore
-from node.runlogs.s3 import open_store
+from node.runlogs.remote import open_log_store
 from node.runlogs.store import RunLogs
 from node.service.backups.scheduled import BackupSchedule
 from node.service.backups.stores import open_backup_store
@@ -337,15 +337,15 @@ def _logs(settings: ServeSettings) -> RunLogs:
     return RunLogs(folder, node=settings.node_id, store=_log_store(settings))
 
 
-def _log_store(settings: ServeSettings) -> LogStore | None:
+def _log_store(settings: ServeSettings) -> S3Store | None:
     """Open the remote log store, if configured. Raises ConfigError."""
-    return None if settings.log_store is None else open_store(settings.log_store, settings.log_store_endpoint)
+    return None if settings.log_store is None else open_log_store(settings.log_store, settings.log_store_endpoint)
 
 
-def _archive_bucket(settings: ServeSettings) -> ArchiveBucket | None:
+def _archive_bucket(settings: ServeSettings) -> S3Store | None:
     """Open the S3 location of the history archive, if configured. Raises ConfigError."""
     address = settings.archive_store
-    return None if address is None else ArchiveBucket(address, settings.archive_store_endpoint)
+    return None if address is None else open_archive_bucket(address, settings.archive_store_endpoint)
 
 
 def _backup_schedule(settings: ServeSettings) -> BackupSchedule | None:

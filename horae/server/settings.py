@@ -35,10 +35,10 @@ from node.base.config import (
     ArchiveSettings,
     ConfigError,
     NodeConfig,
-    check_s3_store,
     is_loopback,
     split_address,
 )
+from node.base.s3 import check_s3_store
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.storage.disk import map_bytes_for
 from raftlog.transport.tls import RaftTlsFiles

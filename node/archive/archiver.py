@@ -19,7 +19,6 @@ from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.interface.errors import Unavailable
-from node.runlogs.remote import StoreError
 from node.runlogs.store import RunLogs
 from raftlog.base.interface import Log, Role
 from statemachine.model.history_files import HistoryFile
@@ -166,7 +165,7 @@ class Archiver:
         runs = (run for run, is_kept in zip(_read(self._store, file), kept, strict=True) if not is_kept)
         try:
             await self._run_logs.remove_from_store(runs)
-        except (StoreError, OSError, ValueError, Unavailable) as error:
+        except (OSError, ValueError, Unavailable) as error:
             logger.warning("failed to delete the run logs of %s from the log store: %s", file.path, error)
 
     async def _merge(self, sources: Sequence[HistoryFile]) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from node.archive.folder import sha256_of
 from node.archive.peers import COPIED, Copy
-from node.archive.store import ArchiveStore
+from node.archive.store import ArchiveStore, s3_key
 from node.base.clock import Clock
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
@@ -83,8 +83,11 @@ class Manifest:
         await self.propose(ChangeHistoryFiles(now_ms=now_ms, sequence=sequence, added=added, removed=tuple(removed)))
 
     async def _make_durable(self, incoming: Path, file: HistoryFile) -> None:
-        if self._store.bucket is not None:
-            await asyncio.to_thread(self._store.bucket.put, file, incoming)
+        if (bucket := self._store.bucket) is not None:
+            key = s3_key(file.store, file.path)
+            await bucket.put(key, incoming)
+            if await asyncio.to_thread(bucket.size, key) != file.size_bytes:
+                raise OSError("archive store: the stored object has the wrong size")
             return
         await asyncio.to_thread(self._store.folder.publish, incoming, file)
         await self._copy_to_majority(file)

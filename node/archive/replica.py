@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from node.archive.folder import sequence_of
 from node.archive.manifest import read_manifest
-from node.archive.store import ArchiveStore
+from node.archive.store import ArchiveStore, s3_key
 from node.base.clock import Clock
 from node.base.config import ArchiveSettings
 from node.interface.cluster import ArchiveStatus
@@ -125,7 +125,7 @@ class Replica:
             if status.role is Role.LEADER:
                 paths = await asyncio.to_thread(bucket.sizes, status.cluster_id)
                 if obsolete := self._obsolete(status.cluster_id, paths, sequence, files):
-                    await asyncio.to_thread(bucket.delete, status.cluster_id, obsolete)
+                    await bucket.delete([s3_key(status.cluster_id, path) for path in obsolete])
         except (OSError, Unavailable) as error:
             logger.warning("failed to check the history files in S3: %s", error)
 

@@ -9,23 +9,34 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import BinaryIO
 
-from node.archive.bucket import ArchiveBucket
 from node.archive.folder import ArchiveFolder
 from node.archive.peers import COPIED, ArchivePeers, Copy, Download, Inventory
+from node.base.s3 import S3Store, StoreError
 from node.interface.errors import Unavailable
 from statemachine.model.history_files import HistoryFile
 
 PART_BYTES = 1024 * 1024
 SILENCE_S = 5.0
 """Time without data after which a node is given up."""
+S3_REQUEST_S = 60
 
 logger = logging.getLogger(__name__)
+
+
+def open_archive_bucket(address: str, endpoint: str | None) -> S3Store:
+    """Return the client for `--archive-store`, without connecting. Raise ConfigError."""
+    return S3Store(address, endpoint, "archive-store", S3_REQUEST_S, label="archive store: ")
+
+
+def s3_key(store: str | None, path: str) -> str:
+    """Return a file's key. Each cluster ID has a folder, so a restored cluster never deletes its original's files."""
+    return f"{store}/{path}"
 
 
 class ArchiveStore:
     """One node's view of the archive's files."""
 
-    def __init__(self, node: str, folder: ArchiveFolder, bucket: ArchiveBucket | None, peers: ArchivePeers) -> None:
+    def __init__(self, node: str, folder: ArchiveFolder, bucket: S3Store | None, peers: ArchivePeers) -> None:
         self.folder = folder
         self.bucket = bucket
         self.peers = peers
@@ -42,7 +53,7 @@ class ArchiveStore:
             return self.folder.path_of(file)
         if file.store is None or self.bucket is None:
             raise self._unavailable(file)
-        return self.bucket.open(file)
+        return self.bucket.open(s3_key(file.store, file.path), file.size_bytes)
 
     def parts(self, file: HistoryFile) -> Iterator[bytes]:
         """Yield the content of a file. Blocks. Raise Unavailable or OSError."""
@@ -92,7 +103,14 @@ class ArchiveStore:
             return False
 
     def _must_fetch(self, file: HistoryFile) -> bool:
-        return not self._has(file) and (file.store is None or self.bucket is None or self.bucket.lacks(file))
+        if self._has(file):
+            return False
+        if file.store is None or self.bucket is None:
+            return True
+        try:
+            return self.bucket.size(s3_key(file.store, file.path)) != file.size_bytes
+        except StoreError:
+            return False  # S3 may have it, and the read will report the error.
 
     def _unavailable(self, file: HistoryFile) -> Unavailable:
         if file.path in self._damaged:

@@ -37,8 +37,6 @@ COVER_MS = 2_500
 second then needs one Fire item every few seconds instead of one per tick.
 """
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}\Z")
-LOG_STORE = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P<prefix>[0-9A-Za-z!_.*'()/-]*))?\Z")
-LOG_STORE_ENDPOINT = re.compile(r"https?://[^/\s@?#]+/?\Z")
 OTEL_ENDPOINT = re.compile(r"https?://[^/\s@?#]+(/[^\s@?#]*)?\Z")
 CALLBACK_URL = re.compile(r"https?://[^/?#\s]+(/[^?#\s]*[^/?#\s])?")
 """A base URL without a trailing slash."""
@@ -310,13 +308,3 @@ def check_otel_endpoint(address: str | None) -> None:
             "otel-endpoint: must be like http://collector:4318, without credentials; set credentials in "
             "OTEL_EXPORTER_OTLP_HEADERS"
         )
-
-
-def check_s3_store(address: str | None, endpoint: str | None, setting: str) -> None:
-    """Raise ConfigError for an invalid address or endpoint. The message omits both: they may contain a password."""
-    if address is None and endpoint is not None:
-        raise ConfigError(f"{setting}-endpoint: requires an s3:// address in --{setting}")
-    if address is not None and LOG_STORE.match(address) is None:
-        raise ConfigError(f"{setting}: must be like s3://bucket or s3://bucket/prefix, without credentials")
-    if endpoint is not None and LOG_STORE_ENDPOINT.match(endpoint) is None:
-        raise ConfigError(f"{setting}-endpoint: must be like https://host or http://host:port, without credentials")

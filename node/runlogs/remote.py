@@ -1,29 +1,173 @@
-"""Interface to remote storage for run logs. s3.py implements it.
+"""Run logs in the log store (S3): background upload with at-least-once delivery, reads and deletion.
 
-All operations are idempotent: an object is the complete log of an attempt, whichever node uploads it.
+The queue is a directory of hard links, so a queued log survives a crash and local eviction. If the queue overflows, the
+oldest log is dropped and counted.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
+from collections import deque
 from collections.abc import Sequence
-from typing import Protocol
+from dataclasses import dataclass
+
+from node.base.s3 import S3Store
+from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
+from node.runlogs.truncated import TruncatedLog, decode_log
+
+UPLOAD_CONCURRENCY = 4
+"""Maximum number of concurrent uploads."""
+QUEUE_LENGTH_MAX = 100_000
+"""Maximum queue length. At 100 logs per second, it covers a store outage of about 15 minutes."""
+RETRY_AFTER_S, RETRY_AFTER_MAX_S = 1.0, 60.0
+REQUEST_S = 20
+"""A log is about 1 MiB at most, so a slower request indicates a failure."""
+
+logger = logging.getLogger(__name__)
 
 
-class StoreError(Exception):
-    """A store operation failed or its outcome is unknown. The message is one line and contains no secrets."""
+def open_log_store(address: str, endpoint: str | None) -> S3Store:
+    """Return the client for `--log-store`, without connecting. Raises ConfigError."""
+    return S3Store(address, endpoint, "log-store", REQUEST_S)
 
 
-class LogStore(Protocol):
-    """An object store with path-like keys. Every call has a timeout and may raise StoreError."""
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UploadStats:
+    """Upload counters since process start. `waiting` is the number of queued and in-progress uploads."""
 
-    async def put(self, key: str, data: bytes) -> None:
-        """Store `data` under the key, replacing any existing object."""
-        ...
+    uploaded: int = 0
+    failed: int = 0
+    dropped: int = 0
+    waiting: int = 0
 
-    async def get(self, key: str) -> bytes | None:
-        """Return the object, or None if it does not exist."""
-        ...
 
-    async def delete(self, keys: Sequence[str]) -> None:
-        """Delete objects, ignoring keys that do not exist."""
-        ...
+class RemoteLogs:
+    """The upload queue and client for the log store. Use it only from the event loop thread."""
+
+    def __init__(self, store: S3Store, folder: LogFolder, *, queue_length_max: int = QUEUE_LENGTH_MAX) -> None:
+        self._store = store
+        self._folder = folder
+        self._queue_length_max = queue_length_max
+        self._queue: deque[str] = deque()
+        self._pending: set[str] = set()
+        """Names of queued and uploading logs. Prevents a duplicate if the start-up scan finds a log being added."""
+        self._changed = asyncio.Event()
+        self._in_progress = 0
+        self._uploaded = self._failed = self._dropped = 0
+        self._idle = asyncio.Event()
+        self._idle.set()
+
+    def add(self, run_id: str, attempt: int) -> None:
+        """Queue a stored log for upload."""
+        self._on_linked(run_id, self._link(run_id, attempt))
+
+    async def add_all(self, attempts: Sequence[tuple[str, int]]) -> None:
+        """Queue stored logs for upload, given as (run ID, attempt) pairs."""
+        queued = await asyncio.to_thread(lambda: [(run_id, self._link(run_id, number)) for run_id, number in attempts])
+        for run_id, outcome in queued:
+            self._on_linked(run_id, outcome)
+
+    def _link(self, run_id: str, attempt: int) -> str | OSError:
+        try:
+            return self._folder.enqueue_upload(run_id, attempt)
+        except OSError as error:
+            return error
+
+    def _on_linked(self, run_id: str, outcome: str | OSError) -> None:
+        if isinstance(outcome, str):
+            self._push(outcome)
+        else:
+            self._dropped += 1
+            logger.error("failed to queue the log of run %s for upload: %s", run_id, outcome, extra={"run_id": run_id})
+
+    async def run(self) -> None:
+        """Upload queued logs until cancelled, including those that a previous process queued."""
+        for name in await asyncio.to_thread(self._folder.queued_uploads):
+            self._push(name)
+        async with asyncio.TaskGroup() as group:
+            for _ in range(UPLOAD_CONCURRENCY):
+                group.create_task(self._upload_loop())
+
+    async def wait_drained(self, timeout_s: float) -> bool:
+        """Wait for the queue to drain. Return False on timeout."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._idle.wait()
+        except TimeoutError:
+            return False
+        return True
+
+    async def read(self, run_id: str, attempt: int) -> TruncatedLog | None:
+        """Download a log, or return None if the store does not have it. Raises CorruptLog or StoreError."""
+        data = await self._store.get(_key(f"{run_id}.{attempt}{SUFFIX}"))
+        return None if data is None else decode_log(data)
+
+    async def cancel_uploads(self, run_id: str, attempts: int) -> None:
+        """Cancel the queued uploads of a run's attempts."""
+        await asyncio.to_thread(self._cancel_uploads, run_id, attempts)
+
+    def _cancel_uploads(self, run_id: str, attempts: int) -> None:
+        for attempt in range(1, attempts + 1):
+            self._folder.dequeue_upload(f"{run_id}.{attempt}{SUFFIX}")
+
+    async def remove(self, runs: Sequence[tuple[str, int]]) -> None:
+        """Delete the logs of runs, given as (run ID, attempt count) pairs, from the store. Raises StoreError."""
+        names = (f"{run_id}.{attempt}{SUFFIX}" for run_id, attempts in runs for attempt in range(1, attempts + 1))
+        await self._store.delete(list(map(_key, names)))
+
+    @property
+    def stats(self) -> UploadStats:
+        waiting = len(self._queue) + self._in_progress
+        return UploadStats(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
+
+    def _push(self, name: str) -> None:
+        if name in self._pending:
+            return
+        self._pending.add(name)
+        self._queue.append(name)
+        if len(self._queue) > self._queue_length_max:
+            self._dropped += 1
+            oldest = self._queue.popleft()
+            self._pending.remove(oldest)
+            self._folder.dequeue_upload(oldest)
+        self._idle.clear()
+        self._changed.set()
+
+    async def _upload_loop(self) -> None:
+        retry_after_s = RETRY_AFTER_S
+        while True:
+            while not self._queue:
+                self._changed.clear()
+                await self._changed.wait()
+            name = self._queue.popleft()
+            self._in_progress += 1
+            uploaded = await self._upload(name)
+            self._in_progress -= 1
+            if uploaded:
+                self._pending.remove(name)
+                retry_after_s = RETRY_AFTER_S
+                if not self._queue and not self._in_progress:
+                    self._idle.set()
+            else:
+                self._queue.appendleft(name)
+                await asyncio.sleep(retry_after_s)
+                retry_after_s = min(retry_after_s * 2, RETRY_AFTER_MAX_S)
+
+    async def _upload(self, name: str) -> bool:
+        try:
+            data = await asyncio.to_thread(self._folder.read_upload, name)
+            if data is not None:
+                await self._store.put(_key(name), data, "application/gzip")
+                self._uploaded += 1
+            await asyncio.to_thread(self._folder.dequeue_upload, name)
+        except OSError as error:
+            self._failed += 1
+            fields = {"run_id": name.partition(".")[0]}
+            logger.warning("failed to upload run log %s, will retry: %s", name, error, extra=fields)
+            return False
+        return True
+
+
+def _key(name: str) -> str:
+    return f"{name[:FOLDER_DIGITS]}/{name}"

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from node.base.s3 import S3Store, StoreError
 from node.interface.errors import HoraeError, LogStoreUnavailable, NotFound
 from node.interface.runs import LogPiece
-from node.runlogs.archiver import ArchiveStats, LogArchive
 from node.runlogs.batcher import SMALL_BYTES_MAX, LogBatcher
 from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
 from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
-from node.runlogs.remote import LogStore, StoreError
+from node.runlogs.remote import RemoteLogs, UploadStats
 from node.runlogs.truncated import CorruptLog, TruncatedLog
 from statemachine.model.records import Run
 
@@ -32,24 +32,24 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunLogStats:
-    """Run log statistics for /metrics. `archive` is None if no log store is configured."""
+    """Run log statistics for /metrics. `uploads` is None if no log store is configured."""
 
     disk_bytes: int
     lost: int = 0
     """Logs that could not be written to disk since process start."""
-    archive: ArchiveStats | None = None
+    uploads: UploadStats | None = None
 
     @property
     def waiting(self) -> int:
-        return 0 if self.archive is None else self.archive.waiting
+        return 0 if self.uploads is None else self.uploads.waiting
 
 
 class RunLogs:
     """The run logs of one node. Use it only from the event loop thread; slow disk I/O runs in other threads."""
 
-    def __init__(self, folder: LogFolder, *, node: str, store: LogStore | None = None) -> None:
+    def __init__(self, folder: LogFolder, *, node: str, store: S3Store | None = None) -> None:
         self._folder = folder
-        self._archive = None if store is None else LogArchive(store, folder)
+        self._remote = None if store is None else RemoteLogs(store, folder)
         self._node = node
         self._retention_cutoff_ms = 0
         self._live: dict[tuple[str, int], LiveLog] = {}
@@ -130,8 +130,8 @@ class RunLogs:
         except OSError as error:
             self._on_lost([live.run_id for live in lives], error)
         else:
-            if self._archive is not None:
-                await self._archive.add_all([(live.run_id, live.attempt) for live in lives])
+            if self._remote is not None:
+                await self._remote.add_all([(live.run_id, live.attempt) for live in lives])
             self._maybe_evict()
         for live in lives:
             self._discard_live(live)
@@ -147,8 +147,8 @@ class RunLogs:
             del self._live[live.run_id, live.attempt]
 
     def _on_stored(self, run_id: str, attempt: int, upload: bool = True) -> None:
-        if upload and self._archive is not None:
-            self._archive.add(run_id, attempt)
+        if upload and self._remote is not None:
+            self._remote.add(run_id, attempt)
         self._maybe_evict()
 
     # --- reading
@@ -179,10 +179,10 @@ class RunLogs:
 
         Raises NotFound if the log is corrupt, and LogStoreUnavailable if the store fails.
         """
-        if self._archive is None:
+        if self._remote is None:
             return None
         try:
-            return await self._archive.read(run_id, attempt)
+            return await self._remote.read(run_id, attempt)
         except (CorruptLog, StoreError) as error:
             raise self._read_error(run_id, attempt, "the log store", error) from None
 
@@ -242,8 +242,8 @@ class RunLogs:
 
     async def upload(self) -> None:
         """Upload logs until cancelled. Return immediately if no log store is configured."""
-        if self._archive is not None:
-            await self._archive.run()
+        if self._remote is not None:
+            await self._remote.run()
 
     async def prune(self, before_ms: int) -> None:
         """Delete a batch of logs whose runs were due and finished before `before_ms`."""
@@ -257,17 +257,17 @@ class RunLogs:
             if live is not None and live.ended:
                 self._discard_live(live)
         await asyncio.to_thread(self._folder.remove, run_id, attempts)
-        if self._archive is not None:
-            await self._archive.cancel_uploads(run_id, attempts)
+        if self._remote is not None:
+            await self._remote.cancel_uploads(run_id, attempts)
             if in_store:
-                await self._archive.remove([(run_id, attempts)])
+                await self._remote.remove([(run_id, attempts)])
 
     async def remove_from_store(self, runs: Iterator[Run]) -> None:
         """Delete runs' logs from the log store, if there is one. `runs` may block. Raises StoreError."""
-        while self._archive is not None and (batch := await asyncio.to_thread(list, islice(runs, REMOVE_RUNS_MAX))):
+        while self._remote is not None and (batch := await asyncio.to_thread(list, islice(runs, REMOVE_RUNS_MAX))):
             with_output = [run for run in batch if any(attempt.log_bytes != 0 for attempt in run.attempts)]
             if with_output:
-                await self._archive.remove([(run.run_id, run.attempt) for run in with_output])
+                await self._remote.remove([(run.run_id, run.attempt) for run in with_output])
 
     def remove_in_background(self, runs: Sequence[tuple[str, int]], *, in_store: bool) -> None:
         """Delete the logs of deleted runs, given as (run ID, attempt count) pairs.
@@ -283,8 +283,8 @@ class RunLogs:
 
     @property
     def stats(self) -> RunLogStats:
-        archive = None if self._archive is None else self._archive.stats
-        return RunLogStats(disk_bytes=self._folder.disk_bytes, lost=self._lost, archive=archive)
+        uploads = None if self._remote is None else self._remote.stats
+        return RunLogStats(disk_bytes=self._folder.disk_bytes, lost=self._lost, uploads=uploads)
 
     async def flush(self) -> None:
         """Wait for all background writes and deletions to finish."""
@@ -295,7 +295,7 @@ class RunLogs:
     async def shutdown(self, timeout_s: float) -> None:
         """Flush, then wait up to `timeout_s` for queued uploads, since this node may never restart."""
         await self.flush()
-        if self._archive is not None and not await self._archive.wait_drained(timeout_s):
+        if self._remote is not None and not await self._remote.wait_drained(timeout_s):
             logger.warning("%d run log uploads are pending and will resume after a restart", self.stats.waiting)
 
     async def stop(self) -> None:

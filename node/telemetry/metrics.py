@@ -190,9 +190,9 @@ def _logs(stats: RunLogStats) -> Iterable[Metric]:
     yield GaugeMetricFamily("horae_run_log_bytes", text, value=float(stats.disk_bytes))
     text = "Run logs that this node lost because of disk errors."
     yield CounterMetricFamily("horae_run_logs_lost", text, value=float(stats.lost))
-    if stats.archive is None:
+    if stats.uploads is None:
         return
-    archive = stats.archive
+    archive = stats.uploads
     outcomes = {"uploaded": archive.uploaded, "failed": archive.failed, "dropped": archive.dropped}
     text = "Run log uploads from this node to the log store. Failed uploads are retried; dropped ones are not."
     yield _labelled(CounterMetricFamily, "horae_run_log_uploads", text, "outcome", outcomes)

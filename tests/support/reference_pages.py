@@ -9,7 +9,7 @@ from typing import Any, get_args
 
 from bench.page import performance_files
 from httpapi.openapi import described_routes, document
-from node.runlogs.archiver import ArchiveStats
+from node.runlogs.remote import UploadStats
 from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics, StateGauges
@@ -122,7 +122,7 @@ def sample_exposition() -> str:
         skew_s=lambda nodes: 0.0,
         stale_s=lambda: 0.0,
         loop_lag_s=lambda: 0.0,
-        run_log_stats=lambda: RunLogStats(disk_bytes=0, archive=ArchiveStats()),
+        run_log_stats=lambda: RunLogStats(disk_bytes=0, uploads=UploadStats()),
     )
     metrics.observe_start(5, 0.0)
     expiry = CertificateExpiry(lambda: 0)

@@ -107,7 +107,7 @@ def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, ser
     import asyncio
 
     from node.archive.folder import FOLDER_NAME
-    from node.runlogs.remote import StoreError
+    from node.base.s3 import StoreError
     from node.service.backups.format import history_folder_of
     from node.service.backups.history import copy_history
     from node.service.backups.stores import FolderBackupStore
@@ -246,7 +246,7 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
 
 def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
     """Return the function that reads the history files next to the backup `file`."""
-    from node.runlogs.remote import StoreError
+    from node.base.s3 import StoreError
     from node.service.backups.format import BadBackup, history_folder_of
     from node.service.backups.stores import S3_SCHEME, open_backup_store
 
@@ -269,9 +269,9 @@ def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
 def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]:
     """Yield the backup's path, after downloading it if it is in S3. Errors get a message that starts with `action`."""
     from node.base.config import ConfigError
-    from node.runlogs.remote import StoreError
+    from node.base.s3 import S3Store, StoreError
     from node.service.backups.format import BadBackup, NotEmpty
-    from node.service.backups.stores import S3_SCHEME, S3BackupStore
+    from node.service.backups.stores import S3_SCHEME
 
     try:
         if not file.startswith(S3_SCHEME):
@@ -281,7 +281,7 @@ def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]
         if not name or not prefix.startswith(S3_SCHEME):
             raise click.UsageError("FILE: must name a backup, like s3://bucket/prefix/horae-ID-TIME.backup")
         with tempfile.NamedTemporaryFile(prefix="horae-backup-") as download:
-            download.writelines(S3BackupStore(prefix, endpoint, "FILE").read(name))
+            download.writelines(S3Store(prefix, endpoint, "FILE").read(name))
             download.flush()
             yield Path(download.name)
     except ConfigError as error:

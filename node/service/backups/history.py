@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 
+from node.base.s3 import StoreError
 from node.interface.errors import Unavailable
-from node.runlogs.remote import StoreError
 from node.service.backups.format import BadBackup, history_folder_of, read_header
 from node.service.backups.stores import BackupStore
 from statemachine.model.history_files import HistoryFile

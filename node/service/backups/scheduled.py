@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 from node.archive.manifest import read_manifest
 from node.base.clock import rfc3339
+from node.base.s3 import StoreError
 from node.interface.errors import HoraeError
-from node.runlogs.remote import StoreError
 from node.service.backups.format import Backups, history_folder_of, read_header
 from node.service.backups.history import copy_history, delete_unused_history
 from node.service.backups.stores import PARTIAL, BackupStore

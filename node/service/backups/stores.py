@@ -10,32 +10,27 @@ from pathlib import Path
 from typing import BinaryIO, Protocol
 
 from node.base.config import ConfigError
-from node.runlogs.remote import StoreError
-from node.runlogs.s3 import describe_s3_error, open_bucket
+from node.base.s3 import PART_BYTES, S3Store, StoreError
 from raftlog.offline import sync_path
 
 S3_SCHEME = "s3://"
 PARTIAL = ".partial"
-PART_BYTES = 16 * 1024 * 1024
-"""Size of one S3 request. An upload holds a few parts in memory, and S3's limit of 10,000 parts allows 156 GiB."""
-PARTS_IN_FLIGHT_MAX = 2
-PART_TIMEOUT_S = 120
 
 
 class BackupStore(Protocol):
-    """A place for backup files. Every method may raise StoreError."""
+    """A folder or an `S3Store`. Every method may raise StoreError."""
 
     address: str
 
-    async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
+    async def put(self, name: str, parts: AsyncIterator[bytes], /) -> None:
         """Store a file. After a failure or cancellation, no incomplete file has this name."""
         ...
 
     async def names(self) -> list[str]: ...
 
-    async def delete(self, names: Sequence[str]) -> None: ...
+    async def delete(self, names: Sequence[str], /) -> None: ...
 
-    def read(self, name: str) -> Iterator[bytes]:
+    def read(self, name: str, /) -> Iterator[bytes]:
         """Yield a file in parts. Blocks."""
         ...
 
@@ -47,7 +42,7 @@ class BackupStore(Protocol):
 def open_backup_store(address: str, endpoint: str | None) -> BackupStore:
     """Return the store for a folder or 's3://bucket/prefix', without accessing it. Raises ConfigError."""
     if "://" in address:
-        return S3BackupStore(address, endpoint, "backup-store")
+        return S3Store(address, endpoint, "backup-store")
     if not Path(address).is_absolute():
         raise ConfigError("backup-store: must be the absolute path of a folder, or like s3://bucket/prefix")
     return FolderBackupStore(Path(address))
@@ -89,36 +84,6 @@ class FolderBackupStore:
         return FolderBackupStore(self._folder / name)
 
 
-class S3BackupStore:
-    """A prefix in an S3 bucket. `setting` names the option in errors. The constructor raises ConfigError."""
-
-    def __init__(self, address: str, endpoint: str | None, setting: str) -> None:
-        self._bucket = open_bucket(address, endpoint, setting=setting, request_s=PART_TIMEOUT_S)
-        self.address = address.rstrip("/")
-        self._options = endpoint, setting
-
-    def child(self, name: str) -> S3BackupStore:
-        return S3BackupStore(f"{self.address}/{name}", *self._options)
-
-    async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
-        with _s3_errors():
-            await self._bucket.put_async(name, parts, chunk_size=PART_BYTES, max_concurrency=PARTS_IN_FLIGHT_MAX)
-
-    async def names(self) -> list[str]:
-        with _s3_errors():
-            return [found["path"] for found in (await self._bucket.list_with_delimiter_async())["objects"]]
-
-    async def delete(self, names: Sequence[str]) -> None:
-        with _s3_errors():
-            await self._bucket.delete_async(list(names))
-
-    def read(self, name: str) -> Iterator[bytes]:
-        with _s3_errors():
-            size = self._bucket.head(name)["size"]
-            for start in range(0, size, PART_BYTES):
-                yield bytes(self._bucket.get_range(name, start=start, end=min(start + PART_BYTES, size)))
-
-
 def create_private(path: Path) -> BinaryIO:
     """Create a new file that only its owner can read. Raises OSError."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")
@@ -143,11 +108,3 @@ def _file_errors() -> Iterator[None]:
         yield
     except OSError as error:
         raise StoreError(error.strerror or str(error)) from None
-
-
-@contextmanager
-def _s3_errors() -> Iterator[None]:
-    try:
-        yield
-    except Exception as error:  # obstore's exceptions have no common base class
-        raise StoreError(describe_s3_error(error)) from None

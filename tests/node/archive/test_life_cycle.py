@@ -14,11 +14,10 @@ from click.testing import CliRunner
 
 from horae.cli.cluster.group import cluster
 from node.archive import scan
-from node.archive.bucket import ArchiveBucket
 from node.archive.manifest import ArchiveError
 from node.archive.parquet.files import read_runs
 from node.archive.replica import SCRUB_EVERY_S
-from node.archive.store import ArchiveStore
+from node.archive.store import ArchiveStore, open_archive_bucket
 from node.base.keyring import Keyring
 from node.interface.errors import Conflict
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
@@ -306,7 +305,7 @@ async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.M
     leader.log.status_changes["cluster_id"] = "c1"
     run_ids = await archive_runs(*nodes)
     with s3_server(tmp_path) as endpoint:
-        bucket = ArchiveBucket(f"s3://{BUCKET}/history", endpoint)
+        bucket = open_archive_bucket(f"s3://{BUCKET}/history", endpoint)
         for node in nodes:
             store_of(node).bucket = bucket
         run_ids += await archive_runs(*nodes, count=2)
@@ -335,7 +334,7 @@ async def test_file_that_s3_has_lost_spreads_from_one_member(
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
     with s3_server(tmp_path) as endpoint:
         for node in nodes:
-            store_of(node).bucket = ArchiveBucket(f"s3://{BUCKET}/history", endpoint)
+            store_of(node).bucket = open_archive_bucket(f"s3://{BUCKET}/history", endpoint)
         nodes[0].log.status_changes["cluster_id"] = "original"
         [run_id] = await archive_runs(*nodes)
         [file] = files_of(nodes[0])

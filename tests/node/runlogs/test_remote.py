@@ -1,96 +1,200 @@
-"""LogStore contract tests, run against the in-memory fake and a real S3 server."""
+"""At-least-once upload of run logs despite store failures, crashes and eviction."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
-from node.base.config import ConfigError, check_s3_store
-from node.runlogs.remote import LogStore, StoreError
-from node.runlogs.s3 import open_store
-from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, MemoryStore, s3_server
+from node.interface.errors import LogStoreUnavailable, NotFound
+from node.runlogs import remote
+from node.runlogs.local import FOLDER_SHIFT, LogFolder
+from node.runlogs.remote import RemoteLogs, UploadStats
+from node.runlogs.segments import BLOCK_BYTES
+from node.runlogs.store import RunLogs
+from node.runlogs.truncated import TruncatedLog, encode_log
+from statemachine.protocol.codec import encode_event
+from statemachine.protocol.events import RunsPruned
+from tests.support.node.fixtures import open_node
+from tests.support.node.object_stores import MemoryStore
 
-LARGE = bytes(range(256)) * 4096
+ONE = TruncatedLog(head=b"one")
+WAIT_S = 10.0
 
 
-@pytest.fixture(scope="module")
-def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with s3_server(tmp_path_factory.mktemp("s3")) as url:
-        yield url
+def run_id(number: int) -> str:
+    return f"{number << FOLDER_SHIFT:012x}-j"
+
+
+def key(number: int, attempt: int = 1) -> str:
+    return f"{run_id(number)[:6]}/{run_id(number)}.{attempt}.log.gz"
+
+
+@pytest.fixture(autouse=True)
+def no_retry_delay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(remote, "RETRY_AFTER_S", 0.0)
 
 
 @pytest.fixture
-def credentials(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+def store() -> MemoryStore:
+    return MemoryStore()
 
 
-@pytest.fixture(params=["memory", "s3"])
-def store(request: pytest.FixtureRequest, credentials: None) -> LogStore:
-    if request.param == "memory":
-        return MemoryStore()
-    return open_store(f"s3://{BUCKET}/{request.node.name.partition('[')[0]}/", request.getfixturevalue("endpoint"))
+def opened(tmp_path: Path, store: MemoryStore, *, bytes_max: int = 10**9) -> RunLogs:
+    return RunLogs(LogFolder(tmp_path / "logs", bytes_max=bytes_max), node="n1", store=store)
 
 
-async def test_objects_round_trip(store: LogStore) -> None:
-    await store.put("0193f2/a.1.log.gz", LARGE)
-    await store.put("0193f2/a.2.log.gz", b"")
-    assert await store.get("0193f2/a.1.log.gz") == LARGE
-    assert await store.get("0193f2/a.2.log.gz") == b""
+def write_log(logs: RunLogs, number: int, output: bytes = b"one") -> None:
+    live = logs.open(run_id(number), 1)
+    live.write(output)
+    logs.close(live)
 
 
-async def test_put_overwrites_an_existing_object(store: LogStore) -> None:
-    await store.put("k", b"one")
-    await store.put("k", b"two")
-    assert await store.get("k") == b"two"
+@contextlib.asynccontextmanager
+async def uploading(logs: RunLogs) -> AsyncIterator[None]:
+    """Run the uploader, and wait on exit until the queue is empty."""
+    task = asyncio.create_task(logs.upload())
+    yield
+    async with asyncio.timeout(WAIT_S):
+        await logs.shutdown(WAIT_S)
+    task.cancel()
+    with contextlib.suppress(asyncio.CancelledError):
+        await task
 
 
-async def test_missing_object_reads_as_none_and_delete_is_idempotent(store: LogStore) -> None:
-    assert await store.get("never") is None
-    await store.put("k", b"one")
-    await store.delete(["k", "never"])
-    await store.delete(["k"])
-    assert await store.get("k") is None
+async def test_log_is_uploaded_when_its_attempt_finishes(tmp_path: Path, store: MemoryStore) -> None:
+    logs = opened(tmp_path, store)
+    async with uploading(logs):
+        write_log(logs, 1)
+        write_log(logs, 2, b"x" * 100_000)
+    assert store.objects == {key(1): encode_log(ONE), key(2): encode_log(TruncatedLog(head=b"x" * 100_000))}
+    assert logs.stats.uploads == UploadStats(uploaded=2)
+    assert list((tmp_path / "logs" / "to-upload").iterdir()) == []
 
 
-async def test_prefixes_isolate_stores_in_one_bucket(endpoint: str, credentials: None) -> None:
-    ones, others = (open_store(f"s3://{BUCKET}/{prefix}", endpoint) for prefix in ("ones", "others"))
-    await ones.put("k", b"x")
-    assert (await others.get("k"), await open_store(f"s3://{BUCKET}", endpoint).get("ones/k")) == (None, b"x")
+async def test_log_queued_twice_is_uploaded_once(tmp_path: Path, store: MemoryStore) -> None:
+    folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
+    folder.write(run_id(1), 1, ONE)
+    archive = RemoteLogs(store, folder)
+    archive.add(run_id(1), 1)
+    archive.add(run_id(1), 1)
+    assert archive.stats.waiting == 1
 
 
-@pytest.mark.parametrize("problem", ["wrong secret", "no such bucket", "unreachable"])
-async def test_store_error_is_one_line_without_secrets(
-    endpoint: str, credentials: None, monkeypatch: pytest.MonkeyPatch, problem: str
+async def test_failed_uploads_are_retried(tmp_path: Path, store: MemoryStore) -> None:
+    logs = opened(tmp_path, store)
+    store.failures = 5
+    async with uploading(logs):
+        for number in range(3):
+            write_log(logs, number)
+    assert set(store.objects) == {key(number) for number in range(3)}
+    assert logs.stats.uploads == UploadStats(uploaded=3, failed=5)
+
+
+async def test_uploads_resume_after_a_crash(tmp_path: Path, store: MemoryStore) -> None:
+    killed = opened(tmp_path, store)
+    write_log(killed, 1)
+    await killed.flush()
+    half = opened(tmp_path, store).open(run_id(2), 1)
+    half.write(b"x" * 100_000)
+    await half.contents()
+    again = opened(tmp_path, store)
+    async with uploading(again):
+        await again.start()
+    assert set(store.objects) == {key(1), key(2)}
+
+
+async def test_queued_upload_survives_eviction(tmp_path: Path, store: MemoryStore) -> None:
+    logs = opened(tmp_path, store, bytes_max=4 * BLOCK_BYTES)
+    for number in range(10):
+        write_log(logs, number)
+        await logs.flush()
+    assert await logs.read(run_id(0), 1) is None
+    async with uploading(logs):
+        assert logs.stats.waiting == 10
+    assert len(store.objects) == 10
+    assert await logs.read_archived(run_id(0), 1) == ONE
+
+
+async def test_queue_overflow_drops_and_counts_the_oldest_upload(tmp_path: Path, store: MemoryStore) -> None:
+    folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
+    archive = RemoteLogs(store, folder, queue_length_max=2)
+    for number in range(3):
+        folder.write(run_id(number), 1, ONE)
+        archive.add(run_id(number), 1)
+    assert archive.stats == UploadStats(dropped=1, waiting=2)
+    assert folder.queued_uploads() == [f"{run_id(number)}.1.log.gz" for number in (1, 2)]
+
+
+async def test_archived_log_is_readable_and_deleted_with_its_run(tmp_path: Path, store: MemoryStore) -> None:
+    logs = opened(tmp_path, store)
+    async with uploading(logs):
+        write_log(logs, 1)
+    assert await logs.read_archived(run_id(1), 1) == ONE
+    assert await logs.read_archived(run_id(1), 2) is None
+    await logs.remove(run_id(1), 2)
+    assert (store.objects, await logs.read(run_id(1), 1)) == ({}, None)
+
+
+async def test_archived_log_is_deleted_only_if_in_store_is_set(tmp_path: Path, store: MemoryStore) -> None:
+    logs, other = opened(tmp_path / "a", store), opened(tmp_path / "b", store)
+    async with uploading(logs):
+        write_log(logs, 1)
+    other.remove_in_background([(run_id(1), 1)], in_store=False)
+    await other.flush()
+    assert list(store.objects) == [key(1)]
+    logs.remove_in_background([(run_id(1), 1)], in_store=True)
+    await logs.flush()
+    assert store.objects == {}
+
+
+async def test_only_the_node_that_pruned_a_run_deletes_its_archived_log(tmp_path: Path, store: MemoryStore) -> None:
+    async with open_node(tmp_path, log_store=store) as idle:
+        for node, left in (("n2", [key(1)]), ("n1", [])):
+            store.objects[key(1)] = encode_log(ONE)
+            idle.node.runtime._on_events(1, [encode_event(RunsPruned(runs=((run_id(1), 1),), by=node))])
+            await idle.node.service.logs._logs.flush()
+            assert list(store.objects) == left
+
+
+async def test_deleting_a_run_cancels_its_queued_upload(tmp_path: Path, store: MemoryStore) -> None:
+    """A late upload would never be deleted, because another node has already deleted the run's objects."""
+    logs = opened(tmp_path, store)
+    write_log(logs, 1)
+    await logs.flush()
+    logs.remove_in_background([(run_id(1), 1)], in_store=False)
+    await logs.flush()
+    async with uploading(logs):
+        write_log(logs, 2)
+    assert list(store.objects) == [key(2)]
+
+
+async def test_unavailable_store_and_corrupt_object_are_reported(tmp_path: Path, store: MemoryStore) -> None:
+    logs = opened(tmp_path, store)
+    store.failures = 1
+    with pytest.raises(LogStoreUnavailable):
+        await logs.read_archived(run_id(1), 1)
+    store.objects[key(1)] = b"no log"
+    with pytest.raises(NotFound, match="corrupt"):
+        await logs.read_archived(run_id(1), 1)
+
+
+async def test_shutdown_warns_about_pending_uploads_after_its_timeout(
+    tmp_path: Path, store: MemoryStore, caplog: pytest.LogCaptureFixture
 ) -> None:
-    if problem == "wrong secret":
-        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY + "x")
-    bucket = "another-bucket" if problem == "no such bucket" else BUCKET
-    store = open_store(f"s3://{bucket}", "http://127.0.0.1:1" if problem == "unreachable" else endpoint)
-    with pytest.raises(StoreError) as error:
-        await store.put("k", b"x")
-    message = str(error.value)
-    assert message and "\n" not in message and "<" not in message
-    assert SECRET_KEY not in message and ACCESS_KEY not in message
+    logs = opened(tmp_path, store)
+    write_log(logs, 1)
+    await logs.shutdown(0.0)
+    assert [(record.levelname, record.args) for record in caplog.records] == [("WARNING", (1,))]
 
 
-@pytest.mark.parametrize(
-    ("address", "endpoint"),
-    [
-        ("", None),
-        ("bucket", None),
-        ("https://bucket", None),
-        ("s3://", None),
-        ("s3://UPPER", None),
-        ("s3://key:secret@bucket", None),
-        ("s3://bucket/a b", None),
-        ("s3://bucket", "127.0.0.1:9000"),
-        ("s3://bucket", "http://user:secret@host"),
-        ("s3://bucket", "ftp://host"),
-    ],
-)
-def test_invalid_store_address_is_rejected(address: str, endpoint: str | None) -> None:
-    with pytest.raises(ConfigError, match="log-store") as error:
-        check_s3_store(address, endpoint, "log-store")
-    assert "secret" not in str(error.value)
+async def test_nothing_is_queued_without_a_store(tmp_path: Path) -> None:
+    logs = RunLogs(LogFolder(tmp_path / "logs", bytes_max=10**9), node="n1")
+    write_log(logs, 1)
+    await logs.upload()
+    await logs.shutdown(0.0)
+    assert await logs.read_archived(run_id(1), 1) is None
+    assert logs.stats.uploads is None and logs.stats.waiting == 0

@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from node.runlogs.s3 import open_store
+from node.runlogs.remote import open_log_store
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
@@ -32,7 +32,7 @@ def endpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 
 @pytest.fixture
 async def archiving(tmp_path: Path, endpoint: str) -> AsyncIterator[LiveNode]:
-    async with open_node(tmp_path, log_store=open_store(f"s3://{BUCKET}/prod", endpoint)) as node:
+    async with open_node(tmp_path, log_store=open_log_store(f"s3://{BUCKET}/prod", endpoint)) as node:
         task = asyncio.create_task(node.node.runtime.run())
         yield node
         node.node.runtime.stop()

@@ -19,9 +19,9 @@ from node.alerts.sender import AlertSender
 from node.archive.folder import ArchiveFolder
 from node.base.clock import SystemClock
 from node.base.config import NodeConfig
+from node.base.s3 import S3Store
 from node.composition import Node, NodeDependencies, compose
 from node.runlogs.local import LogFolder
-from node.runlogs.remote import LogStore
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
 from node.service.scheduler import Scheduler
@@ -133,7 +133,7 @@ async def open_node(
     config: NodeConfig = CONFIG,
     executors: dict[str, Executor] | None = None,
     *,
-    log_store: LogStore | None = None,
+    log_store: S3Store | None = None,
     tracer: AttemptTracer | None = None,
     alerts: AlertSender | None = None,
 ) -> AsyncIterator[LiveNode]:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from node.runlogs.remote import StoreError
+from node.base.s3 import StoreError
 from tests.support.programs import wait_until_listening
 
 BUCKET = "horae-logs"
@@ -23,13 +23,13 @@ ACCESS_KEY, SECRET_KEY = "horae-tests", "a-secret-that-no-message-repeats"
 
 @dataclass
 class MemoryStore:
-    """An in-memory LogStore. The next `failures` calls raise StoreError."""
+    """An in-memory S3Store. The next `failures` calls raise StoreError."""
 
     objects: dict[str, bytes] = field(default_factory=dict)
     failures: int = 0
     puts: list[str] = field(default_factory=list)
 
-    async def put(self, key: str, data: bytes) -> None:
+    async def put(self, key: str, data: bytes, content_type: str | None = None) -> None:
         self.puts.append(key)
         self._maybe_fail()
         self.objects[key] = data

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from node.runlogs.remote import StoreError
+from node.base.s3 import PART_BYTES, S3Store, StoreError
 from node.service.backups.format import check
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
-from node.service.backups.stores import PART_BYTES, FolderBackupStore, S3BackupStore
+from node.service.backups.stores import FolderBackupStore
 from node.service.cluster.service import Cluster
 from statemachine.model.limits import ALONE_RENEWALS
 from statemachine.model.records import BackupStatus
@@ -122,7 +122,7 @@ async def test_s3_upload_in_several_parts_is_complete_or_absent(
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
     with s3_server(tmp_path) as endpoint:
-        store = S3BackupStore(f"s3://{BUCKET}/a/b", endpoint, "backup-store")
+        store = S3Store(f"s3://{BUCKET}/a/b", endpoint, "backup-store")
         assert await store.names() == []
         await store.put("complete", parts(fail=False))
         with pytest.raises(StoreError):
