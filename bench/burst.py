@@ -12,10 +12,10 @@ from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, distant_schedule, final_runs, names
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.receiver import EXACTLY_ONCE, Deliveries
 from bench.harness.stats import Round
 from bench.harness.targets import Target
+from node.launcher.cluster import LocalCluster
 
 RATE_TO_BARE = "callbacks per s / bare"
 PROBE_JOBS_MAX = 2_000

@@ -15,10 +15,10 @@ from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import api_time, create_jobs, names
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
+from node.launcher.cluster import LocalCluster
 
 CREATES_PER_S = 250
 """A low estimate of the creation rate, so that all jobs exist before their first tick."""

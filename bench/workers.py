@@ -6,6 +6,7 @@ import asyncio
 import math
 import re
 import resource
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,11 +15,11 @@ from bench.harness.api import Api, Refused
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.jobs import create_jobs, names
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import Round
 from bench.harness.targets import Target, at_least, at_most
 from bench.sustained import RATE, start_load, sustained_figures
+from node.launcher.cluster import LocalCluster
 
 CONNECTED = "workers connected"
 LEASES_LOST = "leases lost"
@@ -82,7 +83,7 @@ class Workers:
         for index in range(processes):
             name, count = f"many{index}", len(range(index, self.workers, processes))
             arguments = ["-m", WORKERS_MODULE, ",".join(cluster.urls.values()), str(token_file), name, str(count)]
-            cluster.start_process(name, arguments)
+            cluster.start_process(name, [sys.executable, *arguments])
         async with asyncio.timeout(JOIN_TIMEOUT_S):
             while (await api.call("GET", "/v1/cluster"))["workers"]["live"] < self.workers:
                 cluster.check_alive(*(f"many{index}" for index in range(processes)))

@@ -1,7 +1,4 @@
-"""An API client for load generation and cluster tests.
-
-Unlike `httpapi.client`, it spreads requests over all nodes or targets a specific one, and can return raw status codes.
-"""
+"""The load generator's view of a cluster: requests that are spread over all nodes, with or without retries."""
 
 from __future__ import annotations
 
@@ -16,6 +13,8 @@ from urllib.parse import urlsplit
 
 import aiohttp
 import msgspec
+
+from node.launcher.client import NodeClient
 
 REQUEST_TIMEOUT_S = 15.0
 """Request timeout. It exceeds the ten seconds after which a node without a quorum responds with an error."""
@@ -48,14 +47,14 @@ class Api:
     def __init__(
         self, urls: Mapping[str, str], *, connections: int = CONNECTIONS_MAX, token: str | None = None
     ) -> None:
-        self._urls = dict(urls)
-        self._turn = itertools.cycle(self._urls)
+        self._turn = itertools.cycle(urls)
         self._idle: dict[str, list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = {node: [] for node in urls}
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=connections),
             headers={} if token is None else {"Authorization": f"Bearer {token}"},
             timeout=aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S),
         )
+        self._nodes = {node: NodeClient(self._session, url) for node, url in urls.items()}
 
     async def __aenter__(self) -> Api:
         return self
@@ -67,29 +66,28 @@ class Api:
 
     async def once(self, method: str, path: str, *, node: str | None = None, json: Any = None) -> tuple[int, Json]:
         """Send one request and return its status and body. Raises aiohttp.ClientError or TimeoutError."""
-        url = self._urls[node or next(self._turn)] + path
-        async with self._session.request(method, url, json=json) as response:
-            body = await response.json(content_type=None) if response.content_type.endswith("json") else {}
-            return response.status, body or {}
+        response = await self._nodes[node or next(self._turn)].send(method, path, json=json)
+        return response.status, response.json()
 
     async def batch(self, jobs: Sequence[Json]) -> list[Json]:
         """Send one batch of jobs, without retries, and return the result lines. Raises Refused."""
-        async with self._session.post(
-            self._urls[next(self._turn)] + "/v1/jobs:batch",
+        response = await self._nodes[next(self._turn)].send(
+            "POST",
+            "/v1/jobs:batch",
             data=io.BytesIO(msgspec.json.Encoder().encode_lines(jobs)),
             headers={"Content-Type": "application/x-ndjson"},
             timeout=aiohttp.ClientTimeout(total=BATCH_TIMEOUT_S),
-        ) as response:
-            if response.status != 200:
-                raise Refused(response.status, await response.text())
-            return msgspec.json.Decoder(Json).decode_lines(await response.read())
+        )
+        if response.status != 200:
+            raise Refused(response.status, response.content.decode())
+        return msgspec.json.Decoder(Json).decode_lines(response.content)
 
     async def post_lean(self, path: str, json: Any) -> tuple[int, Json]:
         """Like `once` for a POST, at a fraction of aiohttp's CPU time, which the nodes on this machine would lack.
 
         It uses plain HTTP without a token, and needs a response with a Content-Length. Raises OSError or EOFError.
         """
-        url = urlsplit(self._urls[node := next(self._turn)])
+        url = urlsplit(self._nodes[node := next(self._turn)].url)
         idle, body = self._idle[node], msgspec.json.encode(json)
         head = f"POST {path} HTTP/1.1\r\nHost: {url.netloc}\r\nContent-Type: application/json\r\n"
         async with asyncio.timeout(REQUEST_TIMEOUT_S):
@@ -107,8 +105,8 @@ class Api:
 
     async def text(self, path: str, *, node: str) -> tuple[int, str]:
         """Send one GET request and return its status and text body."""
-        async with self._session.get(self._urls[node] + path) as response:
-            return response.status, await response.text()
+        response = await self._nodes[node].send("GET", path)
+        return response.status, response.content.decode()
 
     async def gauge(self, name: str, *, node: str) -> float:
         """Return the value of a metric that has no labels, or NaN if the node does not report it."""

@@ -11,8 +11,8 @@ import aiohttp
 import uvloop
 
 from bench.harness.errors import BenchFailed
-from bench.harness.local_cluster import death_signal
 from node.base.clock import SystemClock
+from node.launcher.process import death_signal
 
 ENTRY = "from bench.harness.bare_client import main; main()"
 CONNECTIONS = 256

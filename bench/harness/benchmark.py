@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.receiver import Receiver
 from bench.harness.stats import Round
 from bench.harness.targets import Target
 from node.base.clock import Clock
+from node.launcher.cluster import LocalCluster
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -1,4 +1,4 @@
-"""CPU time of a cluster's processes, read from /proc."""
+"""CPU time and memory of a cluster's processes, read from /proc."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import Round
+from node.launcher.cluster import LocalCluster
+from node.launcher.process import running_processes
 
 
 class CpuMeter:
@@ -43,15 +44,22 @@ class CpuMeter:
 
 def _read_processes(owners: Mapping[int, str]) -> Iterator[tuple[tuple[int, str], int]]:
     """Yield the pid, role and clock ticks of each node process and of the processes that it started."""
-    for entry in Path("/proc").glob("[0-9]*"):
-        try:
-            fields = (entry / "stat").read_text().rpartition(")")[2].split()
-            pid, parent, group = int(entry.name), int(fields[1]), int(fields[2])
-            owner = owners.get(group) or owners.get(parent)
-            if owner is None or fields[0] == "Z":
-                continue
-            is_raft = b"raft_process" in (entry / "cmdline").read_bytes()
-        except OSError:
-            continue  # the process has exited
-        kind = "node" if pid in owners else "Raft" if is_raft else "other"
-        yield (pid, f"{owner}: {kind}"), int(fields[11]) + int(fields[12])
+    for process in running_processes():
+        owner = owners.get(process.group) or owners.get(process.parent)
+        if owner is not None and (command := _read(process.pid, "cmdline")):
+            kind = "node" if process.pid in owners else "Raft" if b"raft_process" in command else "other"
+            yield (process.pid, f"{owner}: {kind}"), process.cpu_ticks
+
+
+def memory_bytes(cluster: LocalCluster, name: str) -> int:
+    """Return the resident memory of a node's processes, without mapped files such as the database."""
+    sizes = (_read(one.pid, "statm").split() for one in running_processes() if one.group == cluster.pid(name))
+    return sum(int(pages[1]) - int(pages[2]) for pages in sizes if pages) * os.sysconf("SC_PAGE_SIZE")
+
+
+def _read(pid: int, name: str) -> bytes:
+    """Return a file in /proc/PID, or nothing if the process has exited."""
+    try:
+        return Path(f"/proc/{pid}/{name}").read_bytes()
+    except OSError:
+        return b""

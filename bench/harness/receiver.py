@@ -14,10 +14,10 @@ from pathlib import Path
 
 from bench.harness.api import Json
 from bench.harness.errors import BenchFailed
-from bench.harness.local_cluster import death_signal
-from bench.harness.ports import PortBlock
 from bench.harness.stats import Round, delay_figures, unix_s
 from bench.harness.targets import at_most
+from node.launcher.ports import PortBlock
+from node.launcher.process import death_signal
 
 FLUSH_EVERY_S = 0.2
 POLL_EVERY_S = 0.5

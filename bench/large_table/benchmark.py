@@ -11,14 +11,14 @@ from pathlib import Path
 from bench.burst import Burst
 from bench.harness.api import Api, spread
 from bench.harness.benchmark import Environment
-from bench.harness.cpu import CpuMeter
+from bench.harness.cpu import CpuMeter, memory_bytes
 from bench.harness.errors import BenchFailed
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
 from bench.large_table.generate import generate_cluster, job_name, team_of
 from bench.sustained import start_load
+from node.launcher.cluster import LocalCluster
 
 BURST_RATIO, RESTART, MEMORY = "burst p99 / empty cluster", "restart (s)", "peak memory of a node (MB)"
 SLOWEST_LIST, REJOIN = "slowest list (ms)", "wiped node rejoins (s)"
@@ -148,7 +148,7 @@ class _PeakMemory:
 
     async def run(self) -> None:
         while True:
-            self.mb = max([self.mb, *(self._cluster.memory_bytes(name) / 1e6 for name in self._cluster.running)])
+            self.mb = max([self.mb, *(memory_bytes(self._cluster, name) / 1e6 for name in self._cluster.running)])
             await asyncio.sleep(MEMORY_EVERY_S)
 
 

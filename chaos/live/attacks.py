@@ -32,11 +32,11 @@ class Attacker(HttpScheduler):
 
     async def send_gzip_flood(self, body: bytes) -> None:
         headers = {"Content-Type": "application/x-ndjson", "Content-Encoding": "gzip"}
-        await self.send("POST", "/v1/jobs:batch", body, headers)
+        await self.request("POST", "/v1/jobs:batch", body=body, headers=headers)
 
     async def hold_unfinished_posts(self) -> None:
         """Open many requests, send one byte of each body, and wait."""
-        url = urlsplit(self._url)
+        url = urlsplit(self.url)
         request = (
             f"POST /v1/jobs HTTP/1.1\r\nHost: {url.netloc}\r\nAuthorization: Bearer {self._token}\r\n"
             "Content-Type: application/json\r\nContent-Length: 1000\r\n\r\n{"

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from pathlib import Path
 
 import aiohttp
 
-from bench.harness.local_cluster import ENTRY
+from node.launcher.process import run_horae
 
 LOGIN_TIMEOUT_S = 10.0
 
@@ -19,7 +18,10 @@ class LoginFailed(OSError):
 
 async def log_in(session: aiohttp.ClientSession, url: str, secret_file: Path) -> None:
     """Create an admin token on the node at `url` and use it for all requests of `session`. Raises LoginFailed."""
-    session.headers["Authorization"] = f"Bearer {await _bootstrap_token(secret_file)}"
+    done = await run_horae("token", "bootstrap", "--cluster-secret-file", str(secret_file))
+    if done.returncode:
+        raise LoginFailed(f"horae token bootstrap: {done.stderr.strip()}")
+    session.headers["Authorization"] = f"Bearer {done.stdout.strip()}"
     try:
         async with (
             asyncio.timeout(LOGIN_TIMEOUT_S),
@@ -31,15 +33,3 @@ async def log_in(session: aiohttp.ClientSession, url: str, secret_file: Path) ->
     if response.status != 201:
         raise LoginFailed(f"cannot create a token at {url}: {response.status} {body.get('detail')}")
     session.headers["Authorization"] = f"Bearer {body['token']}"
-
-
-async def _bootstrap_token(secret_file: Path) -> str:
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", ENTRY, "token", "bootstrap", "--cluster-secret-file", str(secret_file)),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    stdout, stderr = await process.communicate()
-    if process.returncode:
-        raise LoginFailed(f"horae token bootstrap: {stderr.decode(errors='replace').strip()}")
-    return stdout.decode().strip()

@@ -6,18 +6,16 @@ Each node runs in its own network namespace, or all run on loopback.
 from __future__ import annotations
 
 import asyncio
-import secrets
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 
-from bench.harness.local_cluster import ENTRY, NodePlace
-from bench.harness.ports import PortBlock
 from chaos.history.events import LeaderObserved, Operation, Sample
 from chaos.live import sink
 from chaos.live.auth import log_in
@@ -25,10 +23,13 @@ from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, open_session
 from chaos.live.network import BridgedNetwork, Cut, name_of
-from chaos.live.node import Exit, LiveNode, before_exec
+from chaos.live.node import Exit, LiveNode
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
+from node.launcher.cluster import loopback_places
+from node.launcher.ports import PortBlock
+from node.launcher.process import HORAE, NodePlace, NodeProcess, ensure_secret
 
 RAFT_LOG_MIB = 1
 """The smallest Raft log size, so that a node that was down for long must recover from a snapshot."""
@@ -44,13 +45,18 @@ SINK = "sink"
 SINK_START_S = 15.0
 WORKER_SLOTS = 2
 """Few, because members get only the runs that no worker has room for."""
+NODE_FLAGS = (
+    *("--auth", "tokens", "--insecure", "--allow-commands", "--shutdown-timeout", "5"),
+    *("--raft-log-mib", str(RAFT_LOG_MIB), "--archive-after-s", "30", "--archive-wait-s", "2"),
+)
+WORKER_FLAGS = ("--insecure", "--slots", str(WORKER_SLOTS), "--shutdown-timeout", "5")
 
 
 class LiveCluster:
     """An async context manager that starts the nodes on entry, without waiting for readiness, and cleans up on exit.
 
-    `isolated` selects network namespaces. `small_disks` needs root, and `own_clocks` needs libfaketime. `entry` is the
-    Python source that each node process runs. The `workers` are not started; see workers.py.
+    `isolated` selects network namespaces. `small_disks` needs root, and `own_clocks` needs libfaketime. `program` is
+    the `horae` command of the nodes. The `workers` are not started; see workers.py.
     """
 
     def __init__(
@@ -64,7 +70,7 @@ class LiveCluster:
         own_clocks: bool,
         monotonic: Callable[[], float],
         progress: Callable[[str], None],
-        entry: str = ENTRY,
+        program: Sequence[str] = HORAE,
         workers: int = 0,
         upgrade_to: Path | None = None,
     ) -> None:
@@ -95,7 +101,7 @@ class LiveCluster:
         self._isolated, self._small_disks, self._own_clocks = isolated, small_disks, own_clocks
         self._monotonic = monotonic
         self._origin_s = monotonic()
-        self._entry = entry
+        self._program = program
         self._network: BridgedNetwork | None = None
         self._replicas: dict[str, Replica] = {}
         self._statuses: dict[str, Mapping[str, Any] | None] = {}
@@ -145,14 +151,12 @@ class LiveCluster:
                 self.disks[name] = SmallDisk(self.root / f"{name}.img", place.data_dir)
                 self._stack.push_async_callback(self.disks[name].close)
                 await self.disks[name].open()
-        self.secret_file.touch(mode=0o600)
-        self.secret_file.write_text(secrets.token_hex(32))
+        ensure_secret(self.secret_file)
         for name in places:
             shutil.copy(self.secret_file, self.secret_file_of(name))
         await self._start_sink()
-        peers = ",".join(f"{place.name}={place.raft}" for place in places.values())
-        for name, place in places.items():
-            self._add_node(name, place, peers)
+        for place in places.values():
+            self._add_node(place, places.values())
         for name in self._worker_names:
             self._add_worker(name)
         self._session = await self._stack.enter_async_context(open_session())
@@ -164,72 +168,43 @@ class LiveCluster:
             node.up()
 
     async def _places(self) -> dict[str, NodePlace]:
-        if self._isolated:
-            self._network = BridgedNetwork((*self._names, *self._worker_names, SINK), self.root / "hosts")
-            self._stack.push_async_callback(self._network.close)
-            await self._network.open()
-            hosts = self._network.addresses
-            http = {name: f"{hosts[name]}:{HTTP_PORT}" for name in self._names}
-            raft = {name: f"{name_of(name)}:{RAFT_PORT}" for name in self._names}
-            self.node_of_peer = {hosts[name]: name for name in (*self._names, *self._worker_names)}
-            self.sink_url = f"http://{hosts[SINK]}:{SINK_PORT}"
-        else:
-            ports = PortBlock(2 * len(self._names) + 1)
-            self._stack.callback(ports.release)
-            http = {name: f"127.0.0.1:{port}" for name, port in zip(self._names, ports.ports[1::2], strict=True)}
-            raft = {name: f"127.0.0.1:{port}" for name, port in zip(self._names, ports.ports[2::2], strict=True)}
-            self.sink_url = f"http://127.0.0.1:{ports.ports[0]}"
+        if not self._isolated:
+            block = PortBlock(2 * len(self._names) + 1)
+            self._stack.callback(block.release)
+            self.sink_url = f"http://127.0.0.1:{block.ports[0]}"
+            return loopback_places(self.root, self._names, block.ports[1:])
+        self._network = BridgedNetwork((*self._names, *self._worker_names, SINK), self.root / "hosts")
+        self._stack.push_async_callback(self._network.close)
+        await self._network.open()
+        hosts = self._network.addresses
+        self.node_of_peer = {hosts[name]: name for name in (*self._names, *self._worker_names)}
+        self.sink_url = f"http://{hosts[SINK]}:{SINK_PORT}"
         return {
             name: NodePlace(
-                name=name,
-                http=http[name],
-                raft=raft[name],
-                data_dir=self.root / name,
-                log=self.root / f"{name}.log",
+                root=self.root, name=name, http=f"{hosts[name]}:{HTTP_PORT}", raft=f"{name_of(name)}:{RAFT_PORT}"
             )
             for name in self._names
         }
 
-    def _add_node(self, name: str, place: NodePlace, peers: str) -> None:
-        def argv(first: bool) -> Sequence[str]:
-            return (
-                *("-c", self._entry, "serve", "--data-dir", str(place.data_dir), "--node-id", name),
-                *(
-                    "--http",
-                    place.http,
-                    "--raft",
-                    f"0.0.0.0:{RAFT_PORT}" if self._isolated else place.raft,
-                    "--peers",
-                    peers,
-                ),
-                *("--cluster-secret-file", str(self.secret_file_of(name)), "--auth", "tokens", "--insecure"),
-                *("--raft-log-mib", str(RAFT_LOG_MIB), "--shutdown-timeout", "5", "--allow-commands"),
-                *("--archive-after-s", "30", "--archive-wait-s", "2"),
-                *(("--bootstrap",) if first else ()),
-            )
-
-        node = LiveNode(
-            place,
-            argv,
-            environment=self._environment(name),
-            enter=None if self._network is None else self._network.namespace_setter(name),
-            now=self.now,
-        )
+    def _add_node(self, place: NodePlace, peers: Iterable[NodePlace]) -> None:
+        name = place.name
+        listener = replace(place, raft=f"0.0.0.0:{RAFT_PORT}") if self._isolated else place
+        command = [*self._program, *listener.serve_arguments(peers, self.secret_file_of(name)), *NODE_FLAGS]
+        environment, enter = self._environment(name), self._namespace_setter(name)
+        node = LiveNode(place, command, first_flags=["--bootstrap"], environment=environment, enter=enter, now=self.now)
         self.nodes[name] = node
         self._replicas[name] = Replica(name, place.data_dir)
         self._stack.callback(self._replicas[name].close)
         self._stack.push_async_callback(node.close)
 
     def _add_worker(self, name: str) -> None:
-        place = NodePlace(name=name, http="", raft="", data_dir=self.root / name, log=self.root / f"{name}.log")
-        argv = (
-            *("-c", self._entry, "worker", "--node-id", name, "--token-file", str(self.token_file_of(name))),
-            *("--join", ",".join(node.place.url for node in self.nodes.values()), "--insecure"),
-            *("--slots", str(WORKER_SLOTS), "--shutdown-timeout", "5", "--allow-egress", "127.0.0.0/8"),
-        )
-        enter = None if self._network is None else self._network.namespace_setter(name)
-        self.workers[name] = LiveNode(place, lambda first: argv, environment={}, enter=enter, now=self.now)
+        place, members = NodePlace(root=self.root, name=name), [node.place for node in self.nodes.values()]
+        command = [*self._program, *place.worker_arguments(members, self.token_file_of(name)), *WORKER_FLAGS]
+        self.workers[name] = LiveNode(place, command, environment={}, enter=self._namespace_setter(name), now=self.now)
         self._stack.push_async_callback(self.workers[name].close)
+
+    def _namespace_setter(self, name: str) -> Callable[[], None] | None:
+        return None if self._network is None else self._network.namespace_setter(name)
 
     def _environment(self, name: str) -> Mapping[str, str]:
         library = libfaketime()
@@ -248,17 +223,9 @@ class LiveCluster:
 
     async def _start_sink(self) -> None:
         host, port = self.sink_url.removeprefix("http://").split(":")
-        enter = None if self._network is None else self._network.namespace_setter(SINK)
-        with (self.root / "sink.log").open("ab") as log:
-            process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                *("-c", sink.ENTRY, host, port, str(self.sink_file), str(self._seed)),
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                preexec_fn=before_exec(enter),
-            )
-        self._stack.push_async_callback(_end, process)
+        process = NodeProcess(NodePlace(root=self.root, name=SINK), enter=self._namespace_setter(SINK))
+        self._stack.push_async_callback(process.close)
+        process.start([sys.executable, "-c", sink.ENTRY, host, port, str(self.sink_file), str(self._seed)])
         async with asyncio.timeout(SINK_START_S):
             while not await _listens(host, int(port)):  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(POLL_EVERY_S)
@@ -395,15 +362,8 @@ class LiveCluster:
         return None not in responses
 
     async def _get(self, name: str, path: str) -> Mapping[str, Any] | None:
-        assert self._session is not None
-        try:
-            async with (
-                asyncio.timeout(STATUS_TIMEOUT_S),
-                self._session.get(self.nodes[name].place.url + path) as response,
-            ):
-                return await response.json() if response.status == 200 else None
-        except (aiohttp.ClientError, OSError, TimeoutError):
-            return None
+        status: Mapping[str, Any] | None = await self.http(name).try_request("GET", path, timeout_s=STATUS_TIMEOUT_S)
+        return status
 
     def http(self, name: str) -> NodeHttp:
         """Return an administrator's client for a node."""
@@ -412,13 +372,7 @@ class LiveCluster:
 
     async def admin_request(self, name: str, method: str, path: str, body: dict[str, str] | None = None) -> bool:
         """Send an administrative request to a node and return True if it succeeded."""
-        assert self._session is not None
-        url = self.nodes[name].place.url + path
-        try:
-            async with asyncio.timeout(ADMIN_TIMEOUT_S), self._session.request(method, url, json=body) as response:
-                return response.status == 200
-        except (aiohttp.ClientError, OSError, TimeoutError):
-            return False
+        return await self.http(name).try_request(method, path, body, timeout_s=ADMIN_TIMEOUT_S) is not None
 
     async def _watch_logs(self) -> None:
         while True:
@@ -479,12 +433,6 @@ class LiveCluster:
 async def _cancel(task: asyncio.Task[None]) -> None:
     task.cancel()
     await asyncio.wait([task])
-
-
-async def _end(process: asyncio.subprocess.Process) -> None:
-    if process.returncode is None:
-        process.kill()
-    await process.wait()
 
 
 async def _listens(host: str, port: int) -> bool:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import random
 import shutil
-import sys
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from bench.harness.local_cluster import ENTRY
 from chaos.live.node import LiveNode
 from chaos.live.plan import FaultFailed, PlannedFault
+from node.launcher.process import run_horae
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
@@ -96,21 +94,11 @@ async def _kill(nodes: list[LiveNode]) -> None:
 
 async def _offline(node: LiveNode, *arguments: str) -> Any:
     """Run `horae cluster ARGUMENTS` on a node's data directory and return its output. Cancellation kills it."""
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", ENTRY, "cluster", *arguments, "--data-dir", str(node.place.data_dir), "-o", "json"),
-        env={**os.environ, **node.build},
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    try:
-        output, errors = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    if process.returncode != 0:
-        raise OfflineCommandFailed(f"horae cluster {arguments[0]} on {node.name}: {errors.decode().strip()}")
-    return json.loads(output)
+    data_dir = str(node.place.data_dir)
+    done = await run_horae("cluster", *arguments, "--data-dir", data_dir, "-o", "json", environment=node.build)
+    if done.returncode != 0:
+        raise OfflineCommandFailed(f"horae cluster {arguments[0]} on {node.name}: {done.stderr.strip()}")
+    return json.loads(done.stdout)
 
 
 async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:

@@ -11,6 +11,7 @@ import msgspec
 
 from chaos.workload.requests import NodeUnreachable
 from node.interface.errors import HoraeError
+from node.launcher.client import NodeClient
 
 CONNECT_S = 3.0
 Json = dict[str, Any]
@@ -25,40 +26,41 @@ class ErrorResponse(HoraeError):
         self.definite = problem.get("outcome") == "definite"
 
 
-class NodeHttp:
-    """An HTTP client for one node. Requests raise NodeUnreachable or a HoraeError."""
+class NodeHttp(NodeClient):
+    """A client for one node, whose errors say whether the request may still have taken effect."""
 
     def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
         """Use `token`, if given, instead of the session's."""
+        super().__init__(session, url)
         self._token = token
-        self._session = session
-        self._url = url
 
     async def request(
-        self, method: str, path: str, *, key: str | None = None, body: object = None
+        self,
+        method: str,
+        path: str,
+        *,
+        key: str | None = None,
+        body: object = None,
+        headers: dict[str, str] | None = None,
     ) -> tuple[Any, Mapping[str, str]]:
+        """Send `body`, as JSON unless it is bytes, and return the decoded response and its headers.
+
+        `key` is the idempotency key. Raises NodeUnreachable or ErrorResponse.
+        """
         sent = {"Content-Type": "application/json"} if body is not None else {}
         sent |= {"Idempotency-Key": key} if key is not None else {}
-        return await self.send(method, path, None if body is None else msgspec.json.encode(body), sent)
-
-    async def send(
-        self, method: str, path: str, data: bytes | None, headers: dict[str, str]
-    ) -> tuple[Any, Mapping[str, str]]:
-        """Send a raw body; return the decoded JSON response (None if it is not JSON) and its headers."""
-        sent = headers if self._token is None else headers | {"Authorization": f"Bearer {self._token}"}
+        sent |= {"Authorization": f"Bearer {self._token}"} if self._token is not None else {}
+        data = body if body is None or isinstance(body, bytes) else msgspec.json.encode(body)
         sends: list[None] = []
         try:
-            async with self._session.request(
-                method, self._url + path, data=data, headers=sent, trace_request_ctx=sends
-            ) as response:
-                content = await response.read()
+            response = await self.send(method, path, data=data, headers=sent | (headers or {}), trace_request_ctx=sends)
         except aiohttp.ClientConnectorError:
             raise NodeUnreachable(definite=not sends) from None
         except (aiohttp.ClientError, OSError):
             raise NodeUnreachable(definite=False) from None
         if response.status >= 300:
-            raise ErrorResponse(response.status, _decoded(content) or {})
-        return _decoded(content), response.headers
+            raise ErrorResponse(response.status, response.json())
+        return response.json(), response.headers
 
 
 def open_session() -> aiohttp.ClientSession:
@@ -86,13 +88,6 @@ def open_session() -> aiohttp.ClientSession:
 def unix_ms(text: str | None) -> int | None:
     """Convert an RFC 3339 timestamp to Unix milliseconds."""
     return None if text is None else round(msgspec.convert(text, datetime).timestamp() * 1000)
-
-
-def _decoded(content: bytes) -> Any:
-    try:
-        return msgspec.json.decode(content) if content else None
-    except msgspec.DecodeError:
-        return None
 
 
 def format_instant(at_ms: int) -> str:

@@ -12,7 +12,6 @@ from typing import Any
 
 import aiohttp
 
-from bench.harness.local_cluster import ENTRY
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import (
     Claimed,
@@ -40,6 +39,7 @@ from chaos.recording.replica_replay import Replayed, replay_across_upgrade
 from chaos.recording.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.requests import Call
+from node.launcher.process import HORAE
 
 CLIENTS = 3
 WORKERS = 2
@@ -71,7 +71,7 @@ class LivePlan:
     """Run the hostile-tenant workload instead of the ordinary one."""
     upgrade_to: Path | None = None
     """The directory of the next build, which the `upgrade` nemesis needs."""
-    entry: str = ENTRY
+    program: tuple[str, ...] = HORAE
     commit: str = ""
 
     @property
@@ -116,7 +116,7 @@ class LiveRun:
             own_clocks="clock" in plan.nemeses,
             monotonic=monotonic,
             progress=progress,
-            entry=plan.entry,
+            program=plan.program,
             workers=plan.workers,
             upgrade_to=plan.upgrade_to,
         )

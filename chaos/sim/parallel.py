@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import os
 import signal
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
@@ -13,8 +14,8 @@ from contextlib import contextmanager
 from functools import partial
 from multiprocessing import get_context
 
-from bench.harness.local_cluster import death_signal
 from chaos.sim.campaign import Campaign, SeedVerdict, failed_seed, run_seed
+from executor.base.helper_process import die_with_parent
 
 QUEUED_PER_WORKER = 4
 """Seeds queued per worker. Verdicts are yielded in seed order, so workers need to run ahead."""
@@ -84,8 +85,7 @@ def _init_worker() -> None:
     """Set up a worker to die with its parent and to ignore SIGINT between seeds."""
     logging.disable(logging.CRITICAL)
     gc.freeze()  # Otherwise the imported modules are scanned after every seed.
-    if (die_with_parent := death_signal()) is not None:
-        die_with_parent()
+    die_with_parent(os.getppid())
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 

@@ -9,16 +9,16 @@ import pytest
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.guarded import Guarded, guarded_dashboard
-from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
 
 FLAGS = ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars")
 
 
 @pytest.fixture(scope="session")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    process = NodeProcess(tmp_path_factory.mktemp("node"))
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevNode]:
+    process = DevNode(tmp_path_factory.mktemp("node"))
     process.start()
     yield process
     process.stop()
@@ -40,7 +40,7 @@ def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
 
 
 @pytest.fixture
-def screen(driver: Chrome, node: NodeProcess) -> Iterator[Screen]:
+def screen(driver: Chrome, node: DevNode) -> Iterator[Screen]:
     """Open the node's dashboard, and check afterwards that no script failed and no other origin was contacted."""
     dashboard = Screen(driver, node.url)
     dashboard.console_errors(), dashboard.requested_urls()

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 
 
@@ -21,7 +21,7 @@ from tests.support.browser.screen import Screen
     ],
 )
 def test_editing_one_word_preserves_the_rest_of_the_field(
-    screen: Screen, node: NodeProcess, name: str, label: str, before: dict[str, Any], after: dict[str, Any]
+    screen: Screen, node: DevNode, name: str, label: str, before: dict[str, Any], after: dict[str, Any]
 ) -> None:
     job_id = node.create(f"exact-{name}", target={"type": "command", "argv": ["true"], **before})
     target = node.call("GET", f"/v1/jobs/{job_id}")["target"]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import subprocess
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 
 STATUS, ANSWER = "[aria-label=Status]", "[aria-label='Explain a time']"
 
 
-def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: NodeProcess) -> None:
+def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: DevNode) -> None:
     target = {"type": "command", "argv": ["sh", "-c", r"printf '\033[31m<b>disk full</b>\n'; exit 3"]}
     job = node.create("explained", target=target, max_retries=0, schedule="0 0 29 2 *", tz="UTC")
     screen.open(f"/ui/jobs/{job}")
@@ -38,7 +38,7 @@ def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: Node
         screen.driver.execute_script("localStorage.removeItem('horae-time-zone')")
 
 
-def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen: Screen, node: NodeProcess) -> None:
+def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen: Screen, node: DevNode) -> None:
     script = "echo 'one'\necho two"
     job = node.create("scripted", target={"type": "command", "argv": ["sh", "-c", script]}, labels={"env": "qa"})
     node.call("POST", f"/v1/jobs/{job}:pause", {})

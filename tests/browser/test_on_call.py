@@ -9,7 +9,7 @@ from pathlib import Path
 from selenium.webdriver import Chrome
 
 from tests.support import scenario
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
 
@@ -35,5 +35,5 @@ def test_each_cause_is_one_click_or_two_commands_away(driver: Chrome, tmp_path: 
                 assert cause in shell.run(f"horae job explain {name}", timeout_s=30)
 
 
-def unhealthy_jobs(node: NodeProcess) -> list[str]:
+def unhealthy_jobs(node: DevNode) -> list[str]:
     return [job["name"] for job in node.call("GET", "/v1/jobs?health=failing,late")["items"]]

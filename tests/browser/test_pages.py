@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 from tests.support.paths import SCREENSHOTS
 
@@ -24,7 +24,7 @@ class Sample:
 
 
 @pytest.fixture(scope="module")
-def sample(node: NodeProcess) -> Sample:
+def sample(node: DevNode) -> Sample:
     failing = {"type": "command", "argv": ["sh", "-c", "echo this is not going well; exit 3"]}
     job = node.create(LONG, team="warehouse", schedule=["*/15 * * * *", "7 4 * * *"], tz="Europe/Berlin")
     flaky = node.create("frail", team="billing", target=failing, max_retries=0)
@@ -133,7 +133,7 @@ def test_links_navigate_without_a_reload(screen: Screen, sample: Sample) -> None
     assert screen.driver.execute_script("return document.activeElement.tagName") == "H1"  # type: ignore[no-untyped-call]
 
 
-def test_cluster_page_lists_workers(screen: Screen, node: NodeProcess, sample: Sample) -> None:
+def test_cluster_page_lists_workers(screen: Screen, node: DevNode, sample: Sample) -> None:
     with node.worker("gpu-1"):
         for size in ("desktop", "phone"):
             with screen.emulate(size=size):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 
 
-def test_page_shows_disconnection_and_reconnects(screen: Screen, node: NodeProcess) -> None:
+def test_page_shows_disconnection_and_reconnects(screen: Screen, node: DevNode) -> None:
     job_id = node.create("outlives-it")
     screen.open(f"/ui/jobs/{job_id}")
     screen.see("Live", "#live")
@@ -30,7 +30,7 @@ def test_page_shows_disconnection_and_reconnects(screen: Screen, node: NodeProce
     screen.see("succeeded", "tbody")
 
 
-def test_failed_refresh_keeps_the_data_and_marks_it_stale(screen: Screen, node: NodeProcess) -> None:
+def test_failed_refresh_keeps_the_data_and_marks_it_stale(screen: Screen, node: DevNode) -> None:
     screen.open("/ui/cluster")
     screen.see("n1", "tbody")
     with screen.polling_suspended():  # or a poll could remove the "Try again" button

@@ -14,10 +14,10 @@ import aiohttp
 import pytest
 from selenium.webdriver import Chrome
 
-from bench.harness.local_cluster import LocalCluster
-from bench.harness.ports import PortBlock
 from horae import Client
 from httpapi.client.client import Unreachable
+from node.launcher.cluster import LocalCluster
+from node.launcher.ports import PortBlock
 from tests.support.browser.screen import Screen
 from tests.support.certificates import Authority
 from tests.support.cluster import docs_shell

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 import pytest
 from selenium.webdriver import Chrome
 
-from bench.harness.ports import BLOCK, PortBlock
-from tests.support.browser.node_process import wait_until
+from node.launcher.ports import BLOCK, PortBlock
+from tests.support.browser.dev_node import wait_until
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from selenium.webdriver.common.keys import Keys
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 
 HOSTILE = "<img src=x onerror=alert(1)>"
 
 
-def test_create_job_with_a_live_schedule_preview(screen: Screen, node: NodeProcess) -> None:
+def test_create_job_with_a_live_schedule_preview(screen: Screen, node: DevNode) -> None:
     screen.open("/ui/jobs")
     screen.press("New job")
     screen.fill("Name", "made-in-a-browser")
@@ -31,7 +31,7 @@ def test_create_job_with_a_live_schedule_preview(screen: Screen, node: NodeProce
     assert screen.driver.current_url == f"{node.url}/ui/jobs/{job['job_id']}"
 
 
-def test_validation_errors_appear_at_their_fields(screen: Screen, node: NodeProcess) -> None:
+def test_validation_errors_appear_at_their_fields(screen: Screen, node: DevNode) -> None:
     screen.open("/ui/new")
     screen.fill("Schedule", "61 * * * *")
     screen.see("61", "#preview")
@@ -59,7 +59,7 @@ def test_yaml_job_template_is_rejected_with_a_remedy(screen: Screen) -> None:
     screen.see("horae k8s import", ".field-error")
 
 
-def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> None:
+def test_edit_preserves_untouched_fields(screen: Screen, node: DevNode) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     target = {"type": "http", "url": "https://a.example", "headers": {"X-A": "1"}, "signing_secret": secret}
     target["oauth2"] = {"token_url": "https://b.example", "client_id": "a", "client_secret": "${secret:a}"}
@@ -79,7 +79,7 @@ def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> N
     assert (after["timeout_s"], after["version"]) == (90, before["version"] + 1)
 
 
-def test_edit_adds_a_destination_and_keeps_a_masked_one(screen: Screen, node: NodeProcess) -> None:
+def test_edit_adds_a_destination_and_keeps_a_masked_one(screen: Screen, node: DevNode) -> None:
     job_id = node.create("alerting", notify={"to": ["slack://a/b/hunter2"]})
     [masked] = node.call("GET", f"/v1/jobs/{job_id}")["notify"]["to"]
     screen.open(f"/ui/jobs/{job_id}/edit")
@@ -93,7 +93,7 @@ def test_edit_adds_a_destination_and_keeps_a_masked_one(screen: Screen, node: No
     assert node.call("GET", f"/v1/jobs/{job_id}")["notify"]["to"] == [masked, "${secret:pager}"]
 
 
-def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: NodeProcess) -> None:
+def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: DevNode) -> None:
     job_id = node.create("contested")
     screen.open(f"/ui/jobs/{job_id}/edit")
     node.call("PATCH", f"/v1/jobs/{job_id}", {"priority": 8})
@@ -103,13 +103,13 @@ def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: NodePr
     assert node.call("GET", f"/v1/jobs/{job_id}")["max_retries"] == 3
 
 
-def test_command_is_shown_with_shell_quoting(screen: Screen, node: NodeProcess) -> None:
+def test_command_is_shown_with_shell_quoting(screen: Screen, node: DevNode) -> None:
     argv = ["/bin/sh", "-c", "echo it's $HOME", ""]
     screen.open(f"/ui/jobs/{node.create('quoted', target={'type': 'command', 'argv': argv})}")
     assert screen.text_of("dd code", "/bin/sh") == r"""/bin/sh -c "echo it's \$HOME" ''"""
 
 
-def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
+def test_run_log_streams_live_as_plain_text(screen: Screen, node: DevNode, tmp_path: Path) -> None:
     go_on = shlex.quote(str(tmp_path / "go-on"))
     script = f"echo '{HOSTILE}'; until test -e {go_on}; do sleep 0.05; done; echo the end"
     job_id = node.create(f"talks {HOSTILE}", target={"type": "command", "argv": ["sh", "-c", script]})
@@ -126,7 +126,7 @@ def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, t
     assert screen.driver.execute_script("return document.querySelectorAll('main img').length") == 0  # type: ignore[no-untyped-call]
 
 
-def test_job_and_waiting_run_show_the_required_tags(screen: Screen, node: NodeProcess) -> None:
+def test_job_and_waiting_run_show_the_required_tags(screen: Screen, node: DevNode) -> None:
     job_id = node.create("placed", run_on={"disk_type": "ssd"})
     screen.open(f"/ui/jobs/{job_id}")
     screen.see("one node with disk_type=ssd", "dl")
@@ -134,7 +134,7 @@ def test_job_and_waiting_run_show_the_required_tags(screen: Screen, node: NodePr
     screen.see("no live node has the tags disk_type=ssd", "dl")
 
 
-def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: NodeProcess) -> None:
+def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: DevNode) -> None:
     node.wait_until("all_nodes is supported", lambda: node.call("GET", "/v1/cluster")["cluster_version"] >= 3, 20)
     target = {"type": "command", "argv": ["sh", "-c", "echo from the node; exit 3"]}
     screen.open(f"/ui/runs/{node.run(node.create('everywhere', target=target, all_nodes=True, max_retries=0))}")
@@ -145,7 +145,7 @@ def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: No
     screen.see("run on all nodes", "dl a")
 
 
-def test_cancel_run(screen: Screen, node: NodeProcess) -> None:
+def test_cancel_run(screen: Screen, node: DevNode) -> None:
     run_id = node.run(node.create("sleeps", target={"type": "command", "argv": ["sleep", "60"]}))
     screen.open(f"/ui/runs/{run_id}")
     screen.press("Cancel run", "main")
@@ -155,7 +155,7 @@ def test_cancel_run(screen: Screen, node: NodeProcess) -> None:
     node.wait_for_state(run_id, "cancelled")
 
 
-def test_pause_filter_by_state_and_resume(screen: Screen, node: NodeProcess) -> None:
+def test_pause_filter_by_state_and_resume(screen: Screen, node: DevNode) -> None:
     job_id = node.create("pausable")
     screen.open(f"/ui/jobs/{job_id}")
     screen.press("Pause")
@@ -170,7 +170,7 @@ def test_pause_filter_by_state_and_resume(screen: Screen, node: NodeProcess) -> 
     assert node.call("GET", f"/v1/jobs/{job_id}")["state"] == "active"
 
 
-def test_cluster_pause_is_shown_outside_the_cluster_page(screen: Screen, node: NodeProcess) -> None:
+def test_cluster_pause_is_shown_outside_the_cluster_page(screen: Screen, node: DevNode) -> None:
     node.call("POST", "/v1/cluster:pause", {"reason": "database maintenance"})
     try:
         screen.open("/ui/dead")
@@ -181,7 +181,7 @@ def test_cluster_pause_is_shown_outside_the_cluster_page(screen: Screen, node: N
     screen.until("the banner is hidden", "return !document.getElementById('pause').checkVisibility()")
 
 
-def test_delete_job_requires_confirmation(screen: Screen, node: NodeProcess) -> None:
+def test_delete_job_requires_confirmation(screen: Screen, node: DevNode) -> None:
     job_id = node.create("goes")
     screen.open(f"/ui/jobs/{job_id}")
     screen.press("Delete")
@@ -194,7 +194,7 @@ def test_delete_job_requires_confirmation(screen: Screen, node: NodeProcess) -> 
     screen.see("Job not found", "h1")
 
 
-def test_create_job_with_keyboard_only(screen: Screen, node: NodeProcess) -> None:
+def test_create_job_with_keyboard_only(screen: Screen, node: DevNode) -> None:
     screen.open("/ui/jobs")
     screen.keys(Keys.TAB)
     assert screen.driver.switch_to.active_element.text == "Skip to content"
@@ -229,7 +229,7 @@ def error_at(screen: Screen, label: str) -> str:
     return " ".join(texts)
 
 
-def test_a_job_that_reached_max_runs_shows_no_future_ticks(screen: Screen, node: NodeProcess) -> None:
+def test_a_job_that_reached_max_runs_shows_no_future_ticks(screen: Screen, node: DevNode) -> None:
     job_id = node.create("limited", schedule="@every 1s", max_runs=1)
     screen.open(f"/ui/jobs/{job_id}")
     screen.see("max_runs", "[aria-label='Next runs']")

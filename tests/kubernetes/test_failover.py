@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from bench.harness.local_cluster import LocalCluster
 from executor.registry import build_executors
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, until
 from tests.support.examples import run_example

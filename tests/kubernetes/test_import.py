@@ -8,8 +8,8 @@ import os
 import sys
 from pathlib import Path
 
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until
 from tests.support.kubectl import Json, job_template, kubectl, run
 

@@ -19,9 +19,11 @@ from typing import Any
 
 import pytest
 
-from bench.harness.ports import PortBlock
 from bench.harness.stats import unix_s
 from horae.standalone import SUPERVISOR
+from node.launcher.cluster import loopback_places
+from node.launcher.ports import PortBlock
+from node.launcher.process import ensure_secret
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
@@ -45,11 +47,9 @@ class Binary:
         self.program = folder / "horae"
         shutil.copy(FILE, self.program)
         (folder / "temporary").mkdir()
-        (folder / "secret").write_text("0123456789abcdef0123456789abcdef")
         self.ports = PortBlock(2 * len(NODES))
-        self.urls = {node: f"http://127.0.0.1:{port}" for node, port in zip(NODES, self.ports.ports, strict=False)}
-        raft = zip(NODES, self.ports.ports[len(NODES) :], strict=True)
-        self.raft = {node: f"127.0.0.1:{port}" for node, port in raft}
+        self.places = loopback_places(folder, NODES, self.ports.ports)
+        self.urls = {node: place.url for node, place in self.places.items()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     @property
@@ -62,14 +62,8 @@ class Binary:
         }
 
     def start(self, node: str, *more: str) -> None:
-        command = [
-            *(str(self.program), "serve", "--node-id", node, "--data-dir", str(self.folder / node), *more),
-            *("--http", self.urls[node].removeprefix("http://"), "--raft", self.raft[node], "--allow-commands"),
-            *("--tag", f"is={node}"),
-            *("--peers", ",".join(f"{name}={address}" for name, address in self.raft.items())),
-            *("--cluster-secret-file", str(self.folder / "secret")),
-        ]
-        self._start(node, command)
+        arguments = self.places[node].serve_arguments(self.places.values(), ensure_secret(self.folder / "secret"))
+        self._start(node, [str(self.program), *arguments, "--allow-commands", "--tag", f"is={node}", *more])
 
     def run(self, script: str) -> None:
         """Start a shell script as the process named RUN. `$0` is the binary."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.dist
@@ -53,7 +53,7 @@ def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
 
 
 def test_installed_node_runs_a_command_and_serves_the_dashboard(venv_bin: Path, tmp_path: Path) -> None:
-    node = NodeProcess(tmp_path, program=[str(venv_bin / "horae")])
+    node = DevNode(tmp_path, program=[str(venv_bin / "horae")])
     try:
         node.start()
         job_id = node.create("hello", target={"type": "command", "argv": ["/bin/true"]})

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from bench.harness.local_cluster import death_signal
+from node.launcher.process import death_signal
 
 IMAGE = "horae-test:1"
 START_TIMEOUT_S = 60.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.harness.ports import PortBlock
+from node.launcher.ports import PortBlock
 
 _reserved: list[PortBlock] = []
 

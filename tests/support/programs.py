@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.local_cluster import death_signal
+from node.launcher.process import death_signal
 
 START_TIMEOUT_S = 20.0
 

@@ -19,7 +19,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.dev_node import DevNode
 from tests.support.ports import free_port
 
 JOBS = 500
@@ -122,9 +122,9 @@ def create_jobs(node_url: str, target_url: str) -> list[str]:
 
 
 @contextmanager
-def running(root: Path) -> Iterator[NodeProcess]:
+def running(root: Path) -> Iterator[DevNode]:
     """Start a node with the jobs, and trigger the broken ones so that nobody has to wait for their first tick."""
-    node = NodeProcess(root)
+    node = DevNode(root)
     with serve_target() as target_url:
         try:
             node.start()

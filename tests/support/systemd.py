@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.local_cluster import death_signal
+from node.launcher.process import death_signal
 from tests.support.paths import ROOT
 
 SYSTEMD = "/lib/systemd/systemd"

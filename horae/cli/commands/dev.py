@@ -11,7 +11,6 @@ import click
 from horae.cli.support.options import grpc_option, setting, smtp_option, tag_option, target_options
 from horae.server.execution import LOG_LEVELS
 
-SECRET_BYTES = 32
 HTTP_PORT = 8101
 RAFT_PORT = 7101
 SHUTDOWN_TIMEOUT_S = 2.0
@@ -55,7 +54,8 @@ def _print_banner(http: str, directory: Path) -> None:
 
 def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
     """Return the `serve` options of a single-node cluster, creating its secret file on first use."""
-    directory.mkdir(parents=True, exist_ok=True)
+    from node.launcher.process import ensure_secret
+
     # A custom --http suggests several dev nodes, so leave the default Raft port alone.
     raft = f"127.0.0.1:{free_port(RAFT_PORT if http is None else 0)}"
     return {
@@ -75,19 +75,6 @@ def state_directory() -> Path:
     """Return the default data directory, following the XDG Base Directory specification."""
     home = os.environ.get("XDG_STATE_HOME")
     return (Path(home) if home else Path.home() / ".local" / "state") / "horae" / "dev"
-
-
-def ensure_secret(path: Path) -> Path:
-    """Create a random cluster secret with mode 0600 unless the file exists, and return its path."""
-    import secrets
-
-    try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    except FileExistsError:
-        return path
-    with os.fdopen(descriptor, "w") as file:
-        file.write(secrets.token_hex(SECRET_BYTES))
-    return path
 
 
 def free_port(preferred: int) -> int:

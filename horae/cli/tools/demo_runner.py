@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from horae.cli.tools.demo_jobs import Sink, sample_jobs, serve_sink
-from horae.cli.tools.demo_nodes import DemoNodes, tail
+from horae.cli.tools.demo_nodes import DemoNodes
 from horae.cli.tools.demo_view import Feed, line, screen
 from httpapi.client.client import Client, ClientError, Refused
 
@@ -45,7 +45,7 @@ class Demo:
             loop.add_signal_handler(number, self._stop.set)
         try:
             async with serve_sink(Sink()) as sink, Client(self._nodes.addresses, timeout_s=CALL_TIMEOUT_S) as client:
-                await self._nodes.start()
+                self._nodes.start()
                 self._print_nodes()
                 if await self._wait_ready(client):
                     await self._create_jobs(client, sink)
@@ -58,7 +58,7 @@ class Demo:
 
     def _print_nodes(self) -> None:
         for node in self._nodes.nodes:
-            click.echo(f"{node.node}  pid {node.pid}  API http://{node.http}")
+            click.echo(f"{node.name}  pid {node.pid}  API {node.place.url}")
         click.echo(f"\nexport HORAE_URL={self._nodes.addresses}\n\nwaiting for a quorum …")
 
     async def _wait_ready(self, client: Client) -> bool:
@@ -69,7 +69,7 @@ class Demo:
                 while not self._stop.is_set():
                     exited = self._nodes.exited()
                     if exited is not None:
-                        raise DemoFailed(f"{exited.node} {exited.exit_status}:\n{tail(exited.log)}")
+                        raise DemoFailed(f"{exited.name} {exited.exit_status}:\n{exited.log_tail()}")
                     try:
                         await client.ready()
                         return True
@@ -77,7 +77,7 @@ class Demo:
                         reason = str(failure)
                     await self._pause(POLL_S)
                 return False
-        raise DemoFailed(f"no quorum within {START_TIMEOUT_S:g} s ({reason}):\n{tail(self._nodes.nodes[0].log)}")
+        raise DemoFailed(f"no quorum within {START_TIMEOUT_S:g} s ({reason}):\n{self._nodes.nodes[0].log_tail()}")
 
     async def _create_jobs(self, client: Client, sink: str) -> None:
         for request in sample_jobs(sink):
@@ -142,10 +142,9 @@ class Demo:
 
     def _hint(self) -> str:
         leader = (self._cluster or {}).get("leader")
-        chosen = next(
-            (node for node in self._nodes.nodes if node.node == leader and not node.exit_status), self._nodes.nodes[0]
-        )
-        subject = "the leader" if chosen.node == leader else chosen.node
+        running = [node for node in self._nodes.nodes if node.pid is not None] or self._nodes.nodes
+        chosen = next((node for node in running if node.name == leader), running[0])
+        subject = "the leader" if chosen.name == leader else chosen.name
         return f"kill -9 {chosen.pid}   ({subject}; Ctrl-C stops the demo)"
 
     def _note(self, text: str) -> None:

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.table import Table
 
-    from horae.cli.tools.demo_nodes import DemoNode
+    from node.launcher.process import NodeProcess
 
 Run = Mapping[str, Any]
 
@@ -110,7 +110,7 @@ def delay_ms(release_at: str, started_at: str) -> int:
 
 
 def screen(
-    feed: Feed, nodes: Sequence[DemoNode], cluster: Mapping[str, Any] | None, *, hint: str, height: int
+    feed: Feed, nodes: Sequence[NodeProcess], cluster: Mapping[str, Any] | None, *, hint: str, height: int
 ) -> RenderableType:
     """Render the live view in `height` lines. Runs come last because overflow is cut at the bottom."""
     from rich.console import Group
@@ -129,14 +129,14 @@ def _grid(*columns: str) -> Table:
     return Table(*columns, box=None, padding=(0, 3, 0, 0), header_style="dim")
 
 
-def _nodes_table(nodes: Sequence[DemoNode], cluster: Mapping[str, Any] | None) -> RenderableType:
+def _nodes_table(nodes: Sequence[NodeProcess], cluster: Mapping[str, Any] | None) -> RenderableType:
     known = {node["node"]: node for node in (cluster or {}).get("nodes", ())}
     grid = _grid("NODE", "PID", "API", "", "ROLE", "BUCKETS")
     for node in nodes:
-        seen = known.get(node.node, {})
+        seen = known.get(node.name, {})
         role = "-" if node.exit_status else str(seen.get("role", "-"))
         style = "red" if node.exit_status else "bold green" if role == "leader" else None
-        cells = (node.node, node.pid, f"http://{node.http}", node.condition, role, seen.get("buckets", "-"))
+        cells = (node.name, node.pid or "-", node.place.url, node.exit_status or "up", role, seen.get("buckets", "-"))
         grid.add_row(*map(str, cells), style=style)
     return grid
 

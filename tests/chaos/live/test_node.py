@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
 
-from bench.harness.local_cluster import NodePlace
 from chaos.history.events import Outage
 from chaos.live.cluster import LiveCluster
 from chaos.live.node import RESTART_S, Exit, LiveNode
 from node.base.clock import SystemClock
+from node.launcher.process import NodePlace
 
 WAITS = "import signal; signal.pause()"
 FAILS = "raise SystemExit(3)"
@@ -21,21 +22,16 @@ WAIT_S = 10.0
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    starts: list[bool] = []
-
-    def argv(first: bool) -> list[str]:
-        starts.append(first)
-        return ["-c", WAITS, str(len(starts)), *(["--bootstrap"] if first else [])]
-
-    created = node_of(tmp_path, argv)
+    created = node_of(tmp_path, WAITS)
     yield created
     await created.close()
 
 
-def node_of(root: Path, argv: object) -> LiveNode:
-    place = NodePlace(name="n1", http="127.0.0.1:1", raft="127.0.0.1:2", data_dir=root / "n1", log=root / "n1.log")
-    clock = SystemClock()
-    return LiveNode(place, argv, environment={}, enter=None, now=clock.monotonic)  # type: ignore[arg-type]
+def node_of(root: Path, source: str) -> LiveNode:
+    place, command = NodePlace(root=root, name="n1"), [sys.executable, "-c", source]
+    return LiveNode(
+        place, command, first_flags=["--bootstrap"], environment={}, enter=None, now=SystemClock().monotonic
+    )
 
 
 async def until(holds: Callable[[], bool]) -> None:
@@ -68,7 +64,7 @@ async def test_killed_node_restarts_and_records_an_outage(node: LiveNode) -> Non
     assert words_of(first)[-1] == "--bootstrap"
     node.kill()
     second = await pid_of(node, other_than=first)
-    assert words_of(second)[-1] == "2"
+    assert words_of(second)[-1] == WAITS
     assert [(end.node, end.code) for end in node.exits] == [("n1", -9)]
     await until(lambda: bool(node.outages))
     [outage] = node.outages
@@ -121,7 +117,7 @@ def test_exit_is_an_error_unless_a_fault_explains_it(tmp_path: Path) -> None:
         monotonic=lambda: 100.0,
         progress=lambda line: None,
     )
-    node = node_of(tmp_path, lambda first: ["-c", FAILS])
+    node = node_of(tmp_path, FAILS)
     cluster.nodes["n1"] = node
     node.exits = [Exit(at_s=1.0, node="n1", code=0), Exit(at_s=2.0, node="n1", code=-9)]
     cluster.check_exits()

@@ -7,7 +7,7 @@ import os
 import re
 from pathlib import Path
 
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "api.md"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.paths import ROOT
 
 BUDGET_S = 35

@@ -11,8 +11,8 @@ from pathlib import Path
 import aiohttp
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
-from bench.harness.ports import PortBlock
+from node.launcher.cluster import LocalCluster
+from node.launcher.ports import PortBlock
 from tests.support.cluster.conditions import until
 from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.paths import ROOT

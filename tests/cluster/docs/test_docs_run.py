@@ -7,7 +7,7 @@ import shutil
 from itertools import product
 from pathlib import Path
 
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.alerts import mail_server
 from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.sink import Sink

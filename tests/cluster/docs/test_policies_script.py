@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.ports import PortBlock
+from node.launcher.ports import PortBlock
 from tests.support.paths import ROOT
 
 TIMEOUT_S = 240.0

@@ -13,8 +13,8 @@ import aiohttp
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
 from chaos.live.damage import flip_bits, truncate
+from node.launcher.cluster import LocalCluster
 from raftlog.base.config import MIB
 from statemachine.machine import Machine
 from statemachine.store.tables import open_environment

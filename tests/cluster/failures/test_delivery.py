@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Any
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
     api_time,
     create,

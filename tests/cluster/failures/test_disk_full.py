@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, leader_of, runs_of, until
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.raftlog.small_disk import SmallDisk

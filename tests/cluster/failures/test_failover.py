@@ -8,9 +8,9 @@ import time
 import pytest
 
 from bench.harness.api import Api, Json, spread
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
 from node.base.config import ClusterSettings
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
     api_time,
     create,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -66,9 +67,8 @@ async def test_disabled_lease_check_violates_lease_safety(tmp_path: Path, monkey
         for number in range(2)
     ]
     monkeypatch.setattr(live_run, "draw_schedule", lambda *_, **__: pauses)
-    plan = LivePlan(
-        seed=1, nodes=3, workers=0, duration_s=40, nemeses=("pause",), isolated=False, entry=WITHOUT_LEASE_CHECK
-    )
+    program = (sys.executable, "-c", WITHOUT_LEASE_CHECK)
+    plan = LivePlan(seed=1, nodes=3, workers=0, duration_s=40, nemeses=("pause",), isolated=False, program=program)
     verdict = await run_chaos(plan, tmp_path)
     assert "lease-safety" in {violation.guarantee for violation in verdict.violations}
 

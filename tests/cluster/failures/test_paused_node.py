@@ -7,7 +7,7 @@ import re
 import time
 
 from bench.harness.api import Api, spread
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
     api_time,
     create,

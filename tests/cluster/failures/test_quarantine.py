@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from statemachine.machine import Machine
 from statemachine.store.tables import open_environment
 from tests.support.cluster.conditions import create, http_target, until

@@ -7,7 +7,7 @@ import time
 from datetime import datetime
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import api_time, create, final_runs_of, leader_of, runs_of, until
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, until
 from tests.support.cluster.secret_search import VALUE, find_leaks
 from tests.support.docker_engine import IMAGE, engine_request

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any
 
 from bench.harness.api import Api, Json, spread
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
     RARE_SCHEDULE,
     create,

@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from horae import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.alerts import mail_server
 from tests.support.cluster.conditions import api_time, create, http_target, leader_of, until, wait_balanced
 from tests.support.cluster.sink import RecordedRequest, Sink

@@ -7,8 +7,8 @@ from functools import partial
 from itertools import pairwise
 
 from bench.harness.api import Api, Json, spread
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import create, final_runs_of, http_target, leader_of, runs_of, until
 from tests.support.cluster.sink import RecordedRequest, Sink
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
+from node.launcher.process import HORAE
 from tests.support.cluster.conditions import RARE_SCHEDULE
-from tests.support.horae.processes import HORAE
 
 
 @pytest.mark.long

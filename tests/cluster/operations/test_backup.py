@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, runs_of, until
 from tests.support.cluster.replicas import digests_at_one_index

@@ -12,8 +12,8 @@ from typing import Any
 
 import aiohttp
 
-from bench.harness.local_cluster import LocalCluster
-from bench.harness.ports import PortBlock
+from node.launcher.cluster import LocalCluster
+from node.launcher.ports import PortBlock
 from tests.support.certificates import GOOD_FOR, Authority
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import until

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, until
 from tests.support.paths import ROOT

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client, Refused
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until, wait_balanced
 
 

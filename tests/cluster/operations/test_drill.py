@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json, spread
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import api_time, create, final_runs_of, http_target, runs_of, until
 from tests.support.cluster.rotation import rotate_keys

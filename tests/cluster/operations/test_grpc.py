@@ -15,8 +15,9 @@ from typing import Any
 import pytest
 
 from httpapi.grpc.schema import PROTO_FILE
+from node.launcher.process import HORAE
 from tests.support.certificates import Authority
-from tests.support.horae.processes import HORAE, POLL_S, WAIT_S, Node, free_address, node, read_until
+from tests.support.horae.processes import POLL_S, WAIT_S, Node, free_address, node, read_until
 from tests.support.programs import program
 
 __all__ = ["node"]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json, Refused
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import api_time, create, leader_of, runs_of, until
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, until
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.upgrades import wait_cluster_version

@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, http_target, runs_of, sleep_until, until
 from tests.support.cluster.sink import Sink

@@ -13,7 +13,7 @@ from pathlib import Path
 import aiohttp
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, http_target, leader_of, until
 from tests.support.cluster.replicas import digests_at_one_index

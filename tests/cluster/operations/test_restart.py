@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, runs_of, sleep_until, until
 from tests.support.paths import ROOT

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from tests.support.cluster import docs_shell

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from statemachine.model.cluster_version import VERSION_MAX
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
 from tests.support.cluster.previous_release import PREVIOUS_RELEASE, check_out_previous_release

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
 from horae.server.worker import EXIT_REJECTED
 from node.base.access_keys import cluster_token
 from node.base.keyring import read_keyring
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink

@@ -9,7 +9,7 @@ import time
 import aiohttp
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import api_time, create, http_target, runs_of, until
 from tests.support.cluster.sink import RecordedRequest, Sink
 

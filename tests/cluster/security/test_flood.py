@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 
 from bench.harness.api import Api, Json, spread
-from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
     api_time,
     create,

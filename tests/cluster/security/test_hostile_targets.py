@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, spread
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import api_time, create, final_runs_of, http_target
 from tests.support.executor import floods
 from tests.support.executor.servers import serving_raw

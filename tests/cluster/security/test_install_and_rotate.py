@@ -10,7 +10,6 @@ import shutil
 import signal
 import ssl
 import subprocess
-import sys
 import time
 from collections.abc import AsyncIterator
 from datetime import datetime
@@ -19,11 +18,12 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from bench.harness.local_cluster import ENTRY, LocalCluster, death_signal
-from bench.harness.ports import PortBlock
 from httpapi.client.client import Client, Refused
 from node.base.access_keys import cluster_token, completion_token
 from node.base.keyring import read_keyring
+from node.launcher.cluster import LocalCluster
+from node.launcher.ports import PortBlock
+from node.launcher.process import HORAE, death_signal
 from tests.support.cluster.conditions import RARE_SCHEDULE, http_target, until
 from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.rotation import rotate_keys
@@ -68,7 +68,7 @@ class Site:
     def serve(self, block: str, number: int) -> None:
         arguments = block.replace("/etc/horae", str(self.root / f"machine{number}")).split()[1:]
         with (self.root / f"n{number}.log").open("ab") as log:
-            command = [sys.executable, "-c", ENTRY, *arguments]
+            command = [*HORAE, *arguments]
             process = subprocess.Popen(command, stderr=log, start_new_session=True, preexec_fn=death_signal())
         self.processes.append(process)
 

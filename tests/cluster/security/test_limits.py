@@ -14,8 +14,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from bench.harness.local_cluster import LocalCluster
 from node.base.access_keys import cluster_token
+from node.launcher.cluster import LocalCluster
 
 NOOP = {"type": "noop"}
 LONG_PERIODS = ["0 0 * * *", "@every 316223999s", "@every 316223997s"]

@@ -11,9 +11,9 @@ import aiohttp
 import pytest
 
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
 from node.base.access_keys import cluster_token
 from node.base.keyring import read_keyring
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import api_time, create, final_runs_of, http_target, runs_of, until
 
 NEW_ADMIN = {"name": "stolen", "role": "admin"}

@@ -13,8 +13,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
 from httpapi.client.client import Client
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, final_runs_of, http_target, until
 from tests.support.cluster.secret_search import VALUE, contents, find_leaks
 

@@ -10,7 +10,6 @@ import shutil
 import socket
 import ssl
 import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Callable
@@ -20,12 +19,12 @@ from typing import Any
 
 import pytest
 
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
+from node.launcher.process import HORAE
 from tests.support.certificates import Authority
 from tests.support.cluster.conditions import POLL_EVERY_S
 
 WAIT_S = 30.0
-HORAE = (sys.executable, "-m", "horae")
 YEAR = timedelta(days=365)
 CERTIFICATE_SETTINGS = ("tls-cert", "raft-tls-cert")
 

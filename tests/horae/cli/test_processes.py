@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.horae.processes import HORAE, READY_S, Dev
+from node.launcher.process import HORAE
+from tests.support.horae.processes import READY_S, Dev
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

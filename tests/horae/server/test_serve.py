@@ -80,7 +80,7 @@ def test_sigterm_to_both_processes_during_start_up_exits_cleanly(node: Node) -> 
 
 def test_ctrl_c_during_raft_process_start_up_exits_silently(node: Node) -> None:
     """Ctrl-C reaches the whole process group, including a child that has only just started."""
-    process = node.start("--log-level", "warning", start_new_session=True)
+    process = node.start("--log-level", "warning")
     while not any(is_raft_process(child) and imports_already(child) for child in children_of(process)):
         os.sched_yield()
     os.killpg(process.pid, signal.SIGINT)

@@ -13,7 +13,8 @@ import pytest
 
 from chaos.live.auth import LoginFailed, log_in
 from chaos.live.http import open_session
-from tests.support.horae.processes import HORAE, Node
+from node.launcher.process import HORAE
+from tests.support.horae.processes import Node
 
 pytestmark = pytest.mark.cluster
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 
-from bench.harness.local_cluster import ENTRY
+from node.launcher.process import HORAE
 
 
 async def horae(*arguments: str) -> tuple[int, str]:
     """Return the command's exit code and its combined stdout and stderr."""
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", ENTRY, *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
+        *HORAE, *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
     )
     output, _ = await process.communicate()
     return process.returncode or 0, output.decode()

@@ -11,7 +11,7 @@ import aiohttp
 
 from bench.harness import jobs
 from bench.harness.api import Api, Json
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 
 POLL_EVERY_S = 0.1
 RARE_SCHEDULE = "@every 3660d"

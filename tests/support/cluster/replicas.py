@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from statemachine.reader import StateReader
 from tests.support.cluster.conditions import until
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from bench.harness.api import Api
-from bench.harness.local_cluster import LocalCluster
+from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until
 from tests.support.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.local_cluster import death_signal
+from node.launcher.process import death_signal
 from tests.support.docker_engine import engine_request, image_layer
 from tests.support.ports import free_port
 

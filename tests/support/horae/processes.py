@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -16,9 +15,9 @@ from typing import Any
 
 import pytest
 
+from node.launcher.process import HORAE, NodePlace, child_options, ensure_secret
 from tests.support.ports import free_port
 
-HORAE = [sys.executable, "-m", "horae"]
 LISTENING = "API listening on http://"
 WAIT_S = 30.0
 POLL_S = 0.05
@@ -28,27 +27,17 @@ DRAIN_S = 15
 
 @dataclass
 class Node:
-    """A restartable `horae serve` process with a fixed data directory."""
+    """A restartable `horae serve` process with a fixed data directory. Tests read its stderr from a pipe."""
 
     directory: Path
     http: str
     raft: str
     started: list[subprocess.Popen[str]] = field(default_factory=list)
 
-    def start(self, *more: str, start_new_session: bool = False) -> subprocess.Popen[str]:
-        secret = self.directory / "secret"
-        secret.write_text("x" * 32)
-        process = subprocess.Popen(
-            [
-                *(*HORAE, "serve"),
-                *("--data-dir", str(self.directory / "data"), "--node-id", "n1", "--http", self.http),
-                *("--raft", self.raft, "--peers", f"n1={self.raft}", "--cluster-secret-file", str(secret)),
-                *("--bootstrap", *more),
-            ],
-            stderr=subprocess.PIPE,
-            text=True,
-            start_new_session=start_new_session,
-        )
+    def start(self, *more: str) -> subprocess.Popen[str]:
+        place = NodePlace(root=self.directory, name="n1", http=self.http, raft=self.raft)
+        command = [*HORAE, *place.serve_arguments([place], ensure_secret(self.directory / "secret")), "--bootstrap"]
+        process = subprocess.Popen([*command, *more], stderr=subprocess.PIPE, text=True, **child_options())
         self.started.append(process)
         return process
 
@@ -116,7 +105,7 @@ class Dev:
             [*HORAE, "dev", "--data-dir", str(directory), "--http", free_address()],
             stdout=subprocess.PIPE,
             text=True,
-            start_new_session=True,
+            **child_options(),
         )
         assert self.process.stdout is not None
         self.address = self.process.stdout.readline().split()[1]

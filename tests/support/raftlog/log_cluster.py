@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from bench.harness.ports import PortBlock
 from horae.server.raft_process import start_raft_process
+from node.launcher.ports import PortBlock
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role

@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from horae.cli.commands.dev import RAFT_PORT, dev_options, ensure_secret, free_port, state_directory
+from horae.cli.commands.dev import RAFT_PORT, dev_options, free_port, state_directory
 from horae.cli.commands.serve import serve
 from horae.cli.main import main
 from horae.cli.support.config_file import settings_of
 from horae.server.settings import ServeSettings
+from node.launcher.process import ensure_secret
 
 PEERS = "n1=127.0.0.1:7101,n2=127.0.0.1:7102,n3=127.0.0.1:7103"
 

@@ -6,14 +6,15 @@ import io
 import random
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from rich.console import Console
 
 from horae.cli.tools.demo_jobs import Sink, sample_jobs
-from horae.cli.tools.demo_nodes import DemoNode
 from horae.cli.tools.demo_view import LATEST_RUNS_MAX, SEEN_RUNS_MAX, Feed, delay_ms, details, line, screen
+from node.launcher.process import NodePlace, NodeProcess
 from tests.support.httpapi.backend import open_backend
 
 
@@ -85,12 +86,18 @@ def test_a_delay_may_cross_a_second() -> None:
     assert delay_ms("2026-11-30T01:00:00.900Z", "2026-11-30T01:00:01.100Z") == 200
 
 
+def node_of(name: str, http: str, exit_code: int | None = None) -> NodeProcess:
+    node = NodeProcess(NodePlace(root=Path(), name=name, http=http))
+    node.popen = Mock(pid=42, poll=lambda: exit_code)
+    return node
+
+
 def test_the_screen_shows_nodes_jobs_and_runs(feed: Feed) -> None:
     feed.record([run_of(2)])
     feed.add_note("n3 killed by SIGKILL")
     nodes = [
-        DemoNode(node="n1", http="127.0.0.1:8101", raft="", log=Path("n1.log")),
-        DemoNode(node="n3", http="127.0.0.1:8103", raft="", log=Path("n3.log"), exit_status="killed by SIGKILL"),
+        node_of("n1", "127.0.0.1:8101"),
+        node_of("n3", "127.0.0.1:8103", exit_code=-9),
     ]
     cluster = {"nodes": [{"node": "n1", "role": "leader", "buckets": 512, "applied_index": 77}]}
     console = Console(file=io.StringIO(), width=120)
@@ -109,7 +116,7 @@ def test_the_screen_fits_into_the_terminal(feed: Feed, height: int) -> None:
     for number in range(60):
         feed.record([run_of(number)])
         feed.add_note(str(number))
-    nodes = [DemoNode(node=f"n{number}", http="h", raft="", log=Path("log")) for number in range(3)]
+    nodes = [node_of(f"n{number}", "h") for number in range(3)]
     console = Console(file=io.StringIO(), width=100)
     console.print(screen(feed, nodes, None, hint="hint", height=height))
     assert isinstance(console.file, io.StringIO)

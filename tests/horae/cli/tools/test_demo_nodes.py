@@ -14,9 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.ports import PORT_FIRST, PORT_LAST
 from executor.process.linux import pidfd_open
-from horae.cli.tools.demo_nodes import DemoNode, DemoNodes, _free_ports, tail
+from horae.cli.tools import demo_nodes
+from horae.cli.tools.demo_nodes import DemoNodes
+from node.launcher.ports import PORT_FIRST, PORT_LAST
+from tests.support.ports import free_port
 
 WAITS = [sys.executable, "-c", "import signal; print('here', flush=True); signal.pause()"]
 
@@ -41,9 +43,9 @@ def notes() -> Notes:
 
 @pytest.fixture
 async def nodes(tmp_path: Path, notes: Notes, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[DemoNodes]:
-    monkeypatch.setattr(DemoNodes, "_command", lambda self, one: list(WAITS))
-    nodes = DemoNodes(directory=tmp_path, on_change=notes.put_nowait, restart_after_s=0.01)
-    await nodes.start()
+    monkeypatch.setattr(demo_nodes, "RESTART_AFTER_S", 0.01)
+    nodes = DemoNodes(tmp_path, notes.put_nowait, program=WAITS)
+    nodes.start()
     yield nodes
     await nodes.stop()
 
@@ -57,23 +59,20 @@ async def test_killed_node_is_restarted(nodes: DemoNodes, notes: Notes) -> None:
     assert await notes.next() == f"n2 (pid {first_pid}) killed by SIGKILL; restarting in 0.01 s"
     assert await notes.next() == f"n2 restarted with pid {victim.pid}"
     assert victim.pid not in (None, first_pid)
-    assert victim.condition == "up"
+    assert victim.exit_status == ""
     assert nodes.exited() is None
 
 
 @pytest.mark.cluster
-async def test_exited_node_is_reported_with_its_log(
-    tmp_path: Path, notes: Notes, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_exited_node_is_reported_with_its_log(tmp_path: Path, notes: Notes) -> None:
     fails = [sys.executable, "-c", "import sys; sys.exit('cannot bind')"]
-    monkeypatch.setattr(DemoNodes, "_command", lambda self, one: list(fails))
-    nodes = DemoNodes(directory=tmp_path, on_change=notes.put_nowait, restart_after_s=60)
-    await nodes.start()
+    nodes = DemoNodes(tmp_path, notes.put_nowait, program=fails)
+    nodes.start()
     await notes.next()
     exited = nodes.exited()
     assert exited is not None
-    assert exited.condition == "exited with code 1"
-    assert tail(exited.log) == "cannot bind\n"
+    assert exited.exit_status == "exited with code 1"
+    assert exited.log_tail() == "cannot bind"
     await nodes.stop()
 
 
@@ -90,10 +89,9 @@ async def test_stop_kills_all_nodes(nodes: DemoNodes) -> None:
 def test_nodes_die_when_the_demo_is_killed(tmp_path: Path) -> None:
     script = (
         "import asyncio, sys\nfrom pathlib import Path\nfrom horae.cli.tools.demo_nodes import DemoNodes\n"
-        f"DemoNodes._command = lambda self, one: {WAITS!r}\n"
         "async def main():\n"
-        f"    nodes = DemoNodes(directory=Path({str(tmp_path)!r}), on_change=print)\n"
-        "    await nodes.start()\n"
+        f"    nodes = DemoNodes(directory=Path({str(tmp_path)!r}), on_change=print, program={WAITS!r})\n"
+        "    nodes.start()\n"
         "    print(*(one.pid for one in nodes.nodes), flush=True)\n"
         "    await asyncio.Event().wait()\n"
         "asyncio.run(main())"
@@ -111,22 +109,13 @@ def test_nodes_die_when_the_demo_is_killed(tmp_path: Path) -> None:
     assert len(pids) == 3
 
 
-def test_ports_in_use_are_skipped(notes: Notes) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        ports = _free_ports([taken.getsockname()[1], 1])
-    assert len(set(ports)) == 2
+async def test_preferred_ports_are_used_unless_one_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    preferred = [free_port() for _ in range(6)]
+    monkeypatch.setattr(demo_nodes, "PORTS", preferred)
+    assert DemoNodes(tmp_path, print).addresses == ",".join(f"http://127.0.0.1:{port}" for port in preferred[::2])
+    with socket.create_server(("127.0.0.1", preferred[3])):
+        nodes = DemoNodes(tmp_path, print)
+    await nodes.stop()
+    ports = {int(address.partition(":")[2]) for one in nodes.nodes for address in (one.place.http, one.place.raft)}
+    assert len(ports - set(preferred)) == 6
     assert all(PORT_FIRST <= port <= PORT_LAST for port in ports)
-    assert _free_ports(ports) == ports
-
-
-def test_every_node_lists_all_peers(tmp_path: Path) -> None:
-    nodes = DemoNodes(directory=tmp_path, on_change=print)
-    command = nodes._command(nodes.nodes[2])
-    peers = command[command.index("--peers") + 1]
-    assert peers == ",".join(f"{node.node}={node.raft}" for node in nodes.nodes)
-    assert command[command.index("--node-id") + 1] == "n3"
-    assert nodes.addresses.count("http://127.0.0.1:") == 3
-
-
-def test_tail_of_a_missing_log_is_empty(tmp_path: Path) -> None:
-    assert tail(DemoNode(node="n1", http="", raft="", log=tmp_path / "n1.log").log) == ""

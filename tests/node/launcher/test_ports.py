@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-import bench.harness.ports
-from bench.harness.ports import BLOCK, PORT_FIRST, PORT_LAST, PortBlock
+import node.launcher.ports
+from node.launcher.ports import BLOCK, PORT_FIRST, PORT_LAST, PortBlock
 
 
 def test_ports_are_distinct_and_below_the_ephemeral_range() -> None:
@@ -17,8 +17,8 @@ def test_ports_are_distinct_and_below_the_ephemeral_range() -> None:
 
 def use_blocks(monkeypatch: pytest.MonkeyPatch, blocks: range) -> None:
     """Use blocks above the normal range. Tests may run in parallel, so each needs its own."""
-    monkeypatch.setattr(bench.harness.ports, "PORT_FIRST", PORT_LAST + blocks.start * BLOCK)
-    monkeypatch.setattr(bench.harness.ports, "PORT_LAST", PORT_LAST + blocks.stop * BLOCK)
+    monkeypatch.setattr(node.launcher.ports, "PORT_FIRST", PORT_LAST + blocks.start * BLOCK)
+    monkeypatch.setattr(node.launcher.ports, "PORT_LAST", PORT_LAST + blocks.stop * BLOCK)
 
 
 def test_reserved_ports_are_exclusive_without_a_listener(monkeypatch: pytest.MonkeyPatch) -> None:

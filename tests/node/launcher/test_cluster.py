@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-import bench.harness.local_cluster
-from bench.harness.local_cluster import LocalCluster, NodeDied
 from executor.process.linux import pidfd_open
+from node.launcher.cluster import LocalCluster, NodeDied
 
 STAND_IN = """
 import http.server, os, signal, subprocess, sys
@@ -34,7 +33,7 @@ http.server.HTTPServer((host, int(port)), Ready).serve_forever()
 
 ORPHAN_MAKER = """
 import subprocess, sys
-from bench.harness.local_cluster import death_signal
+from node.launcher.process import death_signal
 child = subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"], preexec_fn=death_signal())
 print(child.pid, flush=True)
 child.wait()
@@ -43,9 +42,8 @@ child.wait()
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def stand_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bench.harness.local_cluster, "ENTRY", STAND_IN)
+def cluster_of(root: Path, size: int, source: str = STAND_IN) -> LocalCluster:
+    return LocalCluster(root, size=size, program=(sys.executable, "-c", source))
 
 
 def child_of(cluster: LocalCluster, name: str) -> int:
@@ -59,18 +57,16 @@ def lives(pid: int) -> bool:
         return False
 
 
-@pytest.mark.usefixtures("stand_in")
 async def test_context_manager_starts_and_kills_all_processes(tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=2) as cluster:
+    async with cluster_of(tmp_path, size=2) as cluster:
         pids = [cluster.pid(name) for name in cluster.running] + [child_of(cluster, name) for name in cluster.running]
         assert cluster.running == ["n1", "n2"]
         assert all(lives(pid) for pid in pids)
     assert not any(lives(pid) for pid in pids)
 
 
-@pytest.mark.usefixtures("stand_in")
 async def test_only_the_first_start_bootstraps(tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=1) as cluster:
+    async with cluster_of(tmp_path, size=1) as cluster:
         assert await cluster.stop("n1") < 5
         assert cluster.running == []
         cluster.start("n1")
@@ -80,27 +76,24 @@ async def test_only_the_first_start_bootstraps(tmp_path: Path) -> None:
     assert f"--peers', 'n1={cluster.places['n1'].raft}'" in first
 
 
-@pytest.mark.usefixtures("stand_in")
 async def test_kill_terminates_the_process_group(tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=1) as cluster:
+    async with cluster_of(tmp_path, size=1) as cluster:
         child = child_of(cluster, "n1")
         await cluster.kill("n1")
         assert not lives(child)
 
 
-@pytest.mark.usefixtures("stand_in")
 async def test_exited_node_is_reported_with_its_log(tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=1) as cluster:
+    async with cluster_of(tmp_path, size=1) as cluster:
         os.kill(cluster.pid("n1"), signal.SIGTERM)
         await cluster.stop("n1")
         with pytest.raises(NodeDied, match=r"n1 .* 0:\nchild"):
             cluster.check_alive("n1")
 
 
-async def test_failed_start_is_reported_with_its_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bench.harness.local_cluster, "ENTRY", "raise SystemExit('no such disk')")
+async def test_failed_start_is_reported_with_its_log(tmp_path: Path) -> None:
     with pytest.raises(NodeDied, match="no such disk"):
-        async with LocalCluster(tmp_path, size=1):
+        async with cluster_of(tmp_path, 1, "raise SystemExit('no such disk')"):
             pass
 
 
@@ -115,3 +108,16 @@ def test_nodes_die_with_their_parent() -> None:
     ended, _, _ = select.select([descriptor], [], [], 5)
     os.close(descriptor)
     assert ended
+
+
+async def test_a_learner_lists_the_members_and_itself_and_does_not_bootstrap(tmp_path: Path) -> None:
+    async with LocalCluster(tmp_path, size=2, learners=2, program=(sys.executable, "-c", STAND_IN)) as cluster:
+        for name, peers in (("n2", ("n1", "n2")), ("n4", ("n1", "n2", "n4"))):
+            listed = ",".join(f"{peer}={cluster.places[peer].raft}" for peer in peers)
+            assert f"'--peers', '{listed}'" in cluster.log_tail(name)
+            assert f"'--node-id', '{name}'" in cluster.log_tail(name)
+            assert ("--bootstrap" in cluster.log_tail(name)) == (name == "n2")
+
+
+def test_log_of_a_node_that_never_started_is_empty(tmp_path: Path) -> None:
+    assert LocalCluster(tmp_path, size=1, ports=(1, 2)).log_tail("n1") == ""

@@ -1,6 +1,6 @@
 """Loopback ports that stay reserved while a node is down.
 
-A killed node's ports could be taken by an outgoing connection or by another benchmark. Ports are therefore allocated
+A killed node's ports could be taken by an outgoing connection or by another cluster. Ports are therefore allocated
 below the ephemeral range, in blocks that are locked across processes.
 """
 

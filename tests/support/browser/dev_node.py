@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
@@ -14,48 +12,38 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.harness.local_cluster import ENTRY, death_signal
+from node.launcher.process import HORAE, NodePlace, NodeProcess
 from tests.support.ports import free_port
 
 START_TIMEOUT_S = 30.0
 POLL_EVERY_S = 0.05
 
 
-class NodeProcess:
+class DevNode:
     """A node that stores its data under `root` and allows command targets."""
 
-    def __init__(self, root: Path, program: Sequence[str] = (sys.executable, "-c", ENTRY)) -> None:
+    def __init__(self, root: Path, program: Sequence[str] = HORAE) -> None:
         self._program = program
         self._root = root
-        self._process: subprocess.Popen[bytes] | None = None
-        self.url = f"http://127.0.0.1:{free_port()}"
+        self._node = NodeProcess(NodePlace(root=root, name="dev", http=f"127.0.0.1:{free_port()}"))
+        self.url = self._node.place.url
 
     def start(self) -> None:
         """Start the node and wait until it is ready."""
-        address = self.url.removeprefix("http://")
-        flags = ["dev", "--data-dir", str(self._root / "data"), "--http", address, "--allow-commands"]
-        with (self._root / "log").open("ab") as log:
-            self._process = subprocess.Popen(
-                [*self._program, *flags],
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                preexec_fn=death_signal(),
-            )
+        place = self._node.place
+        flags = ["--data-dir", str(place.data_dir), "--http", place.http, "--allow-commands"]
+        self._node.start([*self._program, "dev", *flags])
         self.wait_until("the node is ready", lambda: self._responds("/readyz"), START_TIMEOUT_S)
 
     def kill(self) -> None:
-        """Kill the node with SIGKILL."""
-        if self._process is not None:
-            self._process.send_signal(signal.SIGKILL)
-            self._process.wait()
-            self._process = None
+        self._end(self._node, signal.SIGKILL)
 
     def stop(self) -> None:
-        if self._process is not None:
-            self._process.terminate()
-            self._process.wait(timeout=START_TIMEOUT_S)
-            self._process = None
+        self._end(self._node, signal.SIGTERM)
+
+    def _end(self, process: NodeProcess, number: signal.Signals) -> None:
+        process.signal(number)
+        self.wait_until(f"{process.name} has exited", lambda: process.pid is None, START_TIMEOUT_S)
 
     @contextmanager
     def worker(self, name: str) -> Iterator[None]:
@@ -64,17 +52,15 @@ class NodeProcess:
         token = self.call("POST", "/v1/tokens", {"name": name, "role": "worker", "tags": {"pool": "gpu"}})["token"]
         token_file = self._root / f"{name}.token"
         token_file.write_text(token)
-        flags = ["worker", "--join", self.url, "--node-id", name, "--token-file", str(token_file)]
-        with (self._root / "log").open("ab") as log:
-            process = subprocess.Popen([*self._program, *flags], stdout=log, stderr=log, preexec_fn=death_signal())
+        worker = NodeProcess(NodePlace(root=self._root, name=name))
+        worker.start([*self._program, *worker.place.worker_arguments([self._node.place], token_file)])
         try:
             self.wait_until(
                 "the worker is live", lambda: self.call("GET", "/v1/cluster")["workers"]["live"], START_TIMEOUT_S
             )
             yield
         finally:
-            process.kill()
-            process.wait()
+            self._end(worker, signal.SIGKILL)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         """Send an API request and return the JSON response."""
@@ -98,7 +84,7 @@ class NodeProcess:
         self.wait_until(f"run {run_id} is {state}", reached, 20)
 
     def wait_until(self, what: str, condition: Any, timeout_s: float) -> None:
-        wait_until(what, condition, timeout_s, self._log_tail)
+        wait_until(what, condition, timeout_s, self._node.log_tail)
 
     def _responds(self, path: str) -> bool:
         try:
@@ -106,9 +92,6 @@ class NodeProcess:
         except (urllib.error.URLError, OSError):
             return False
         return True
-
-    def _log_tail(self) -> str:
-        return (self._root / "log").read_text(errors="replace")[-3000:]
 
 
 def wait_until(what: str, condition: Callable[[], Any], timeout_s: float, explain: Callable[[], str]) -> None:
