@@ -18,7 +18,6 @@ from node.base.s3 import S3Store
 from node.base.ulid import UlidSource
 from node.leader.delivery import Delivery, Sender
 from node.leader.log_tails import LogTails
-from node.policy.validation import make_plan
 from node.runlogs.store import RunLogs
 from node.runtime import Runtime
 from node.service.audit import Audit
@@ -127,7 +126,6 @@ def compose(
         random=deps.random.random,
         random_bytes=deps.random.randbytes,
         metrics=metrics,
-        make_plan=make_plan,
         version=version,
         tzdata=identity.tzdata,
         tracer=deps.tracer,

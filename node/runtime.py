@@ -17,7 +17,7 @@ from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier
 from node.leader.reencryption import ReencryptionLoop
 from node.leader.retention import RetentionLoop
-from node.policy.plans import Plan, PlanCache
+from node.policy.plans import PlanCache
 from node.runlogs.store import RunLogs
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.look_ahead import LookAhead
@@ -39,7 +39,7 @@ from node.worker.worker import Worker
 from raftlog.base.errors import LogError
 from raftlog.base.interface import EVERY_NODE, Log, LogStatus
 from statemachine.model.limits import INT_MAX
-from statemachine.model.records import Job, Session
+from statemachine.model.records import Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_event
 from statemachine.protocol.commands import AnyEvent
@@ -93,7 +93,6 @@ class Runtime:
         random: Callable[[], float],
         random_bytes: Callable[[int], bytes],
         metrics: Metrics,
-        make_plan: Callable[[Job], Plan],
         version: str,
         tzdata: str,
         tracer: AttemptTracer | None = None,
@@ -140,7 +139,7 @@ class Runtime:
         self.gateway = Gateway(
             config=config, log=log, reader=reader, logs=logs, clock=clock, has_lease=self.worker.may_start
         )
-        plans = PlanCache(make_plan)
+        plans = PlanCache()
         self._ticks = TickLoop(
             config=config,
             log=log,

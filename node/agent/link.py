@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from node.agent.clock import MemberClock
 from node.agent.output import AttemptOutput, OutputQueue
-from node.base.wakeup import Wakeup
+from node.base.tasks import Wakeup
 from node.base.worker_protocol import (
     PROTOCOL_VERSION,
     WORKER_FRAME_BYTES_MAX,

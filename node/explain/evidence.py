@@ -13,8 +13,7 @@ from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
 from node.interface.explanations import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import next_allowed
-from node.policy.plans import excluded_days_of
-from node.policy.validation import spec_of
+from node.policy.plans import excluded_days_of, spec_of
 from statemachine.model.records import Job, Run
 from statemachine.queries.read_view import ReadView
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from node.base.clock import Clock
-from node.base.wakeup import Wakeup
+from node.base.tasks import Wakeup
 from node.base.worker_protocol import (
     Channel,
     ChannelClosed,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Literal, NamedTuple, Protocol
+from collections.abc import Callable, Sequence
+from typing import Literal, NamedTuple, Protocol
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.tasks import Tasks
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.model.fair_share import within_share
@@ -75,11 +76,11 @@ class Requests:
         """Waiting commands by token ID. Tokens take turns in the Raft log."""
         self._in_flight: dict[Kind, Counter[str]] = {kind: Counter() for kind in IN_FLIGHT_MAX}
         self._totals: Counter[Kind] = Counter()
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = Tasks()
 
     def renew(self, requester: Requester, request_id: int, renewal: WorkerRenewal) -> None:
         if not self._renewals:
-            self._spawn(self._batch_renewals())
+            self._tasks.spawn(self._batch_renewals())
         self._renewals.append(_Renewal(requester, request_id, renewal))
 
     def propose(self, requester: Requester, request_id: int, kind: Kind, command: bytes) -> None:
@@ -92,18 +93,17 @@ class Requests:
         counts[token_id] += 1
         self._totals[kind] += 1
         if not self._commands:
-            self._spawn(self._batch_commands())
+            self._tasks.spawn(self._batch_commands())
         self._commands.setdefault(token_id, []).append(_Command(requester, request_id, kind, command))
 
     def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def _batch_renewals(self) -> None:
         await asyncio.sleep(RENEW_BATCH_S)
         waiting, self._renewals = self._renewals, []
         for start in range(0, len(waiting), WORKER_RENEWALS_MAX):
-            self._spawn(self._renew(waiting[start : start + WORKER_RENEWALS_MAX]))
+            self._tasks.spawn(self._renew(waiting[start : start + WORKER_RENEWALS_MAX]))
 
     async def _renew(self, batch: Sequence[_Renewal]) -> None:
         renewals = tuple(item.renewal for item in batch)
@@ -120,7 +120,7 @@ class Requests:
     ) -> Sequence[bytes | LogError]:
         """Propose commands. While this member is only slow, keep the batch's workers from adding load by moving."""
         timeout_s, index = self._config.propose_timeout_s, self._applied_index()
-        proposal = self._spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
+        proposal = self._tasks.spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
         while not (await asyncio.wait([proposal], timeout=PENDING_EVERY_S))[0]:
             previous, index = index, self._applied_index()
             if index > previous and self._has_lease():
@@ -137,7 +137,7 @@ class Requests:
         await asyncio.sleep(COMMAND_BATCH_S)
         waiting, self._commands = self._commands, {}
         for token_id, batch in waiting.items():
-            self._spawn(self._propose(token_id, batch))
+            self._tasks.spawn(self._propose(token_id, batch))
 
     async def _propose(self, token_id: str, batch: Sequence[_Command]) -> None:
         now_ms, http = self._clock.wall_ms(), self._config.http
@@ -155,9 +155,3 @@ class Requests:
             if not counts[token_id]:
                 del counts[token_id]
             item.requester.respond(item.request_id, None if isinstance(result, LogError) else result)
-
-    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task

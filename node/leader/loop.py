@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from itertools import filterfalse
-from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.wakeup import Wakeup
+from node.base.tasks import Tasks, Wakeup
 from node.leader.coordinator import Action, ActionDone, Coordinator, LeaderCommand
 from node.leader.repair import Repairer, RepairFinished
 from node.leader.workers import UPGRADE_WAIT_S, outdated_workers
@@ -59,13 +57,8 @@ class LeaderLoop:
         self._version_check_s = float("-inf")
         self._raise_by_s: float | None = None
         self._done: list[ActionDone] = []
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._wakeup = Wakeup()
-
-    async def wait_idle(self) -> None:
-        """Wait until no proposal is in flight."""
-        while self._tasks:
-            await asyncio.wait(self._tasks)
 
     def on_status(self, status: LogStatus) -> None:
         """Wake the loop, so that a new leader starts work at once."""
@@ -106,9 +99,9 @@ class LeaderLoop:
                 self._check_version(now_s, now_ms, view, status.members)
                 self._retire_removed(now_ms, view, status.members)
         for action in actions:
-            self._spawn(self._propose(action))
+            self._tasks.spawn(self._propose(action))
         if repair is not None:
-            self._spawn(self._repair(repair))
+            self._tasks.spawn(self._repair(repair))
 
     def _check_version(self, now_s: float, now_ms: int, view: ReadView, members: tuple[str, ...]) -> None:
         """Raise the cluster version if all replicas support a newer one. Stateless workers can only delay that."""
@@ -123,14 +116,14 @@ class LeaderLoop:
             message = "%d workers, such as %s, do not support cluster version %d; upgrade them within %d minutes"
             logger.warning(message, len(outdated), outdated[0], version, UPGRADE_WAIT_S // 60)
         if not outdated or now_s >= (self._raise_by_s or 0):
-            self._spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
+            self._tasks.spawn(self._raise_version(RaiseVersion(now_ms=now_ms, version=version, members=members)))
 
     def _retire_removed(self, now_ms: int, view: ReadView, members: tuple[str, ...]) -> None:
         """Keep `all_nodes` jobs from expecting a removed member, whose last session stays in the state."""
         for session in view.sessions() if view.cluster_version() >= 3 else ():
             if session.raft and session.slots and not session.live and session.node not in members:
                 command = RetireMember(now_ms=now_ms, node=session.node, incarnation=session.incarnation)
-                self._spawn(self._retire(command))
+                self._tasks.spawn(self._retire(command))
 
     async def _retire(self, command: RetireMember) -> None:
         try:
@@ -146,11 +139,6 @@ class LeaderLoop:
         else:
             if reply.code == "ok":
                 logger.info("raised the cluster version to %d", command.version)
-
-    def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(call)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     async def _repair(self, repair: Repair) -> None:
         try:

@@ -17,6 +17,7 @@ from executor.base.pacing import CURRENT_TEAM
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
+from node.base.tasks import Tasks
 from node.leader.delivery import Delivery, message_id
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
@@ -67,7 +68,7 @@ class Notifier:
         self._delivery = delivery
         self._in_progress: dict[OutboxKey, Slot] = {}
         self._reported: dict[OutboxKey, None] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     async def run(self) -> None:
         """Run until cancelled. Deliveries in progress are then abandoned, and the next leader repeats them."""
@@ -76,13 +77,7 @@ class Notifier:
                 self.step()
                 await asyncio.sleep(DELIVER_EVERY_S)
         finally:
-            for task in self._tasks:
-                task.cancel()
-
-    async def wait_idle(self) -> None:
-        """Wait until no delivery is in progress."""
-        while self._tasks:
-            await asyncio.wait(self._tasks)
+            self._tasks.cancel()
 
     def step(self) -> None:
         """Start the due deliveries, within the concurrency limits."""
@@ -98,13 +93,8 @@ class Notifier:
                     continue
                 if _has_capacity(busy, slot := _slot_of(notification)):
                     busy += _usage([slot])
-                    self._start(key, slot, notification)
-
-    def _start(self, key: OutboxKey, slot: Slot, notification: Notification) -> None:
-        self._in_progress[key] = slot
-        task = asyncio.get_running_loop().create_task(self._deliver(key, notification))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+                    self._in_progress[key] = slot
+                    self._tasks.spawn(self._deliver(key, notification))
 
     async def _deliver(self, key: OutboxKey, notification: Notification) -> None:
         CURRENT_TEAM.set(notification.team)

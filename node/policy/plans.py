@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from msgspec import structs
 
-from node.cron.schedule import Schedule
+from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
@@ -27,6 +26,28 @@ class Plan:
     """Days that the job's calendars excluded when the plan was last refreshed."""
 
 
+def make_plan(job: Job) -> Plan:
+    """Return a stored job with its compiled schedule. Raises InvalidSchedule if this version cannot parse it."""
+    return Plan(
+        job=job,
+        ticks=compile_schedule(spec_of(job), job.job_id),
+        jitter_ms=stable_jitter_ms(job.job_id, job.jitter_s),
+    )
+
+
+def spec_of(job: Job) -> ScheduleSpec:
+    """Return the schedule fields of a stored job."""
+    return ScheduleSpec(
+        expressions=job.expressions,
+        run_at_ms=job.run_at_ms,
+        tz=job.tz,
+        dst_gap=job.dst_gap,
+        dst_fold=job.dst_fold,
+        starts_at_ms=job.starts_at_ms,
+        ends_at_ms=job.ends_at_ms,
+    )
+
+
 def excluded_days_of(view: ReadView, job: Job) -> ExcludedDays | None:
     """Return the days that the job's calendars currently exclude, or None if it has no calendars."""
     if not job.exclude_calendars:
@@ -41,8 +62,7 @@ class PlanCache:
     Cached jobs omit the target, args, labels and notify settings, which can be large and do not affect ticks.
     """
 
-    def __init__(self, make_plan: Callable[[Job], Plan]) -> None:
-        self._make_plan = make_plan
+    def __init__(self) -> None:
         self._plans: dict[str, Plan] = {}
 
     def plan(self, view: ReadView, job_id: str, version: int) -> Plan | None:
@@ -53,7 +73,7 @@ class PlanCache:
         job = view.job(job_id)
         if job is None or job.deleted_ms is not None or job.version != version:
             return None
-        plan = self._make_plan(structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None))
+        plan = make_plan(structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None))
         self._store(job_id, plan)
         return self._refresh_exclusions(view, plan)
 

@@ -28,7 +28,7 @@ from node.cron.schedule import (
     stable_jitter_ms,
 )
 from node.interface.errors import FieldError, Invalid
-from node.policy.plans import Plan
+from node.policy.plans import spec_of
 from statemachine.model.fields import ErrorAt, limit_errors
 from statemachine.model.job_spec import JobRequest, JobSpec, Notify
 from statemachine.model.limits import (
@@ -185,28 +185,6 @@ def _destination_errors(destinations: Sequence[str]) -> Iterator[ErrorAt]:
             service_of(destination)
         except ValueError as error:
             yield path, str(error)
-
-
-def make_plan(job: Job) -> Plan:
-    """Return a stored job with its compiled schedule. Raises InvalidSchedule if this version cannot parse it."""
-    return Plan(
-        job=job,
-        ticks=compile_schedule(spec_of(job), job.job_id),
-        jitter_ms=stable_jitter_ms(job.job_id, job.jitter_s),
-    )
-
-
-def spec_of(job: Job) -> ScheduleSpec:
-    """Return the schedule fields of a stored job."""
-    return ScheduleSpec(
-        expressions=job.expressions,
-        run_at_ms=job.run_at_ms,
-        tz=job.tz,
-        dst_gap=job.dst_gap,
-        dst_fold=job.dst_fold,
-        starts_at_ms=job.starts_at_ms,
-        ends_at_ms=job.ends_at_ms,
-    )
 
 
 def has_same_ticks(spec: ScheduleSpec, job: Job) -> bool:

@@ -7,6 +7,7 @@ import contextlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
+from node.base.tasks import Tasks
 from node.runlogs.live_log import LiveLog
 
 SMALL_BYTES_MAX = 32 * 1024
@@ -29,8 +30,9 @@ OVERHEAD_BYTES = 1024
 class LogBatcher:
     """A queue that passes small logs to `write` in batches. `write` must not raise. Event loop thread only."""
 
-    def __init__(self, write: Callable[[Sequence[LiveLog]], Awaitable[None]]) -> None:
+    def __init__(self, write: Callable[[Sequence[LiveLog]], Awaitable[None]], tasks: Tasks) -> None:
         self._write = write
+        self._tasks = tasks
         self._queue: deque[LiveLog] = deque()
         self._queued_bytes = 0
         self._skip_delay = asyncio.Event()
@@ -43,15 +45,12 @@ class LogBatcher:
             return False
         self._queue.append(live)
         self._queued_bytes = queued_bytes
+        if not self._is_writing:
+            self._is_writing = True
+            self._tasks.spawn(self._write_all())
         return True
 
-    def claim_writer(self) -> bool:
-        """Return True if logs are queued and no writer is running. The caller must then start `write_all`."""
-        must_start = bool(self._queue) and not self._is_writing
-        self._is_writing = self._is_writing or must_start
-        return must_start
-
-    async def write_all(self) -> None:
+    async def _write_all(self) -> None:
         """Write batches until the queue is empty."""
         while self._queue:
             await self._wait_for_batch()

@@ -7,12 +7,13 @@ dropped and counted. If a disk write fails, the log stays in memory within the s
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable
+from pathlib import Path
 
 from node.interface.runs import LogPiece
-from node.runlogs.live_files import LiveFiles
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
+from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog, replace_file
 
 FLUSH_BYTES = 64 * 1024
 """Buffered bytes at which the start of the output (the head) is written to disk."""
@@ -20,8 +21,60 @@ FLUSH_AFTER_S = 2.0
 """Maximum flush delay, which bounds the output lost in a crash. Most attempts finish sooner and need no live file."""
 PIECE_BYTES_MAX = 64 * 1024
 """Maximum size of a piece returned to a reader."""
+HEAD, TAIL = ".head", ".tail"
 
 logger = logging.getLogger(__name__)
+
+
+class LiveFiles:
+    """Files with the start and end of a running attempt's output, for recovery after a crash.
+
+    They are not fsynced. A power failure may lose the last seconds of a log, but never a run's result. Methods block,
+    and all but `remove` may raise OSError.
+    """
+
+    def __init__(self, folder: Path, name: str) -> None:
+        # Build the paths lazily: most attempts never need them, and they doubled the cost of opening a log.
+        self._folder = folder
+        self._name = name
+
+    @property
+    def _head(self) -> Path:
+        return self._folder / (self._name + HEAD)
+
+    @property
+    def _tail(self) -> Path:
+        return self._folder / (self._name + TAIL)
+
+    def append_head(self, data: bytes) -> None:
+        self._folder.mkdir(parents=True, exist_ok=True)
+        with self._head.open("ab") as file:
+            file.write(data)
+
+    def save_tail(self, offset: int, data: bytes) -> None:
+        """Replace the tail file atomically. `offset` is the tail's position in the full output."""
+        self._folder.mkdir(parents=True, exist_ok=True)
+        replace_file(self._tail, offset.to_bytes(8, "big") + data)
+
+    def read_head(self, offset: int, size: int) -> bytes:
+        with self._head.open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+
+    def recover(self) -> TruncatedLog:
+        """Read the log that a crashed process left in these files."""
+        head, tail, tail_offset = b"", b"", 0
+        with contextlib.suppress(FileNotFoundError):
+            head = self.read_head(0, HEAD_BYTES_MAX)
+        with contextlib.suppress(FileNotFoundError):
+            saved = self._tail.read_bytes()
+            tail_offset, tail = int.from_bytes(saved[:8], "big"), saved[8 : 8 + TAIL_BYTES_MAX]
+        return TruncatedLog(head=head, tail=tail, cut_bytes=max(tail_offset - len(head), 0))
+
+    def remove(self) -> None:
+        for path in (self._head, self._tail):
+            with contextlib.suppress(OSError):
+                path.unlink(missing_ok=True)
 
 
 class LiveLog:

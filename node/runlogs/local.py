@@ -17,10 +17,10 @@ from itertools import islice
 from pathlib import Path
 from threading import Lock
 
-from node.runlogs.live_files import LiveFiles
+from node.runlogs.live_log import LiveFiles
 from node.runlogs.segments import BLOCK_BYTES, SEGMENT_BYTES_MAX, LogSegments, disk_usage
 from node.runlogs.segments import SUFFIX as SEGMENT_SUFFIX
-from node.runlogs.truncated import TruncatedLog, decode_log, encode_log
+from node.runlogs.truncated import TruncatedLog, decode_log, encode_log, replace_file
 
 FOLDERS_PRUNED_MAX = 16
 """Maximum number of folders that one `prune` call deletes."""
@@ -84,14 +84,7 @@ class LogFolder:
         data = encode_log(log)
         path = self._file(run_id, attempt)
         path.parent.mkdir(parents=True, exist_ok=True)
-        temporary = path.with_name(path.name + ".new")
-        try:
-            temporary.write_bytes(data)
-            temporary.replace(path)
-        except OSError:
-            with contextlib.suppress(OSError):
-                temporary.unlink(missing_ok=True)
-            raise
+        replace_file(path, data)
         self._add_usage(path.parent.name, disk_usage(len(data)))
         if team and len(data) > LARGE_BYTES:
             with self._lock:
@@ -123,9 +116,10 @@ class LogFolder:
             self._remove_file(self._file(run_id, attempt))
 
     def remove(self, run_id: str, attempts: int) -> None:
-        """Delete the logs of a run's attempts 1 to `attempts`, ignoring disk errors."""
+        """Delete the logs and queued uploads of a run's attempts 1 to `attempts`, ignoring disk errors."""
         for attempt in range(1, attempts + 1):
             self.remove_file(run_id, attempt)
+            self.dequeue_upload(self._file(run_id, attempt).name)
         folder = run_id[:FOLDER_DIGITS]
         with contextlib.suppress(OSError):
             names = [_name(run_id, attempt) for attempt in range(1, attempts + 1)]
@@ -142,17 +136,11 @@ class LogFolder:
             try:
                 queued.hardlink_to(path)
             except FileNotFoundError:
-                self._copy(run_id, attempt, queued)
+                data = self._read(run_id, attempt)  # Part of a segment cannot be linked, so copy it.
+                if data is None:
+                    raise FileNotFoundError("the log is not stored on this node") from None
+                replace_file(queued, data)
         return path.name
-
-    def _copy(self, run_id: str, attempt: int, queued: Path) -> None:
-        """Copy a log out of its segment, since part of a file cannot be hard-linked."""
-        data = self._read(run_id, attempt)
-        if data is None:
-            raise FileNotFoundError("the log is not stored on this node")
-        temporary = queued.with_name(queued.name + ".new")
-        temporary.write_bytes(data)
-        temporary.replace(queued)
 
     def queued_uploads(self) -> list[str]:
         """Return the names of the queued uploads, earliest due time first."""
@@ -205,8 +193,8 @@ class LogFolder:
 
     def evict(self) -> int:
         """If over the size limit, evict logs, earliest due time first. Return the bytes freed."""
-        excess = before = self.disk_bytes
-        excess -= round(self._bytes_max * EVICTION_TARGET) if self.is_too_large else before
+        before = self.disk_bytes
+        excess = before - round(self._bytes_max * EVICTION_TARGET) if before > self._bytes_max else 0
         excess -= self._trim_largest_team(excess)
         for name in self._folders():
             if excess <= 0:

@@ -42,7 +42,7 @@ class UploadStats:
     waiting: int = 0
 
 
-class RemoteLogs:
+class LogStore:
     """The upload queue and client for the log store. Use it only from the event loop thread."""
 
     def __init__(self, store: S3Store, folder: LogFolder, *, queue_length_max: int = QUEUE_LENGTH_MAX) -> None:
@@ -102,14 +102,6 @@ class RemoteLogs:
         """Download a log, or return None if the store does not have it. Raises CorruptLog or StoreError."""
         data = await self._store.get(_key(f"{run_id}.{attempt}{SUFFIX}"))
         return None if data is None else decode_log(data)
-
-    async def cancel_uploads(self, run_id: str, attempts: int) -> None:
-        """Cancel the queued uploads of a run's attempts."""
-        await asyncio.to_thread(self._cancel_uploads, run_id, attempts)
-
-    def _cancel_uploads(self, run_id: str, attempts: int) -> None:
-        for attempt in range(1, attempts + 1):
-            self._folder.dequeue_upload(f"{run_id}.{attempt}{SUFFIX}")
 
     async def remove(self, runs: Sequence[tuple[str, int]]) -> None:
         """Delete the logs of runs, given as (run ID, attempt count) pairs, from the store. Raises StoreError."""

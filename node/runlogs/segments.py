@@ -10,7 +10,6 @@ demand and only a few are cached, so start-up time and index memory do not grow 
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import shutil
@@ -22,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
 
-from node.runlogs.truncated import CorruptLog
+from node.runlogs.truncated import CorruptLog, replace_file
 
 MAGIC = b"horae-log-segment 1\n"
 """File header. The number is the format version."""
@@ -208,15 +207,8 @@ class Segment:
             self.path.unlink()
             self.size = 0
             return
-        temporary = self.path.with_name(self.path.name + ".new")
         records = (data[location.offset : location.offset + location.size] for location in index.values())
-        try:
-            temporary.write_bytes(MAGIC + b"".join(records))
-            temporary.replace(self.path)
-        except OSError:
-            with contextlib.suppress(OSError):
-                temporary.unlink(missing_ok=True)
-            raise
+        replace_file(self.path, MAGIC + b"".join(records))
         self.open()
 
 

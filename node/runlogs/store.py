@@ -8,18 +8,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any
 
 from node.base.s3 import S3Store, StoreError
+from node.base.tasks import Tasks
 from node.interface.errors import HoraeError, LogStoreUnavailable, NotFound
 from node.interface.runs import LogPiece
 from node.runlogs.batcher import SMALL_BYTES_MAX, LogBatcher
 from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
 from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
-from node.runlogs.remote import RemoteLogs, UploadStats
+from node.runlogs.remote import LogStore, UploadStats
 from node.runlogs.truncated import CorruptLog, TruncatedLog
 from statemachine.model.records import Run
 
@@ -39,24 +39,20 @@ class RunLogStats:
     """Logs that could not be written to disk since process start."""
     uploads: UploadStats | None = None
 
-    @property
-    def waiting(self) -> int:
-        return 0 if self.uploads is None else self.uploads.waiting
-
 
 class RunLogs:
     """The run logs of one node. Use it only from the event loop thread; slow disk I/O runs in other threads."""
 
     def __init__(self, folder: LogFolder, *, node: str, store: S3Store | None = None) -> None:
         self._folder = folder
-        self._remote = None if store is None else RemoteLogs(store, folder)
+        self._remote = None if store is None else LogStore(store, folder)
         self._node = node
         self._retention_cutoff_ms = 0
         self._live: dict[tuple[str, int], LiveLog] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._is_evicting = False
         self._is_stopped = False
-        self._batcher = LogBatcher(self._write_small)
+        self._batcher = LogBatcher(self._write_small, self._tasks)
         self._lost = 0
         with contextlib.suppress(OSError):
             folder.prepare_recovery()
@@ -82,12 +78,10 @@ class RunLogs:
         if self._is_stopped:
             self._save(live)
         elif not upload or not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
-            self._do_in_background(self._write_file(live, upload))
+            self._tasks.spawn(self._write_file(live, upload))
         elif not self._batcher.add(live):
             self._discard_live(live)
             self._on_lost([live.run_id], "the write queue is full")
-        elif self._batcher.claim_writer():
-            self._do_in_background(self._batcher.write_all())
         return live.retained_bytes
 
     def discard(self, run_id: str, attempt: int) -> None:
@@ -257,10 +251,8 @@ class RunLogs:
             if live is not None and live.ended:
                 self._discard_live(live)
         await asyncio.to_thread(self._folder.remove, run_id, attempts)
-        if self._remote is not None:
-            await self._remote.cancel_uploads(run_id, attempts)
-            if in_store:
-                await self._remote.remove([(run_id, attempts)])
+        if self._remote is not None and in_store:
+            await self._remote.remove([(run_id, attempts)])
 
     async def remove_from_store(self, runs: Iterator[Run]) -> None:
         """Delete runs' logs from the log store, if there is one. `runs` may block. Raises StoreError."""
@@ -274,7 +266,7 @@ class RunLogs:
 
         The log store is shared, so only one node passes `in_store=True`. Failed store deletions are not retried.
         """
-        self._do_in_background(self._remove_all(runs, in_store))
+        self._tasks.spawn(self._remove_all(runs, in_store))
 
     async def _remove_all(self, runs: Sequence[tuple[str, int]], in_store: bool) -> None:
         for run_id, attempts in runs:
@@ -289,14 +281,13 @@ class RunLogs:
     async def flush(self) -> None:
         """Wait for all background writes and deletions to finish."""
         self._batcher.skip_delay()
-        while self._tasks:
-            await asyncio.wait(self._tasks)
+        await self._tasks.wait_idle()
 
     async def shutdown(self, timeout_s: float) -> None:
         """Flush, then wait up to `timeout_s` for queued uploads, since this node may never restart."""
         await self.flush()
         if self._remote is not None and not await self._remote.wait_drained(timeout_s):
-            logger.warning("%d run log uploads are pending and will resume after a restart", self.stats.waiting)
+            logger.warning("%d run log uploads are pending and will resume after a restart", self._remote.stats.waiting)
 
     async def stop(self) -> None:
         """Finish all writes, and save the unfinished logs for the next start. Call on every exit.
@@ -314,7 +305,7 @@ class RunLogs:
     def _maybe_evict(self) -> None:
         if self._folder.is_too_large and not self._is_evicting:
             self._is_evicting = True
-            self._do_in_background(self._evict())
+            self._tasks.spawn(self._evict())
 
     async def _evict(self) -> None:
         try:
@@ -324,11 +315,6 @@ class RunLogs:
             logger.error("failed to evict run logs: %s", error)
         finally:
             self._is_evicting = False
-
-    def _do_in_background(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
 
 def iter_pieces(log: TruncatedLog, offset: int) -> Iterator[LogPiece]:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.wakeup import Wakeup
+from node.base.tasks import Tasks, Wakeup
 from node.scheduling.backfill_steps import BackfillStepResult, BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
 from node.scheduling.ticker import (
@@ -59,7 +57,7 @@ class TickLoop:
         self._events: list[TickerEvent] = []
         self._backfill_results: list[BackfillStepResult] = []
         self._wakeup = Wakeup()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._owned: Mapping[int, int] = {}
         self._owned_until_s = float("-inf")
         self.last_step_s = clock.monotonic()
@@ -91,9 +89,9 @@ class TickLoop:
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned, backfill_results)
             self._propose(step, view)
         for deadline in deadlines:
-            self._spawn(self._enforce_deadline(deadline))
+            self._tasks.spawn(self._enforce_deadline(deadline))
         for backfill in backfills:
-            self._spawn(self._step_backfill(backfill))
+            self._tasks.spawn(self._step_backfill(backfill))
         return self._sleep_s(step)
 
     def _read_owned(self, view: ReadView) -> None:
@@ -113,15 +111,10 @@ class TickLoop:
 
     def _propose(self, step: TickerStep, view: ReadView) -> None:
         for fire in step.fires:
-            self._spawn(self._fire(fire))
+            self._tasks.spawn(self._fire(fire))
         for release in step.releases:
             run = view.run(release.run_id)
-            self._spawn(self._release(release, "" if run is None else run.team))
-
-    def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(call)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+            self._tasks.spawn(self._release(release, "" if run is None else run.team))
 
     async def _fire(self, fire: Fire) -> None:
         codes = None

@@ -7,8 +7,9 @@ own a job therefore cannot create duplicate runs, and a tick with an unknown res
 
 from __future__ import annotations
 
+import heapq
 import logging
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
@@ -19,9 +20,7 @@ from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import Account, account_ticks, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
-from node.scheduling.backpressure import BACKLOG_FIRE_RUNS_MAX, has_backlog, is_behind
 from node.scheduling.look_ahead import LookAhead
-from node.scheduling.tick_queue import TickQueue
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
@@ -52,6 +51,12 @@ RESCAN_DELAY_MAX_MS = 8_000
 BYPASS_EVERY_MS = 500
 BYPASS_TEAM_MAX = 256
 """Timers per team that one bypass scan releases ahead of another team's backlog."""
+BACKLOG_RUNS = 10_000
+"""Queued and claimed runs in the cluster from which ticks may be deferred."""
+WAITED_MS = 10_000
+"""Time after its release at which an unstarted run defers its job's ticks. Longer than a failover takes."""
+BACKLOG_FIRE_RUNS_MAX = 8
+"""Runs that one Fire creates for a job during a backlog."""
 BACKLOG_MS = 1_000
 """Delay before firing more ticks of a job that already has enough runs waiting."""
 ERROR_DELAY_MS = 60_000
@@ -60,6 +65,10 @@ CLOCK_STEP_MS = 1_000
 """A wall clock that moves back by more than this is treated as reset, not as gradually adjusted."""
 TIMER_AHEAD_MS = 200
 """Timers due within this time are read early, so that the loop can wake exactly when one is due."""
+TEAM_TICKS_MAX = 50_000
+"""Ticks queued per team. The rest stay in the `due` index until a later scan."""
+TURN_COST = 64
+"""Work done for one team before the next team's turn, measured in runs created."""
 
 logger = logging.getLogger(__name__)
 
@@ -111,6 +120,51 @@ class TickerStep:
     more: bool
 
 
+class _TickQueue:
+    """Per-team queues of due ticks, so that one team's backlog does not delay another team.
+
+    Teams take turns, and the earliest tick comes first within a team.
+    """
+
+    def __init__(self) -> None:
+        self._heaps: OrderedDict[str, list[DueTick]] = OrderedDict()
+        self._queued: set[DueTick] = set()
+        self._turn_cost = 0.0
+
+    def __len__(self) -> int:
+        return len(self._queued)
+
+    def add(self, tick: DueTick) -> None:
+        """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
+        if tick in self._queued:
+            return
+        heap = self._heaps.setdefault(tick.team, [])
+        if len(heap) >= TEAM_TICKS_MAX:
+            if tick.due_ms >= heap[0].due_ms:
+                return
+            self._queued.remove(heap.pop())
+        heapq.heappush(heap, tick)
+        self._queued.add(tick)
+
+    def pop(self) -> DueTick:
+        """Remove the next tick of the team whose turn it is. The queue must not be empty."""
+        team, heap = next(iter(self._heaps.items()))
+        tick = heapq.heappop(heap)
+        self._queued.remove(tick)
+        if not heap:
+            del self._heaps[team]
+            self._turn_cost = 0.0
+        return tick
+
+    def charge(self, team: str, cost: float) -> None:
+        """Add the cost of the tick just popped to the team's turn, and end the turn once it reaches TURN_COST."""
+        if team in self._heaps:
+            self._turn_cost += cost
+            if self._turn_cost >= TURN_COST:
+                self._heaps.move_to_end(team)
+                self._turn_cost = 0.0
+
+
 class Ticker:
     """One node's ticker. `fires_max` and `releases_max` limit the commands in flight.
 
@@ -132,7 +186,7 @@ class Ticker:
         self._on_deferred = on_deferred
         self._has_backlog = False
         self._monotonic = monotonic
-        self._queue = TickQueue()
+        self._queue = _TickQueue()
         self.scheduling = Scheduling()
         """The cluster-wide pause state, which the caller sets before each step."""
         self._rewind_ms: int | None = None
@@ -246,7 +300,7 @@ class Ticker:
         if not owned:
             return []
         self._scan(now_ms, horizon_ms, view, owned)
-        self._has_backlog = bool(self._queue) and has_backlog(view)
+        self._has_backlog = bool(self._queue) and view.outstanding_runs() >= BACKLOG_RUNS
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
         for _ in range(min(self._fires_allowed - self._fires_in_flight, STEP_FIRES_MAX)):
@@ -315,7 +369,7 @@ class Ticker:
                 return None
             if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
                 account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
-            elif not (self._has_backlog and is_behind(view, plan, self._past_ms)):
+            elif not self._must_defer(view, plan):
                 runs_max = BACKLOG_FIRE_RUNS_MAX if self._has_backlog else FIRE_RUNS_MAX
                 account = _account(plan, tick.due_ms, self._past_ms, _cover_until_ms(tick, horizon_ms), runs_max, memo)
             else:
@@ -341,6 +395,15 @@ class Ticker:
             skips=skips,
             next_ms=account.next_ms,
         )
+
+    def _must_defer(self, view: ReadView, plan: Plan) -> bool:
+        """Apply backpressure: during a large backlog, a job whose earlier run still waits gets no further runs.
+
+        Its ticks stay in the `due` index, where they cost nothing, and its misfire policy applies when they are fired.
+        The backlog is therefore bounded by a few runs per job. A job without a waiting run is never deferred, so a
+        single burst of any size runs completely, and so do the jobs of teams that the backlog does not affect.
+        """
+        return self._has_backlog and view.is_tick_waiting(plan.job.job_id, self._past_ms - WAITED_MS - plan.jitter_ms)
 
     def _releases(
         self, now_ms: int, view: ReadView, owned: Mapping[int, int], added_ms: set[int]

@@ -11,8 +11,8 @@ from node.interface.errors import Conflict, FieldError, Invalid, NotFound
 from node.interface.paging import Page, PageOptions
 from node.interface.runs import REASON_LENGTH_MAX
 from node.policy.excluded_days import ExcludedDays
-from node.policy.plans import excluded_days_of
-from node.policy.validation import make_plan, parse_args
+from node.policy.plans import excluded_days_of, make_plan
+from node.policy.validation import parse_args
 from node.service.core.base import BaseService
 from node.service.core.idempotency import request_digest
 from node.service.core.paging import in_turns

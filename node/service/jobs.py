@@ -43,9 +43,9 @@ from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.policy import previews
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
-from node.policy.plans import excluded_days_of
+from node.policy.plans import excluded_days_of, make_plan, spec_of
 from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
-from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
+from node.policy.validation import Before, admit, has_same_ticks, parse_args
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
 from node.service.core.idempotency import request_digest

@@ -16,8 +16,7 @@ from node.archive.selection import bound_at
 from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
 from node.interface.paging import Consistency, Read
 from node.policy.excluded_days import ExcludedDays
-from node.policy.plans import excluded_days_of
-from node.policy.validation import spec_of
+from node.policy.plans import excluded_days_of, spec_of
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import TURN, in_turns
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms

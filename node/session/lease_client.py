@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Collection
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.tasks import Tasks
 from node.session.clock_skew import ClockSkews
 from node.session.lease import Open, Opened, OpenFailed, Renew, Renewed, RenewFailed, SessionEvent
 from raftlog.base.errors import LogError
@@ -30,7 +31,7 @@ class BaseSessionClient(ABC):
     def __init__(self, config: NodeConfig, clock: Clock) -> None:
         self._config = config
         self._clock = clock
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._draining = asyncio.Event()
 
     @abstractmethod
@@ -45,9 +46,7 @@ class BaseSessionClient(ABC):
     def call(self, action: Open | Renew, notify: Notify) -> None:
         """Start the action in the background and pass its result to the callback."""
         call = self._open(action, notify) if isinstance(action, Open) else self._renew(action, notify)
-        task = asyncio.get_running_loop().create_task(call)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(call)
 
     async def _renew(self, action: Renew, notify: Notify) -> None:
         try:
@@ -84,8 +83,7 @@ class BaseSessionClient(ABC):
 
     def stop(self) -> None:
         """Abandon the actions in progress."""
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
 
 def offered_kind_slots(config: NodeConfig, kinds: Collection[str]) -> dict[str, int]:

@@ -16,7 +16,7 @@ from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.keyring import KeyStore
 from node.cron.schedule import InvalidSchedule, compile_schedule
-from node.policy.validation import spec_of
+from node.policy.plans import spec_of
 from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
 from statemachine.model.job_spec import has_concurrency_limit

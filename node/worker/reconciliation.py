@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.wakeup import Wakeup
+from node.base.tasks import Wakeup
 from node.worker.timers import ClaimKey, Reconciled, ReleaseTimers
 from node.worker.view import WorkerSource, WorkerView
 from statemachine.dispatch.dispatcher import claim_event

@@ -18,7 +18,7 @@ from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.wakeup import Wakeup
+from node.base.tasks import Wakeup
 from node.session.lease import (
     Ended,
     KillAll,

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
-from node.runlogs.live_files import LiveFiles
+from node.runlogs.live_log import LiveFiles
 from node.runlogs.local import LogFolder
 from node.runlogs.truncated import TruncatedLog
 from raftlog.process import database_path

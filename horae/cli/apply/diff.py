@@ -17,7 +17,8 @@ from httpapi.formats.decode import build
 from httpapi.formats.job_definition import job_definition
 from node.cron.schedule import ScheduleSpec
 from node.interface.errors import FieldError, Invalid
-from node.policy.validation import admit, spec_of
+from node.policy.plans import spec_of
+from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
 
 Json = Mapping[str, Any]

@@ -10,8 +10,7 @@ from itertools import islice
 
 from node.cron.schedule import InvalidSchedule
 from node.policy.misfire import account_ticks
-from node.policy.plans import excluded_days_of
-from node.policy.validation import make_plan
+from node.policy.plans import excluded_days_of, make_plan
 from node.service.core.base import BaseService
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, read_after_commit

@@ -7,10 +7,11 @@ caller that sends one request at a time never waits, and no caller waits for ano
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from node.base.tasks import Tasks
 from node.interface.access import CALLER, Caller
 from statemachine.protocol.commands import CREATED_JOBS_MAX, AnyReply, PutJob
 
@@ -44,25 +45,19 @@ class CreateGroups:
     def __init__(self, write: Write) -> None:
         self._write = write
         self._queues: dict[Caller | None, _Queue] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     async def add(self, create: PutJob) -> AnyReply | None:
         """Return the reply to a create, or None if `write` returned none. Raise what `write` raises."""
         caller = CALLER.get()
         if (queue := self._queues.get(caller)) is None:
             queue = self._queues[caller] = _Queue()
-            self._start(self._drain(caller, queue))
+            self._tasks.spawn(self._drain(caller, queue))
         reply: asyncio.Future[AnyReply | None] = asyncio.get_running_loop().create_future()
         queue.creates[reply] = create
         if len(queue.creates) >= queue.expected:
             queue.is_full.set()
         return await reply
-
-    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
 
     async def _drain(self, caller: Caller | None, queue: _Queue) -> None:
         clock = asyncio.get_running_loop().time
@@ -70,7 +65,7 @@ class CreateGroups:
             while queue.creates:
                 group = {reply: queue.creates.pop(reply) for reply in list(queue.creates)[:CREATED_JOBS_MAX]}
                 sent_s = clock()
-                await asyncio.wait([self._start(self._write_group(group))], timeout=LINGER_S)
+                await asyncio.wait([self._tasks.spawn(self._write_group(group))], timeout=LINGER_S)
                 await _gather(queue, len(group), min(max((clock() - sent_s) / 2, GATHER_S), GATHER_MAX_S))
         finally:
             del self._queues[caller]

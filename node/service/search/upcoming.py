@@ -12,8 +12,7 @@ from node.cron.schedule import InvalidSchedule
 from node.interface.errors import Invalid
 from node.interface.jobs import Upcoming
 from node.policy.misfire import next_allowed
-from node.policy.plans import Plan, excluded_days_of
-from node.policy.validation import make_plan
+from node.policy.plans import Plan, excluded_days_of, make_plan
 from node.service.core.paging import in_turns, invalid_cursor
 from statemachine.model.records import Job, RunState
 from statemachine.model.targets import NoopTarget

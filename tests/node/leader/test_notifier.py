@@ -74,7 +74,7 @@ def loop_of(
 
 async def run_step(loop: Notifier) -> None:
     loop.step()
-    await loop.wait_idle()
+    await loop._tasks.wait_idle()
 
 
 async def test_notification_is_signed_on_every_try(idle: LiveNode) -> None:
@@ -188,7 +188,7 @@ async def test_hanging_receiver_does_not_block_others(idle: LiveNode) -> None:
     urls = [url for url, _, _ in receiver.messages]
     assert (urls.count("http://slow.example/"), urls.count(URL)) == (RECEIVER_MAX, 1)
     receiver.open.set()
-    await loop.wait_idle()
+    await loop._tasks.wait_idle()
     await run_step(loop)
     assert len(receiver.messages) == RECEIVER_MAX + 4
     assert outbox(idle) == []
@@ -204,7 +204,7 @@ async def test_concurrent_deliveries_are_bounded(idle: LiveNode) -> None:
     await asyncio.sleep(0)
     assert len(receiver.messages) == DELIVERIES_MAX
     receiver.open.set()
-    await loop.wait_idle()
+    await loop._tasks.wait_idle()
     await run_step(loop)
     assert outbox(idle) == []
 
@@ -218,7 +218,7 @@ async def test_delivery_interrupted_by_shutdown_stays_in_the_outbox(idle: LiveNo
     await receiver.received.wait()
     work.cancel()
     await asyncio.wait([work])
-    await loop.wait_idle()
+    await loop._tasks.wait_idle()
     assert len(outbox(idle)) == 1
 
 
@@ -360,4 +360,4 @@ async def test_stuck_destinations_delay_neither_other_destinations_nor_other_tea
     assert [team for team, _ in alerts.started].count("hostile") == ALERTS_MAX // 2
     running.cancel()
     await asyncio.wait([running])
-    await loop.wait_idle()
+    await loop._tasks.wait_idle()

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks
-from node.policy.validation import make_plan
+from node.policy.plans import make_plan
 from statemachine.model.job_spec import MisfirePolicy
 from statemachine.model.records import Calendar, Job, SkipReason
 from statemachine.model.targets import NoopTarget

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from node.interface.errors import Invalid
-from node.policy.validation import admit, make_plan, parse_args
+from node.policy.plans import make_plan
+from node.policy.validation import admit, parse_args
 from statemachine.jobs.validation import job_error
 from statemachine.model.job_spec import TIMEOUT_S_MAX, JobRequest, Notify
 from statemachine.model.limits import ARGS_BYTES_MAX

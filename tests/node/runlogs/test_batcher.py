@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from node.base.tasks import Tasks
 from node.runlogs import batcher
 from node.runlogs.batcher import LogBatcher
-from node.runlogs.live_files import LiveFiles
-from node.runlogs.live_log import LiveLog
+from node.runlogs.live_log import LiveFiles, LiveLog
+from tests.support.node.worker import settle
 
 
 class BlockingDisk:
@@ -19,6 +20,7 @@ class BlockingDisk:
 
     def __init__(self) -> None:
         self.batches: list[list[str]] = []
+        self.tasks = Tasks()
         self.started = asyncio.Event()
         self.unblock = asyncio.Event()
 
@@ -35,7 +37,7 @@ def disk() -> BlockingDisk:
 
 @pytest.fixture
 def small(disk: BlockingDisk) -> LogBatcher:
-    log_batcher = LogBatcher(disk.write)
+    log_batcher = LogBatcher(disk.write, disk.tasks)
     log_batcher.skip_delay()
     return log_batcher
 
@@ -48,30 +50,28 @@ def ended(run_id: str, output: bytes = b"x") -> LiveLog:
 
 
 async def test_logs_added_during_a_write_form_the_next_batch(small: LogBatcher, disk: BlockingDisk) -> None:
-    assert not small.claim_writer()
     assert small.add(ended("a")) and small.add(ended("b"))
-    assert small.claim_writer() and not small.claim_writer()
-    writing = asyncio.create_task(small.write_all())
     await disk.started.wait()
-    for run_id in "cd":
-        assert small.add(ended(run_id)) and not small.claim_writer()
+    assert small.add(ended("c")) and small.add(ended("d"))
+    await settle()
+    assert disk.batches == [["a", "b"]], "there is only one writer"
     disk.unblock.set()
-    await writing
-    assert disk.batches == [["a", "b"], ["c", "d"]]
-    assert small.add(ended("e")) and small.claim_writer()
+    await disk.tasks.wait_idle()
+    assert small.add(ended("e"))
+    await disk.tasks.wait_idle()
+    assert disk.batches == [["a", "b"], ["c", "d"], ["e"]]
 
 
 async def test_batch_is_delayed_until_the_delay_is_skipped(disk: BlockingDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_DELAY_S", 3600.0)
-    small = LogBatcher(disk.write)
+    small = LogBatcher(disk.write, disk.tasks)
     small.add(ended("a"))
     disk.unblock.set()
-    writing = asyncio.create_task(small.write_all())
     await asyncio.sleep(0)
     assert not disk.batches
     small.add(ended("b"))
     small.skip_delay()
-    await writing
+    await disk.tasks.wait_idle()
     assert disk.batches == [["a", "b"]]
 
 
@@ -81,7 +81,7 @@ async def test_a_burst_postpones_the_write_for_a_limited_time(
 ) -> None:
     monkeypatch.setattr(batcher, "BURST_LOGS_MIN", 2)
     monkeypatch.setattr(batcher, "BURST_DELAYS_MAX", burst_delays)
-    small, arrivals = LogBatcher(disk.write), [1, 2, 2, 2]
+    small, arrivals = LogBatcher(disk.write, disk.tasks), [1, 2, 2, 2]
 
     async def delay() -> None:
         for _ in range(arrivals.pop() if arrivals else 0):
@@ -90,7 +90,7 @@ async def test_a_burst_postpones_the_write_for_a_limited_time(
     monkeypatch.setattr(small._skip_delay, "wait", delay)
     disk.unblock.set()
     small.add(ended("first"))
-    await small.write_all()
+    await disk.tasks.wait_idle()
     assert len(disk.batches[0]) == logs_written
 
 
@@ -99,7 +99,7 @@ async def test_batch_size_is_bounded(small: LogBatcher, disk: BlockingDisk, monk
     disk.unblock.set()
     for run_id in "abcde":
         small.add(ended(run_id, b"x" * 10))
-    await small.write_all()
+    await disk.tasks.wait_idle()
     assert disk.batches == [["a", "b", "c"], ["d", "e"]]
 
 
@@ -109,5 +109,6 @@ async def test_full_queue_rejects_logs_until_it_drains(
     monkeypatch.setattr(batcher, "QUEUE_BYTES_MAX", 2 * (batcher.OVERHEAD_BYTES + 1))
     assert [small.add(ended(run_id)) for run_id in "abc"] == [True, True, False]
     disk.unblock.set()
-    await small.write_all()
+    await disk.tasks.wait_idle()
     assert small.add(ended("d"))
+    await disk.tasks.wait_idle()

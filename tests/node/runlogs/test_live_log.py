@@ -14,8 +14,7 @@ from hypothesis import strategies as st
 
 from node.interface.runs import LogPiece
 from node.runlogs import live_log
-from node.runlogs.live_files import LiveFiles
-from node.runlogs.live_log import FLUSH_BYTES, LiveLog
+from node.runlogs.live_log import FLUSH_BYTES, LiveFiles, LiveLog
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
 
 RETAINED_BYTES_MAX = HEAD_BYTES_MAX + TAIL_BYTES_MAX

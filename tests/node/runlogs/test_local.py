@@ -169,7 +169,7 @@ def test_queued_upload_of_a_small_log_is_a_separate_file(folder: LogFolder) -> N
     folder.write_batch([(RUN_ID, 1, ONE), (RUN_ID, 2, ONE)])
     name = folder.enqueue_upload(RUN_ID, 1)
     assert folder.enqueue_upload(RUN_ID, 1) == name == f"{RUN_ID}.1.log.gz"
-    folder.remove(RUN_ID, 2)
+    assert folder.prune(2**47) == 1
     assert folder.queued_uploads() == [name] and folder.read_upload(name) == encode_log(ONE)
     with pytest.raises(FileNotFoundError):
         folder.enqueue_upload(RUN_ID, 2)

@@ -12,7 +12,7 @@ import pytest
 from node.interface.errors import LogStoreUnavailable, NotFound
 from node.runlogs import remote
 from node.runlogs.local import FOLDER_SHIFT, LogFolder
-from node.runlogs.remote import RemoteLogs, UploadStats
+from node.runlogs.remote import LogStore, UploadStats
 from node.runlogs.segments import BLOCK_BYTES
 from node.runlogs.store import RunLogs
 from node.runlogs.truncated import TruncatedLog, encode_log
@@ -78,7 +78,7 @@ async def test_log_is_uploaded_when_its_attempt_finishes(tmp_path: Path, store: 
 async def test_log_queued_twice_is_uploaded_once(tmp_path: Path, store: MemoryStore) -> None:
     folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
     folder.write(run_id(1), 1, ONE)
-    archive = RemoteLogs(store, folder)
+    archive = LogStore(store, folder)
     archive.add(run_id(1), 1)
     archive.add(run_id(1), 1)
     assert archive.stats.waiting == 1
@@ -114,14 +114,14 @@ async def test_queued_upload_survives_eviction(tmp_path: Path, store: MemoryStor
         await logs.flush()
     assert await logs.read(run_id(0), 1) is None
     async with uploading(logs):
-        assert logs.stats.waiting == 10
+        assert logs.stats.uploads.waiting == 10
     assert len(store.objects) == 10
     assert await logs.read_archived(run_id(0), 1) == ONE
 
 
 async def test_queue_overflow_drops_and_counts_the_oldest_upload(tmp_path: Path, store: MemoryStore) -> None:
     folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
-    archive = RemoteLogs(store, folder, queue_length_max=2)
+    archive = LogStore(store, folder, queue_length_max=2)
     for number in range(3):
         folder.write(run_id(number), 1, ONE)
         archive.add(run_id(number), 1)
@@ -197,4 +197,4 @@ async def test_nothing_is_queued_without_a_store(tmp_path: Path) -> None:
     await logs.upload()
     await logs.shutdown(0.0)
     assert await logs.read_archived(run_id(1), 1) is None
-    assert logs.stats.uploads is None and logs.stats.waiting == 0
+    assert logs.stats.uploads is None

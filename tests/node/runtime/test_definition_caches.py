@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from node.base.keyring import KeyStore
 from node.policy.plans import PlanCache
-from node.policy.validation import make_plan
 from node.worker import assignment
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
@@ -24,7 +23,7 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
-    works, plans = assignment.AttemptBuilder(assignment.MemberCallbacks("", KeyStore())), PlanCache(make_plan)
+    works, plans = assignment.AttemptBuilder(assignment.MemberCallbacks("", KeyStore())), PlanCache()
     tracemalloc.start()
     try:
         with idle.read_view() as view:

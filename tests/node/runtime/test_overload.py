@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from chaos.recording.replica_state import runs_of
-from node.scheduling import backpressure
+from node.scheduling import ticker
 from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState
@@ -22,7 +22,7 @@ JOBS = 6
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryCluster]:
     """A cluster that does two runs per second for the team `busy`, and for which ten runs are a backlog."""
-    monkeypatch.setattr(backpressure, "BACKLOG_RUNS", 10)
+    monkeypatch.setattr(ticker, "BACKLOG_RUNS", 10)
     cluster = MemoryCluster(tmp_path)
     cluster.run(3)
     set_quota(cluster, 2)

@@ -14,8 +14,7 @@ from msgspec.structs import replace
 
 from node.base.config import COVER_MS
 from node.cron.schedule import ScheduleSpec, compile_schedule
-from node.policy.plans import Plan, PlanCache
-from node.policy.validation import make_plan
+from node.policy.plans import Plan, PlanCache, make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.ticker import (
@@ -378,7 +377,7 @@ def test_a_backlog_of_one_team_does_not_delay_another_team() -> None:
     assert all(len(encode_command(fire)) < 64 * 1024 for fire in first.fires), "the log rejects oversized commands"
 
 
-def test_expensive_schedules_end_the_turn_and_the_step() -> None:
+def test_expensive_schedules_end_the_turn_and_the_step(monkeypatch: pytest.MonkeyPatch) -> None:
     state, compiled = State(), []
     for number in range(100):
         state.add(job_of(f"j{number}", "@every 1h"), BEGIN_MS)
@@ -388,9 +387,10 @@ def test_expensive_schedules_end_the_turn_and_the_step() -> None:
         compiled.append(job.team)
         return make_plan(job)
 
+    monkeypatch.setattr("node.policy.plans.make_plan", plan)
     one = Ticker(
         node="n1",
-        plans=PlanCache(plan),
+        plans=PlanCache(),
         look_ahead=LookAhead(CLUSTER),
         fires_max=8,
         releases_max=16,
@@ -430,7 +430,7 @@ def test_backfill_steps_are_bounded_and_alternate_between_teams() -> None:
 
     state = Backfilling()
     state.add(job_of("a", "@every 1s"), BEGIN_MS)
-    steps = BackfillSteps(node="n1", plans=PlanCache(make_plan)).step(BEGIN_MS, state, {bucket_of("a"): 1})
+    steps = BackfillSteps(node="n1", plans=PlanCache()).step(BEGIN_MS, state, {bucket_of("a"): 1})
     assert (len(steps), steps[1].backfill_id) == (STEPS_IN_FLIGHT_MAX, "blue100")
 
 

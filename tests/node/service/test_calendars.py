@@ -14,7 +14,6 @@ from node.interface.errors import Conflict, Invalid, NotFound, PreconditionFaile
 from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import last_allowed, next_allowed
 from node.policy.plans import PlanCache
-from node.policy.validation import make_plan
 from node.service.calendars import CalendarRequest, calendar_of
 from statemachine.model.records import Calendar, Job, RunState, SkipReason
 from statemachine.model.targets import NoopTarget
@@ -200,7 +199,7 @@ def test_plan_is_cached_until_a_calendar_changes() -> None:
         def calendar(self, name: str) -> Calendar | None:
             return self.calendars.get(name)
 
-    source, plans = Source(), PlanCache(make_plan)
+    source, plans = Source(), PlanCache()
     first = plans.plan(source, "A", 1)
     assert first is not None and plans.plan(source, "A", 1) is first
     source.calendars = {"x": Calendar(name="x", version=2, spans=((1, 2),))}

@@ -40,7 +40,7 @@ def loop_of(idle: LiveNode) -> LeaderLoop:
 
 async def run_step(loop: LeaderLoop) -> None:
     loop.step()
-    await loop.wait_idle()
+    await loop._tasks.wait_idle()
 
 
 def create_dead_runs(

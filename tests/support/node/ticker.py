@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from node.base.config import ClusterSettings
 from node.policy.plans import PlanCache
-from node.policy.validation import make_plan
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.ticker import (
     Ticker,
@@ -92,7 +91,7 @@ class State:
 def ticker() -> Ticker:
     return Ticker(
         node="n1",
-        plans=PlanCache(make_plan),
+        plans=PlanCache(),
         look_ahead=LookAhead(CLUSTER),
         fires_max=8,
         releases_max=16,

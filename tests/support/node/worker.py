@@ -9,8 +9,7 @@ from pathlib import Path
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.encryption import SecretCipher
 from node.base.keyring import KeyStore
-from node.runlogs.live_files import LiveFiles
-from node.runlogs.live_log import LiveLog
+from node.runlogs.live_log import LiveFiles, LiveLog
 from node.worker.assignment import ClaimedAttempt, Definition
 from node.worker.buffered_log import BufferedLog
 from node.worker.target_secrets import TargetSecrets

@@ -1,8 +1,34 @@
-"""An interruptible sleep for the node's loops."""
+"""Background tasks and an interruptible sleep for the node's loops."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+class Tasks:
+    """The running background tasks of a component. The event loop alone does not keep a task alive."""
+
+    def __init__(self) -> None:
+        self._running: set[asyncio.Task[Any]] = set()
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(work)
+        self._running.add(task)
+        task.add_done_callback(self._running.discard)
+        return task
+
+    async def wait_idle(self) -> None:
+        """Wait until no task is running, including those that are spawned meanwhile."""
+        while self._running:
+            await asyncio.wait(self._running)
+
+    def cancel(self) -> None:
+        for task in self._running:
+            task.cancel()
 
 
 class Wakeup:
