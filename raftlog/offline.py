@@ -78,8 +78,8 @@ class StoppedStore:
             node=meta.node(),
             cluster_id=meta.cluster_id(),
             members=tuple(journal.membership.members),
-            term=journal.getCurrentTerm(),
-            last_term=journal.entry(journal.last_index)[2],
+            term=journal.current_term,
+            last_term=journal.last_entry[2],
             last_index=journal.last_index,
             applied_index=applied_index,
             caught_up=meta.joined(),
@@ -102,7 +102,7 @@ class StoppedStore:
         identity = Identity(
             node=node, members=(node,), cluster_id=cluster_id, keyring_id=meta.keyring_id(), bootstrap=True
         )
-        index, term, incarnation = journal.last_index, journal.getCurrentTerm(), meta.next_incarnation()
+        index, term, incarnation = journal.last_index, journal.current_term, meta.next_incarnation()
         for name in ("raft/log", "raft/meta"):
             transaction.drop(self._disk.database(name), delete=False)
         init_from_state(self._disk, index=index, term=term, incarnation=incarnation, origin="")

@@ -11,9 +11,6 @@ from typing import Any
 
 import msgpack
 
-Message = dict[str, Any]
-"""A message between nodes. replica/ready.py lists the types and their fields."""
-
 FRAME_BYTES_MAX = 4 * 1024 * 1024
 """Maximum frame size between authenticated nodes. It is well above the largest append_entries message."""
 HANDSHAKE_FRAME_BYTES_MAX = 4 * 1024

@@ -11,9 +11,8 @@ import logging
 
 from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected, MessageRejected
 from raftlog.base.members import MEMBERS_MAX, Members, encode_change, is_members, majority_of
-from raftlog.base.wire import Message
+from raftlog.base.messages import MembersReport
 from raftlog.consensus import guards
-from raftlog.consensus.pysyncobj_bindings import PeerNode
 from raftlog.consensus.replication import Progress
 from raftlog.consensus.snapshots import Snapshots
 
@@ -21,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 
 class ConfChanges(Snapshots):
-    """The membership layer of `Core`. Do not add `@property`: PySyncObj reads every attribute before initialization."""
+    """The membership layer of `Core`."""
 
     _pending_change: tuple[int, Members] | None = None
     """The (term, members) to append in the next tick, if this node is still the leader in that term."""
@@ -30,15 +29,15 @@ class ConfChanges(Snapshots):
 
     def has_applied_own_term(self) -> bool:
         """Return True once this leader has applied the first entry of its term, and therefore all earlier writes."""
-        return self.is_leader() and self.applied_index() >= int(self._SyncObj__noopIDx)
+        return self.is_leader() and self.last_applied >= self.no_op_index
 
     def committed_members(self) -> tuple[str, ...]:
         membership = self._journal.membership
-        return tuple(membership.changed_members_at(self.commit_index()) or membership.initial_members)
+        return tuple(membership.changed_members_at(self.commit_index) or membership.initial_members)
 
     def reported_members(self) -> Members:
         """Return the members reported by connected peers. Use them only as addresses to dial."""
-        return {node: address for follower in self._followers.values() for node, address in follower.members.items()}
+        return {node: address for follower in self._progress.values() for node, address in follower.members.items()}
 
     def change_member(self, node: str, address: str | None) -> None:
         """See `RaftNode.change_member`."""
@@ -55,10 +54,10 @@ class ConfChanges(Snapshots):
             raise MembershipChangeRejected(
                 f"the change would leave no quorum without {lagging}; start or remove the lagging nodes first"
             )
-        self._pending_change = self.term(), members
+        self._pending_change = self.current_term, members
 
     def _has_uncommitted_change(self) -> bool:
-        return self._journal.membership.changes_after(self.commit_index())
+        return self._journal.membership.changes_after(self.commit_index)
 
     def _with(self, node: str, address: str) -> Members:
         if not is_members({node: address}):
@@ -70,7 +69,7 @@ class ConfChanges(Snapshots):
         return {**self._members, node: address}
 
     def _without(self, node: str) -> Members:
-        """Return the members without `node`. The leader cannot be removed: PySyncObj counts it in every quorum."""
+        """Return the members without `node`. The leader cannot be removed, because it counts itself in every quorum."""
         if node == self._node:
             raise MembershipChangeRejected(f"node {node} is the leader; transfer leadership first")
         return {member: address for member, address in self._members.items() if member != node}
@@ -80,44 +79,38 @@ class ConfChanges(Snapshots):
         return sum(map(self._is_caught_up, members)) >= majority_of(members)
 
     def _is_caught_up(self, node: str) -> bool:
-        if not self.is_connected(node) or not self._followers[node].has_joined:
+        if not self.is_connected(node) or not self._progress[node].has_joined:
             return node == self._node
-        peer, oldest = self._known[node], self._clock() - self._config.leader_fallback_s
-        was_sent_all = guards.was_sent_whole_log(self._SyncObj__raftNextIndex[peer], self._journal.last_index)
-        return was_sent_all and self._responded_since(peer, oldest)
+        was_sent_all = guards.was_sent_whole_log(self.next_index[node], self._journal.last_index)
+        return was_sent_all and self._responded_since(node, self._clock() - self._config.leader_fallback_s)
 
     # Inputs.
 
     def peer_connected(self, peer: str) -> None:
         self.snapshots_out.connected(peer)
-        if peer not in self._known:
+        if peer not in self._progress:
             self._learner_connected(peer)
-        elif self._known[peer] in self._peers:
-            self._outbox._onNodeConnected(self._known[peer])
-        self._followers[peer].connected()
+        self.connected.add(peer)
+        self._progress[peer].connected()
         self._maybe_send_members(peer)
 
     def peer_disconnected(self, peer: str) -> None:
-        if peer == self.leader():
+        if peer == self.leader:
             self._on_leader_disconnected()
-        if self._known[peer] in self._peers:
-            self._outbox._onNodeDisconnected(self._known[peer])
-        else:
+        self.connected.discard(peer)
+        if peer in self.learners:
             self._learner_disconnected(peer)
 
     def _learner_connected(self, peer: str) -> None:
-        """Register a learner as a PySyncObj read-only node, which receives entries but counts toward no quorum."""
-        self._known[peer] = PeerNode(peer)
-        self._followers[peer] = Progress(rejection_floor=self._append_seq)
-        self._outbox._onReadonlyNodeConnected(self._known[peer])
+        self.learners.add(peer)
+        self._progress[peer] = Progress(rejection_floor=self._append_seq)
+        self.next_index[peer], self.match_index[peer] = self._journal.last_index + 1, 0
 
     def _learner_disconnected(self, peer: str) -> None:
         """Delete all state for a learner, because it may never return under the same ID."""
-        node = self._known.pop(peer)
-        del self._followers[peer]
-        self._catching_up.pop(peer, None)
-        self._SyncObj__lastResponseTime.pop(node, None)
-        self._outbox._onReadonlyNodeDisconnected(node)
+        self.learners.remove(peer)
+        for state in (self._progress, self._catching_up, self.next_index, self.match_index, self.last_response_at):
+            state.pop(peer, None)
 
     def _maybe_send_members(self, peer: str) -> None:
         """Send the current membership to a peer.
@@ -126,10 +119,10 @@ class ConfChanges(Snapshots):
         leader could not otherwise find it.
         """
         if self._journal.membership.changes_after(0) and self.is_connected(peer):
-            self._outbox.put(peer, {"type": "members", "members": self._members})
+            self._outbox.put(peer, MembersReport(self._members))
 
-    def _on_members(self, node: PeerNode, message: Message) -> None:
-        self._followers[node.id].members = message["members"]
+    def _on_members(self, peer: str, message: MembersReport) -> None:
+        self._progress[peer].members = message.members
 
     def _check_initial_members(self, peer: str, initial_members: Members) -> None:
         """Raise MessageRejected if `peer` was bootstrapped with different members, which could cause split brain."""
@@ -152,19 +145,19 @@ class ConfChanges(Snapshots):
 
     def _maybe_append_change(self) -> None:
         wanted, self._pending_change = self._pending_change, None
-        if wanted is None or wanted[0] != self.term() or not self.is_leader():
+        if wanted is None or wanted[0] != self.current_term or not self.is_leader():
             return
         if not self.is_transferring() and self._could_commit(wanted[1]):
-            self._journal.add(encode_change(wanted[1]), self._journal.last_index + 1, self.term())
+            self._journal.add(encode_change(wanted[1]), self._journal.last_index + 1, self.current_term)
             self._sync_membership()
 
-    def _must_withhold_entries(self, peer: PeerNode) -> bool:
+    def _must_withhold_entries(self, peer: str) -> bool:
         """Return True if `peer` must receive no entries, because it is not a member and a change is uncommitted.
 
         Otherwise a node being removed could hold the only copy of its removal. It would then neither campaign nor vote
         for a node with a shorter log, which could block elections.
         """
-        return peer.id not in self._members and self._has_uncommitted_change()
+        return peer not in self._members and self._has_uncommitted_change()
 
     def _sync_membership(self) -> None:
         """Adopt the membership in the log. Called after any append, truncation or snapshot installation."""
@@ -173,27 +166,26 @@ class ConfChanges(Snapshots):
             return
         logger.info("membership changed to %s", ", ".join(self._members))
         for node in sorted(previous.keys() - self._members.keys() - {self._node}):
-            self._demote(self._known[node])
+            self._demote(node)
         for node in sorted(self._members.keys() - previous.keys() - {self._node}):
-            self._promote(self._known.setdefault(node, PeerNode(node)))
+            self._promote(node)
+        self._set_other_voters(self._peers)
         self._majority = self._pre_votes.majority = majority_of(self._members)
         self._pre_votes.reset()
-        for peer in self._known:
+        for peer in self._progress:
             self._maybe_send_members(peer)
 
-    def _promote(self, peer: PeerNode) -> None:
+    def _promote(self, peer: str) -> None:
         """Turn a learner into a voter, keeping its replication progress if it has any."""
         self._peers.append(peer)
-        self._SyncObj__readonlyNodes.discard(peer)
-        self._SyncObj__otherNodes.add(peer)
-        self._followers.setdefault(peer.id, Progress(rejection_floor=self._append_seq))
-        self._SyncObj__raftNextIndex.setdefault(peer, self._journal.last_index + 1)
-        self._SyncObj__raftMatchIndex.setdefault(peer, 0)
-        self._SyncObj__lastResponseTime.setdefault(peer, self._clock())
+        self.learners.discard(peer)
+        self._progress.setdefault(peer, Progress(rejection_floor=self._append_seq))
+        self.next_index.setdefault(peer, self._journal.last_index + 1)
+        self.match_index.setdefault(peer, 0)
+        self.last_response_at.setdefault(peer, self._clock())
 
-    def _demote(self, peer: PeerNode) -> None:
+    def _demote(self, peer: str) -> None:
         self._peers.remove(peer)
-        self._SyncObj__otherNodes.discard(peer)
-        self._SyncObj__readonlyNodes.add(peer)
-        if not self.is_connected(peer.id):
-            self._learner_disconnected(peer.id)
+        self.learners.add(peer)
+        if not self.is_connected(peer):
+            self._learner_disconnected(peer)

@@ -8,30 +8,42 @@ Together, these rules prevent a partitioned or restarted node from deposing a he
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from math import inf
 
-from pysyncobj import syncobj
-
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.interface import Role
+from raftlog.base.interface import Applier
 from raftlog.base.members import majority_of
-from raftlog.base.wire import Message
+from raftlog.base.messages import PreVoteRequest, PreVoteResponse, TimeoutNow, Vote, VoteRequest
 from raftlog.consensus import guards
+from raftlog.consensus.adapter import LibraryContext, SyncObjAdapter
 from raftlog.consensus.joining import Joining
-from raftlog.consensus.leader_transfer import LeaderTransfer
 from raftlog.consensus.outbox import Outbox
-from raftlog.consensus.pysyncobj_bindings import LibraryContext, PeerNode, library_settings
-from raftlog.consensus.replication import VoteTracker
+from raftlog.storage.disk import Disk
+from raftlog.storage.entry_codec import Entry
 from raftlog.storage.journal import LmdbJournal
+from raftlog.storage.meta import MetaStore
 
 logger = logging.getLogger(__name__)
 
-_LEADER: int = syncobj._RAFT_STATE.LEADER
-_ROLES = {
-    syncobj._RAFT_STATE.FOLLOWER: Role.FOLLOWER,
-    syncobj._RAFT_STATE.CANDIDATE: Role.CANDIDATE,
-    _LEADER: Role.LEADER,
-}
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Dependencies:
+    """What `RaftNode` provides to the layers of `Core`."""
+
+    identity: Identity
+    config: RaftConfig
+    context: LibraryContext
+    journal: LmdbJournal
+    meta: MetaStore
+    disk: Disk
+    applier: Applier
+    outbox: Outbox
+    apply: Callable[[Entry], None]
+    """Applies the next committed entry. An exception stops the process."""
+    take_envelopes: Callable[[], Iterable[bytes]]
+    """Returns the envelopes that this node, as leader, should append."""
 
 
 class PreVotes:
@@ -70,31 +82,58 @@ class PreVotes:
         self._granted = set()
 
 
-class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untyped
-    """The election layer of `Core`. Do not add `@property`: PySyncObj reads every attribute before initialization."""
+class VoteTracker:
+    """The nodes that voted for this node in the current term, so that each counts only once ("duplicate vote")."""
 
-    _SyncObj__raftState: int
-    _SyncObj__raftCurrentTerm: int
-    _SyncObj__raftElectionDeadline: float
-    _SyncObj__raftLeader: PeerNode | None
+    def __init__(self) -> None:
+        self._term = 0
+        self._voters: set[str] = set()
 
-    def __init__(
-        self,
-        *,
-        identity: Identity,
-        config: RaftConfig,
-        context: LibraryContext,
-        journal: LmdbJournal,
-        joining: Joining,
-        outbox: Outbox,
-    ) -> None:
+    def is_first(self, term: int, voter: str) -> bool:
+        if term != self._term:
+            self._term, self._voters = term, set()
+        if voter in self._voters:
+            return False
+        self._voters.add(voter)
+        return True
+
+
+class LeaderTransfer:
+    """A leadership transfer.
+
+    While it is in progress, the leader appends nothing so that the target can catch up. It ends when the leader steps
+    down, or on timeout, after which the leader resumes.
+    """
+
+    def __init__(self) -> None:
+        self.target: str | None = None
+        """The follower to transfer to, or None if no transfer is in progress."""
+        self.timeout_now_sent = False
+        """True once the target has been told to campaign. This is not repeated: it campaigns immediately or never."""
+        self.ends_at = inf
+
+    def start(self, target: str, ends_at: float) -> None:
+        self.target, self.timeout_now_sent, self.ends_at = target, False, ends_at
+
+    def end(self) -> None:
+        self.target, self.ends_at = None, inf
+
+    def in_progress(self) -> bool:
+        return self.target is not None
+
+
+class Elections(SyncObjAdapter):
+    """The election layer of `Core`."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        identity, config, journal = dependencies.identity, dependencies.config, dependencies.journal
+        super().__init__(identity.node, config)
         self._config = config
-        self._clock = context.clock
-        self._random = context.random
+        self._clock = dependencies.context.clock
+        self._random = dependencies.context.random
         self._journal = journal
-        self._joining = joining
-        self._outbox = outbox
-        self._node = identity.node
+        self._joining = Joining(dependencies.meta, self._clock, 0.0 if identity.learner else config.startup_wait_s)
+        self._outbox = dependencies.outbox
         self._members = journal.membership.members
         self._majority = majority_of(self._members)
         self._votes = VoteTracker()
@@ -103,51 +142,37 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         self._forced_campaign = False
         self._heard_leader_at = -inf
         self._candidacy_ends_at = -inf
-        has_history = journal.getCurrentTerm() > 0 and len(self._members) > 1
+        has_history = journal.current_term > 0 and len(self._members) > 1
         self.abstains_until = self._clock() + config.startup_wait_s if has_history else -inf
         """Until this time, the node does not vote or count: a peer may yet report that its disk was rolled back."""
         self._is_learner = identity.learner
-        self._peers = [PeerNode(peer) for peer in sorted(self._members) if peer != identity.node]
-        self._known = {peer.id: peer for peer in self._peers}
-        """The other members and the connected learners."""
-        super().__init__(PeerNode(identity.node), self._peers, library_settings(config), transport=outbox)
+        self._peers = [peer for peer in sorted(self._members) if peer != identity.node]
+        """The other voters."""
+        self._set_other_voters(self._peers)
 
     # Queries.
 
-    def role(self) -> Role:
-        return _ROLES[self._SyncObj__raftState]
-
-    def is_leader(self) -> bool:
-        return self._SyncObj__raftState == _LEADER
-
-    def leader(self) -> str | None:
-        leader = self._SyncObj__raftLeader
-        return None if leader is None else leader.id
-
-    def term(self) -> int:
-        return self._SyncObj__raftCurrentTerm
-
     def is_connected(self, peer: str) -> bool:
-        return peer in self._known and self._known[peer] in self._SyncObj__connectedNodes
+        return peer in self.connected
 
     def disconnected_members(self) -> tuple[str, ...]:
-        return tuple(peer.id for peer in self._peers if not self.is_connected(peer.id))
+        return tuple(peer for peer in self._peers if not self.is_connected(peer))
 
     def has_quorum(self) -> bool:
         """Return True if this leader heard from a quorum, or this follower from its leader, in `leader_fallback_s`."""
         oldest = self._clock() - self._config.leader_fallback_s
         if not self.is_leader():
-            return self.leader() is not None and self._heard_leader_at > oldest
+            return self.leader is not None and self._heard_leader_at > oldest
         return 1 + sum(self._responded_since(peer, oldest) for peer in self._peers) >= self._majority
 
     def next_deadline(self) -> float:
         """Return the time of the next heartbeat, election or transfer timeout, or infinity if there is none."""
         if self.is_leader():
-            return min(float(self._SyncObj__newAppendEntriesTime), self._leader_transfer.ends_at)
-        return float(self._SyncObj__raftElectionDeadline) if self._may_campaign() else inf
+            return min(self.heartbeat_deadline, self._leader_transfer.ends_at)
+        return self.election_deadline if self._may_campaign() else inf
 
-    def _responded_since(self, peer: PeerNode, oldest: float) -> bool:
-        return bool(self._SyncObj__lastResponseTime.get(peer, -inf) > oldest)
+    def _responded_since(self, peer: str, oldest: float) -> bool:
+        return self.last_response_at.get(peer, -inf) > oldest
 
     def _may_vote(self) -> bool:
         return self._joining.has_joined() and self._clock() >= self.abstains_until
@@ -158,21 +183,20 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         """Return True if this node is a voter and is connected to a quorum."""
         if self._is_learner or self._node not in self._members or not self._may_vote():
             return False
-        return 1 + sum(self.is_connected(peer.id) for peer in self._peers) >= self._majority
+        return 1 + sum(self.is_connected(peer) for peer in self._peers) >= self._majority
 
     def _on_leader_disconnected(self) -> None:
         """Request pre-votes soon, because the leader has probably crashed. Nodes that still hear it refuse them."""
         soon = self._clock() + self._config.heartbeat_s * (1.0 + self._random.random())
-        self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon)
+        self.election_deadline = min(self.election_deadline, soon)
 
-    def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802
-        """Run the pre-vote. PySyncObj calls this on an election timeout and campaigns if it returns True."""
+    def _pre_vote(self) -> bool:
+        """Handle an election timeout. Return True to campaign now; otherwise request pre-votes if eligible."""
         if not self._may_campaign():
             self._pre_votes.reset()
             return False
         if self._forced_campaign or self._pre_votes.is_won():
             self._pre_votes.reset()
-            self._outbox.for_transfer = self._forced_campaign
             return True
         self._send_pre_votes()
         return False
@@ -184,51 +208,38 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         later. Its jitter makes split votes unlikely.
         """
         now = self._clock()
-        self._SyncObj__raftElectionDeadline = now + self._config.heartbeat_s * (1.0 + self._random.random())
-        self._SyncObj__raftLeader = None
+        self.election_deadline = now + self._config.heartbeat_s * (1.0 + self._random.random())
+        self.leader = None
         round_number = self._pre_votes.current_round(now)
         last_term, last_index = self._last_entry()
+        request = PreVoteRequest(
+            term=self.current_term,
+            round=round_number,
+            initial_members=self._journal.membership.initial_members,
+            last_log_index=last_index,
+            last_log_term=last_term,
+        )
         for peer in self._peers:
-            self._outbox.put(
-                peer.id,
-                {
-                    "type": "pre_vote",
-                    "term": self.term(),
-                    "round": round_number,
-                    "founders": self._journal.membership.initial_members,
-                    "last_log_index": last_index,
-                    "last_log_term": last_term,
-                },
-            )
+            self._outbox.put(peer, request)
+
+    def _request_vote(self, voter: str) -> None:
+        last_term, last_index = self._last_entry()
+        self._outbox.put(voter, VoteRequest(self.current_term, last_index, last_term, transfer=self._forced_campaign))
 
     def _last_entry(self) -> tuple[int, int]:
         """Return the last entry's (term, index). The log with the greater pair is more up to date."""
-        return self._journal.entry(self._journal.last_index)[2], self._journal.last_index
+        return self._journal.last_entry[2], self._journal.last_index
 
     def _start_forced_campaign(self) -> None:
         """Expire the election timer if timeout_now was received. Called before the tick."""
         if self._forced_campaign and self._may_campaign():
-            self._SyncObj__raftElectionDeadline = -inf
+            self.election_deadline = -inf
 
     def _clear_forced_campaign(self) -> None:
         """Discard a timeout_now after the tick, whether or not it started a campaign."""
-        self._forced_campaign = self._outbox.for_transfer = False
-
-    def _SyncObj__setState(self, newState: int) -> None:  # noqa: N802, N803
-        """Change the role. A leader that steps down restarts its election timer, which expired long ago."""
-        if self.is_leader() and newState != _LEADER:
-            self._SyncObj__raftElectionDeadline = self._clock() + self._SyncObj__generateRaftTimeout()
-        super()._SyncObj__setState(newState)
-
-    def _step_down(self, term: int) -> None:
-        self._SyncObj__setCurrentTerm(term, None)
-        self._SyncObj__setState(syncobj._RAFT_STATE.FOLLOWER)
-        self._SyncObj__raftLeader = None
+        self._forced_campaign = False
 
     # Voting.
-
-    def _delegate(self, node: PeerNode, message: Message) -> None:
-        super()._SyncObj__onMessageReceived(node, message)
 
     def _has_active_leader(self) -> bool:
         """Return True if this node is the leader or is connected to the leader of its term and heard it recently.
@@ -236,43 +247,44 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         A leader of an older term does not count, because it can no longer lead this node ("ignored stale leader").
         """
         has_recent_contact = self._heard_leader_at > self._clock() - self._config.election_min_s
-        leader = self.leader()
-        return self.is_leader() or (leader is not None and has_recent_contact and self.is_connected(leader))
+        return self.is_leader() or (has_recent_contact and self.leader in self.connected)
 
-    def _on_vote_request(self, node: PeerNode, message: Message) -> None:
-        """Pass a vote request to PySyncObj, or ignore it without adopting its term.
+    def _on_vote_request(self, peer: str, message: VoteRequest) -> None:
+        """Handle a vote request, or ignore it without adopting its term.
 
         A request is ignored if this node is still catching up from an empty disk ("wiped-disk vote"), or if it has an
         active leader and the request is not part of a leadership transfer ("disruptive node").
         """
-        if not self._may_vote() or (self._has_active_leader() and not message["transfer"]):
+        if not self._may_vote() or (self._has_active_leader() and not message.transfer):
             return
         self._pre_votes.reset()
-        self._delegate(node, message)
+        self._handle_vote_request(peer, message)
 
-    def _is_voter(self, voter: PeerNode) -> bool:
-        return voter.id in self._members
+    def _grant_vote(self, candidate: str) -> None:
+        self._outbox.put(candidate, Vote(self.current_term))
+
+    def _is_voter(self, voter: str) -> bool:
+        return voter in self._members
 
     def _has_candidacy_expired(self) -> bool:
         """Return True if votes no longer count, because a voter may have lost its disk and may vote again."""
         return self._clock() > self._candidacy_ends_at
 
-    def _on_vote(self, node: PeerNode, message: Message) -> None:
+    def _on_vote(self, peer: str, message: Vote) -> None:
         if self._has_candidacy_expired():
             return
-        if self._is_voter(node) and message["term"] == self.term() and self._votes.is_first(message["term"], node.id):
-            self._delegate(node, message)
+        if self._is_voter(peer) and message.term == self.current_term and self._votes.is_first(message.term, peer):
+            self._handle_vote(peer, message)
 
-    def _on_pre_vote(self, node: PeerNode, message: Message) -> None:
-        response = {"type": "pre_vote_answer", "term": self.term(), "round": message["round"]}
-        self._outbox.put(node.id, response | {"granted": self._would_vote(message)})
+    def _on_pre_vote(self, peer: str, message: PreVoteRequest) -> None:
+        self._outbox.put(peer, PreVoteResponse(self.current_term, message.round, granted=self._would_vote(message)))
 
-    def _would_vote(self, message: Message) -> bool:
-        if not self._may_vote() or self._has_active_leader() or message["term"] < self.term():
+    def _would_vote(self, message: PreVoteRequest) -> bool:
+        if not self._may_vote() or self._has_active_leader() or message.term < self.current_term:
             return False
-        return (message["last_log_term"], message["last_log_index"]) >= self._last_entry()
+        return (message.last_log_term, message.last_log_index) >= self._last_entry()
 
-    def _on_pre_vote_response(self, node: PeerNode, message: Message) -> None:
+    def _on_pre_vote_response(self, peer: str, message: PreVoteResponse) -> None:
         """Count a granted pre-vote, or adopt the responder's higher term.
 
         If the responder has a higher term but an older log, no node can win an election until this node adopts that
@@ -280,13 +292,13 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         """
         if self._has_active_leader():
             return
-        if message["term"] > self.term():
+        if message.term > self.current_term:
             self._pre_votes.reset()
-            self._step_down(message["term"])
-        elif message["granted"] and self._is_voter(node):
-            self._pre_votes.grant(node.id, message["round"], self._clock())
+            self._become_follower(message.term)
+        elif message.granted and self._is_voter(peer):
+            self._pre_votes.grant(peer, message.round, self._clock())
             if self._pre_votes.is_won():
-                self._SyncObj__raftElectionDeadline = -inf
+                self.election_deadline = -inf
 
     # Leadership transfer.
 
@@ -302,15 +314,15 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         eligible = [
             follower
             for follower in self._peers
-            if peer in (None, follower.id)
-            and self.is_connected(follower.id)
+            if peer in (None, follower)
+            and self.is_connected(follower)
             and self._responded_since(follower, now - self._config.election_min_s)
-            and guards.was_sent_whole_log(self._SyncObj__raftNextIndex[follower], self._journal.last_index)
+            and guards.was_sent_whole_log(self.next_index[follower], self._journal.last_index)
         ]
         if eligible:
-            target = max(eligible, key=lambda follower: (self._SyncObj__raftMatchIndex[follower], follower.id))
-            self._leader_transfer.start(target.id, now + self._config.election_min_s)
-            logger.info("%s started transferring leadership to %s in term %d", self._node, target.id, self.term())
+            target = max(eligible, key=lambda follower: (self.match_index[follower], follower))
+            self._leader_transfer.start(target, now + self._config.election_min_s)
+            logger.info("%s started transferring leadership to %s in term %d", self._node, target, self.current_term)
 
     def is_transferring(self) -> bool:
         """Return True during a leadership transfer, when the leader appends nothing."""
@@ -323,17 +335,17 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
             return
         if not self.is_leader() or self._clock() >= self._leader_transfer.ends_at:
             self._leader_transfer.end()
-        elif not self._leader_transfer.timeout_now_sent and self._has_all_entries(self._known[target]):
+        elif not self._leader_transfer.timeout_now_sent and self._has_all_entries(target):
             self._leader_transfer.timeout_now_sent = True
-            self._outbox.put(target, {"type": "timeout_now", "term": self.term()})
+            self._outbox.put(target, TimeoutNow(self.current_term))
 
-    def _has_all_entries(self, peer: PeerNode) -> bool:
-        return bool(self._SyncObj__raftMatchIndex[peer] == self._journal.last_index)
+    def _has_all_entries(self, peer: str) -> bool:
+        return self.match_index[peer] == self._journal.last_index
 
-    def _on_timeout_now(self, node: PeerNode, message: Message) -> None:
+    def _on_timeout_now(self, peer: str, message: TimeoutNow) -> None:
         """Campaign in this tick if the current leader requests it.
 
         A deferred campaign could depose a leader that has already abandoned the transfer.
         """
-        if message["term"] == self.term() and self.leader() == node.id:
+        if message.term == self.current_term and self.leader == peer:
             self._forced_campaign = True

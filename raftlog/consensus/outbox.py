@@ -2,24 +2,38 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
-
-from pysyncobj.transport import Transport
+from typing import Final, NamedTuple
 
 from raftlog.base.errors import LogFatalError
-from raftlog.base.wire import Message
+from raftlog.base.messages import (
+    AppendEntries,
+    AppendResponse,
+    Hello,
+    MembersReport,
+    Message,
+    PreVoteRequest,
+    PreVoteResponse,
+    Propose,
+    ProposeResult,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    SnapshotChunk,
+    SnapshotOffer,
+    SnapshotResponse,
+    StoreReport,
+    TimeoutNow,
+    Vote,
+    VoteRequest,
+)
 
 IMMEDIATE: Final = frozenset(
-    {
-        *("append_entries", "pre_vote", "pre_vote_answer", "timeout_now", "propose", "barrier", "barrier_result"),
-        "hello",
-        *("snapshot_offer", "snapshot_chunk", "members", "cluster"),
-    }
+    {AppendEntries, PreVoteRequest, PreVoteResponse, TimeoutNow, SnapshotOffer, SnapshotChunk, MembersReport}
+    | {Propose, ReadIndexRequest, ReadIndexResponse, Hello, StoreReport}
 )
 """Message types that may be sent before the tick's commit, because they do not depend on this node's unsaved writes:
 entries count only once acknowledged, read indexes and snapshots cover committed data, and pre-votes are not binding.
 """
-HELD: Final = frozenset({"next_node_idx", "request_vote", "response_vote", "result", "snapshot_answer"})
+HELD: Final = frozenset({AppendResponse, VoteRequest, Vote, ProposeResult, SnapshotResponse})
 """Message types that are held until the tick's commit, because they promise that something is on this node's disk."""
 
 
@@ -30,39 +44,24 @@ class Outgoing(NamedTuple):
     message: Message
 
 
-class Outbox(Transport):  # type: ignore[misc]  # the library is untyped
-    """A PySyncObj transport that only collects messages.
-
-    Sending therefore cannot fail, close a connection or call back into PySyncObj ("re-entrant send").
-    """
+class Outbox:
+    """The messages of one tick. Sending cannot fail, close a connection or call back ("re-entrant send")."""
 
     def __init__(self) -> None:
-        super().__init__(None, None, ())
         self.immediate: list[Outgoing] = []
         self.held: list[Outgoing] = []
-        self.for_transfer = False
-        """True while the vote requests being sent belong to a leadership transfer."""
-
-    def send(self, node: Any, message: Message) -> bool:
-        if message["type"] == "request_vote":
-            message = message | {"transfer": self.for_transfer}
-        self.put(node.id, message)
-        return True
 
     def put(self, peer: str, message: Message) -> None:
-        kind = message["type"]
+        kind = type(message)
         if kind in HELD:
             self.held.append(Outgoing(peer, message))
         elif kind in IMMEDIATE:
             self.immediate.append(Outgoing(peer, message))
         else:
-            raise LogFatalError(f"message type {kind!r} must be listed in IMMEDIATE or HELD")
+            raise LogFatalError(f"message type {kind.__name__} must be listed in IMMEDIATE or HELD")
 
     def take(self) -> tuple[list[Outgoing], list[Outgoing]]:
         """Return and clear the (immediate, held) messages."""
         taken = self.immediate, self.held
         self.immediate, self.held = [], []
         return taken
-
-    def setOnUtilityMessageCallback(self, message: str, callback: Any) -> None:  # noqa: N802
-        """Ignore PySyncObj's utility commands: status, add, remove, set_version and transfer."""

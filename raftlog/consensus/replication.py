@@ -1,14 +1,14 @@
-"""Replication bookkeeping: follower progress, append responses and received votes."""
+"""Replication bookkeeping: follower progress and append responses."""
 
 from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from raftlog.base.members import Members
-from raftlog.base.wire import Message
-from raftlog.consensus import guards
+from raftlog.base.messages import AppendResponse
 
 
 @dataclass(kw_only=True, slots=True)
@@ -54,29 +54,6 @@ class Progress:
         self.in_flight_bytes = 0
 
 
-class AppendResponse(NamedTuple):
-    """The response to append_entries `seq`, sent as a next_node_idx message."""
-
-    term: int
-    seq: int
-    next_index: int
-    reset: bool
-    success: bool
-    joined: bool = True
-    """True if the sender may count toward a quorum (see `Joining`)."""
-
-    def message(self) -> Message:
-        return {
-            "type": "next_node_idx",
-            "term": self.term,
-            "seq": self.seq,
-            "next_node_idx": self.next_index,
-            "reset": self.reset,
-            "success": self.success,
-            "joined": self.joined,
-        }
-
-
 class ResponseBuffer:
     """The append responses of one tick, merged into at most two per leader."""
 
@@ -86,10 +63,10 @@ class ResponseBuffer:
     def add(self, peer: str, response: AppendResponse) -> None:
         self._pending[peer] = _merged(self._pending[peer], response) if peer in self._pending else [response]
 
-    def take(self) -> list[tuple[str, Message]]:
-        """Return and clear the (leader, message) pairs."""
+    def take(self) -> list[tuple[str, AppendResponse]]:
+        """Return and clear the (leader, response) pairs."""
         taken, self._pending = self._pending, {}
-        return [(peer, response.message()) for peer, responses in taken.items() for response in responses]
+        return [(peer, response) for peer, responses in taken.items() for response in responses]
 
 
 def _merged(earlier: list[AppendResponse], response: AppendResponse) -> list[AppendResponse]:
@@ -102,25 +79,5 @@ def _merged(earlier: list[AppendResponse], response: AppendResponse) -> list[App
     accepted = [previous for previous in same_term if previous.success]
     if response.success:
         furthest = max(previous.next_index for previous in (*accepted, response))
-        return [response._replace(next_index=furthest)]
+        return [replace(response, next_index=furthest)]
     return [*accepted, response]
-
-
-class VoteTracker:
-    """The nodes that voted for this node in the current term, so that each counts only once ("duplicate vote")."""
-
-    def __init__(self) -> None:
-        self._term = 0
-        self._voters: set[str] = set()
-
-    def is_first(self, term: int, voter: str) -> bool:
-        if term != self._term:
-            self._term, self._voters = term, set()
-        if voter in self._voters:
-            return False
-        self._voters.add(voter)
-        return True
-
-
-def is_actionable_rejection(follower: Progress, message: Message) -> bool:
-    return bool(message["reset"]) and guards.is_new_rejection(message, follower.rejection_floor)

@@ -12,12 +12,14 @@ from dataclasses import astuple, dataclass, replace
 
 from raftlog.base.interface import Applier
 from raftlog.base.members import Members
-from raftlog.base.wire import Message
+from raftlog.base.messages import SnapshotChunk, SnapshotOffer, SnapshotResponse
 from raftlog.consensus import guards
 from raftlog.storage.disk import Disk
 from raftlog.storage.meta import MetaStore
 
 logger = logging.getLogger(__name__)
+
+_Request = SnapshotOffer | SnapshotChunk
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,8 +39,8 @@ class IncomingSnapshot:
     members: Members | None = None
     """The membership at `index`, or None for the initial members."""
 
-    def matches(self, message: Message) -> bool:
-        return (self.term, self.snapshot) == (message["term"], message["snapshot"])
+    def matches(self, message: _Request) -> bool:
+        return (self.term, self.snapshot) == (message.term, message.snapshot)
 
 
 class SnapshotReceiver:
@@ -52,7 +54,7 @@ class SnapshotReceiver:
         """False at startup, because the staging area may still hold the state that the last snapshot replaced."""
         self._offer: tuple[str, IncomingSnapshot] | None = None
         """The offer to accept once the staging area is empty."""
-        self._response: tuple[str, Message] | None = None
+        self._response: tuple[str, SnapshotResponse] | None = None
         stored = meta.receiving()
         self._receiving = None if stored is None else IncomingSnapshot(*stored)
 
@@ -60,19 +62,22 @@ class SnapshotReceiver:
         """Return True if a leader is waiting for the staging area to be cleared, so `step` should be called soon."""
         return self._offer is not None
 
-    def offered(self, peer: str, message: Message, commit_index: int) -> None:
-        """Handle a snapshot_offer."""
-        if not guards.is_newer_snapshot(message["index"], commit_index):
+    def offered(self, peer: str, message: SnapshotOffer, commit_index: int) -> None:
+        if not guards.is_newer_snapshot(message.index, commit_index):
             self.decline(peer, message, commit_index + 1)
         elif self._receiving is not None and self._receiving.matches(message):
             self._respond(peer, message, chunk=self._receiving.chunk, ready=True)
         else:
             self._drop()
-            header = {name: message[name] for name in ("term", "snapshot", "index", "index_term")}
-            self._offer = peer, IncomingSnapshot(**header, members=message.get("members"))
+            self._offer = (
+                peer,
+                IncomingSnapshot(
+                    message.term, message.snapshot, message.index, message.index_term, members=message.members
+                ),
+            )
             self._respond(peer, message, ready=False)
 
-    def received(self, peer: str, message: Message, commit_index: int) -> IncomingSnapshot | None:
+    def received(self, peer: str, message: SnapshotChunk, commit_index: int) -> IncomingSnapshot | None:
         """Handle a snapshot_chunk. Return the snapshot if this chunk completed it and it was installed."""
         receiving = self._receiving
         if receiving is None or not receiving.matches(message):
@@ -82,22 +87,22 @@ class SnapshotReceiver:
         if not guards.is_newer_snapshot(receiving.index, commit_index):
             self.decline(peer, message, commit_index + 1)
             return None
-        if message["chunk"] != receiving.chunk:
+        if message.chunk != receiving.chunk:
             self._respond(peer, message, chunk=receiving.chunk, ready=True)
             return None
-        if not self._applier.receive(self._disk.transaction, message["data"]):
+        if not self._applier.receive(self._disk.transaction, message.data):
             self._reject(peer, message, "invalid chunk")
             return None
-        digest = guards.extend_digest(receiving.digest, message["data"])
+        digest = guards.extend_digest(receiving.digest, message.data)
         receiving = replace(receiving, chunk=receiving.chunk + 1, digest=digest)
-        if message["digest"]:
+        if message.digest:
             return self._complete(peer, message, receiving)
         self._put(receiving)
         self._respond(peer, message, chunk=receiving.chunk, ready=True)
         return None
 
-    def _complete(self, peer: str, message: Message, receiving: IncomingSnapshot) -> IncomingSnapshot | None:
-        if not guards.digests_match(receiving.digest, message["digest"]):
+    def _complete(self, peer: str, message: SnapshotChunk, receiving: IncomingSnapshot) -> IncomingSnapshot | None:
+        if not guards.digests_match(receiving.digest, message.digest):
             self._reject(peer, message, "digest mismatch")
             return None
         if not self._applier.install(self._disk.transaction, index=receiving.index):
@@ -107,12 +112,12 @@ class SnapshotReceiver:
         self._staging_is_empty = False
         return receiving
 
-    def _reject(self, peer: str, message: Message, reason: str) -> None:
+    def _reject(self, peer: str, message: SnapshotChunk, reason: str) -> None:
         logger.error("discarded the snapshot from %s and requested it again: %s", peer, reason)
         self._drop()
         self._respond(peer, message, ready=False)
 
-    def decline(self, peer: str, message: Message, next_index: int) -> None:
+    def decline(self, peer: str, message: _Request, next_index: int) -> None:
         """Respond that no snapshot is needed and request the log from `next_index`."""
         self._drop()
         self._respond(peer, message, ready=False, next_index=next_index)
@@ -126,16 +131,17 @@ class SnapshotReceiver:
         if self._offer is not None and self._staging_is_empty:
             (peer, receiving), self._offer = self._offer, None
             self._put(receiving)
-            self._respond(peer, {"term": receiving.term, "snapshot": receiving.snapshot}, ready=True)
+            self._respond(peer, receiving, ready=True)
 
-    def take_response(self) -> tuple[str, Message] | None:
+    def take_response(self) -> tuple[str, SnapshotResponse] | None:
         """Return the tick's last response, to be sent after the commit."""
         response, self._response = self._response, None
         return response
 
-    def _respond(self, peer: str, to: Message, *, ready: bool, chunk: int = 0, next_index: int = 0) -> None:
-        header = {"type": "snapshot_answer", "term": to["term"], "snapshot": to["snapshot"]}
-        self._response = peer, header | {"ready": ready, "chunk": chunk, "next_index": next_index}
+    def _respond(
+        self, peer: str, to: _Request | IncomingSnapshot, *, ready: bool, chunk: int = 0, next_index: int = 0
+    ) -> None:
+        self._response = peer, SnapshotResponse(to.term, to.snapshot, ready, chunk, next_index)
 
     def _drop(self) -> None:
         """Discard the pending offer and any partial snapshot."""

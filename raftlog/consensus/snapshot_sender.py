@@ -14,7 +14,7 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Applier, StateSnapshot
 from raftlog.base.members import Members
-from raftlog.base.wire import Message
+from raftlog.base.messages import SnapshotChunk, SnapshotOffer, SnapshotResponse
 from raftlog.consensus import guards
 from raftlog.consensus.outbox import Outbox
 
@@ -44,8 +44,8 @@ class OpenSnapshot:
     is_read: bool = False
     """True once the last chunk has been read. There is then one position per chunk."""
 
-    def chunk(self, number: int) -> Message:
-        """Return the message fields of a chunk, which must be the next one or one that was read before."""
+    def chunk(self, term: int, number: int) -> SnapshotChunk:
+        """Return a chunk, which must be the next one or one that was read before."""
         is_new = not self.is_read and number == len(self.positions) - 1
         data, position = self.state.read(self.positions[number], self.chunk_bytes)
         if is_new:
@@ -55,7 +55,7 @@ class OpenSnapshot:
             else:
                 self.positions.append(position)
         is_last = self.is_read and number == len(self.positions) - 1
-        return {"chunk": number, "data": data, "digest": self.digest if is_last else b""}
+        return SnapshotChunk(term, self.number, number, data, digest=self.digest if is_last else b"")
 
     def has(self, number: int) -> bool:
         return number < len(self.positions)
@@ -140,27 +140,27 @@ class SnapshotSender:
             self._snapshot = self._open(now, term_of, members_at)
         self._send(term, self._snapshot, connected, now)
 
-    def on_response(self, peer: str, message: Message) -> int | None:
+    def on_response(self, peer: str, message: SnapshotResponse) -> int | None:
         """Handle a follower's response. Return the next log index that it needs if the transfer has finished.
 
         Raises MessageRejected if the response refers to chunks that were not sent.
         """
         transfer, snapshot = self._transfers.get(peer), self._snapshot
-        if transfer is None or snapshot is None or message["snapshot"] != snapshot.number:
+        if transfer is None or snapshot is None or message.snapshot != snapshot.number:
             return None
         transfer.heard_at = self._clock()
-        if message["next_index"]:
+        if message.next_index:
             self.installed += snapshot.is_read and transfer.sent == len(snapshot.positions)
             del self._transfers[peer]
-            return int(message["next_index"])
-        if not message["ready"]:
+            return message.next_index
+        if not message.ready:
             transfer.is_ready, transfer.offered_at = False, self._clock()
         elif not transfer.is_ready:
-            self._start(peer, transfer, snapshot, message["chunk"])
-        elif message["chunk"] > transfer.sent:
+            self._start(peer, transfer, snapshot, message.chunk)
+        elif message.chunk > transfer.sent:
             raise MessageRejected(f"response from {peer} refers to snapshot chunks that were not sent")
-        elif message["chunk"] > transfer.acknowledged:
-            transfer.acknowledged, transfer.progress_at = message["chunk"], self._clock()
+        elif message.chunk > transfer.acknowledged:
+            transfer.acknowledged, transfer.progress_at = message.chunk, self._clock()
         return None
 
     def _start(self, peer: str, transfer: Transfer, snapshot: OpenSnapshot, chunk: int) -> None:
@@ -196,7 +196,6 @@ class SnapshotSender:
     def _send(self, term: int, snapshot: OpenSnapshot, connected: Collection[str], now: float) -> None:
         """Send offers, then chunks until the time budget is spent, starting with the follower furthest behind."""
         self.has_more = False
-        header = {"term": term, "snapshot": snapshot.number}
         for peer, transfer in sorted(self._transfers.items(), key=lambda item: (item[1].sent, item[0])):
             if peer not in connected:
                 continue
@@ -204,13 +203,15 @@ class SnapshotSender:
                 transfer.is_ready = False
             if not transfer.is_ready and now >= transfer.offered_at + self._config.retry_s:
                 transfer.offered_at = now
-                offer = {"type": "snapshot_offer", "index": snapshot.state.index, "index_term": snapshot.index_term}
-                self._outbox.put(peer, offer | header | {"members": snapshot.members})
+                offer = SnapshotOffer(
+                    snapshot.state.index, snapshot.index_term, term, snapshot.number, snapshot.members
+                )
+                self._outbox.put(peer, offer)
             while transfer.is_ready and self._may_send(transfer, snapshot):
                 if self._clock() >= now + self._config.snapshot_slice_s:
                     self.has_more = True
                     return
-                self._outbox.put(peer, {"type": "snapshot_chunk"} | header | snapshot.chunk(transfer.sent))
+                self._outbox.put(peer, snapshot.chunk(term, transfer.sent))
                 transfer.sent += 1
 
     def _may_send(self, transfer: Transfer, snapshot: OpenSnapshot) -> bool:

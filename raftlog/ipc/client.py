@@ -15,7 +15,6 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
 from raftlog.base.interface import EventListener, Lane, LogStatus, Role, StatusListener
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, WireError, frame, pack
-from raftlog.consensus.leader_transfer import check_transferee
 from raftlog.ipc import protocol
 from raftlog.ipc.batcher import Batcher, PendingCommand
 from raftlog.ipc.unix_socket import short_address
@@ -156,7 +155,8 @@ class LogClient(asyncio.Protocol):
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
         """See `Log.transfer_leadership`. Returns as soon as this node learns of the new leader."""
         self._check_open()
-        check_transferee(self.status, to)
+        if to is not None and (to == self.status.node or to not in self.status.members):
+            raise ValueError(f"{to!r} is not another member (members: {', '.join(self.status.members)})")
         if self.status.role is Role.LEADER:
             self._send(protocol.TRANSFER, to or "")
             await self._wait_status(lambda status: status.leader not in (None, status.node), timeout_s)

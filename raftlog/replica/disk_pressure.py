@@ -6,7 +6,7 @@
     FULL    The node proposes nothing and disconnects from its peers, so it writes nothing. The others treat it as
             down, but it can still report its status.
 
-A node recovers automatically when space is freed. Members exchange `disk` messages, so a leader knows in advance which
+A node recovers automatically when space is freed. Members exchange a `DiskReport`, so a leader knows in advance which
 of them have space. The thresholds are well above what one commit needs. If a commit fails anyway, the process exits
 without losing acknowledged data.
 """
@@ -23,9 +23,9 @@ from typing import Any, Final, NamedTuple, Protocol
 from msgspec.structs import replace
 
 from raftlog.base.config import MIB
-from raftlog.base.errors import DiskFull, MessageRejected
+from raftlog.base.errors import DiskFull
 from raftlog.base.interface import LogStatus, Proposal, Role
-from raftlog.base.wire import Message
+from raftlog.base.messages import DiskReport, Message
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica.ready import Ready
 
@@ -42,8 +42,6 @@ ISOLATE_AFTER_S: Final = 1.0
 META_PAGES: Final = 2
 """LMDB's meta pages at the start of the file."""
 REMEDY: Final = "free space on the file system, or raise --db-max-mib if the database has reached that size"
-MESSAGE: Final = "disk"
-"""The type of the message {"type": "disk", "low": bool}."""
 
 
 class DiskSpace(NamedTuple):
@@ -192,7 +190,7 @@ class DiskMonitor:
     def _updates(self) -> list[Outgoing]:
         outdated = [peer for peer in self._connections if self._sent_low.get(peer) != self.is_low]
         self._sent_low.update(dict.fromkeys(outdated, self.is_low))
-        return [Outgoing(peer, {"type": MESSAGE, "low": self.is_low}) for peer in outdated]
+        return [Outgoing(peer, DiskReport(low=self.is_low)) for peer in outdated]
 
     # --- called for peers --------------------------------------------------------------------------------------------
 
@@ -208,12 +206,10 @@ class DiskMonitor:
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
         """See RaftNode.receive."""
-        if message.get("type") != MESSAGE:
+        if not isinstance(message, DiskReport):
             self._node.receive(peer, message, connection=connection)
-        elif message.keys() != {"type", "low"} or type(message["low"]) is not bool:
-            raise MessageRejected("disk message: expected only 'type' and a boolean 'low'")
         elif self._connections.get(peer) == connection:
-            self._low[peer] = message["low"]
+            self._low[peer] = message.low
 
     def _remove_peer(self, peer: str) -> None:
         for known in (self._connections, self._low, self._sent_low):

@@ -1,7 +1,7 @@
 """The founding of a cluster, and the cluster ID that keeps different clusters apart.
 
 A store that belongs to no cluster yet is either empty or restored from a backup. Nodes describe their stores to each
-other in `cluster` messages. A cluster is founded only when *every* initial member has been seen to belong to no
+other in a `StoreReport`. A cluster is founded only when *every* initial member has been seen to belong to no
 cluster and to have the same content. Two empty nodes therefore cannot outvote a survivor that has data, and
 `--bootstrap` is safe on a node that has lost its disk.
 
@@ -15,38 +15,19 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from math import inf
-from typing import Annotated, Final
+from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from raftlog.base.config import Identity
 from raftlog.base.errors import MessageRejected, other_cluster
-from raftlog.base.wire import Message
+from raftlog.base.messages import AppendEntries, Message, StoreReport
 from raftlog.storage.meta import MetaStore
 
 logger = logging.getLogger(__name__)
 
-MESSAGE: Final = "cluster"
 LOG_AFTER_S: Final = 5.0
 """Time that a reason for waiting must last to be logged. A node that joins a healthy cluster finds it sooner."""
-_Name = Annotated[str, msgspec.Meta(pattern=r"^[\w.-]{0,64}\Z")]
-
-
-class Store(msgspec.Struct, frozen=True, kw_only=True, tag=MESSAGE):
-    """A node's description of its store."""
-
-    cluster_id: _Name
-    """Empty if the store belongs to no cluster yet."""
-    store_id: _Name
-    origin: _Name
-    """The checksum of the backup that the store was restored from, or empty."""
-    may_found: bool
-    members: tuple[_Name, ...]
-    """The initial members."""
-    founding_stores: tuple[_Name, ...] = ()
-    """The stores that the founder saw. Sent only before the first election, after which they may have voted."""
-    is_rebuilding: bool = False
-    """True if the store replaces a damaged one, which shows that a cluster already exists."""
 
 
 class Founding:
@@ -59,11 +40,11 @@ class Founding:
         self._node = identity.node
         self._meta = meta
         self._on_founded = on_founded
-        self._peers: dict[str, Store] = {}
+        self._peers: dict[str, StoreReport] = {}
         self._changed = False
         self._reason = ""
         self._log_at_s = inf
-        self._own = Store(
+        self._own = StoreReport(
             cluster_id=meta.cluster_id(),
             store_id=meta.store_id(),
             origin=meta.origin(),
@@ -79,10 +60,10 @@ class Founding:
     def cluster_id(self) -> str:
         return self._own.cluster_id
 
-    def message(self, term: int) -> Message | None:
+    def message(self, term: int) -> StoreReport | None:
         """Return the first message for a new connection, or None if the cluster ID is fixed by the configuration."""
-        own = self._own if term == self._meta.founding_term() else _without_founding_stores(self._own)
-        return None if self._is_fixed else dict(msgspec.to_builtins(own))
+        own = self._own if term == self._meta.founding_term() else replace(self._own, founding_stores=())
+        return None if self._is_fixed else own
 
     def take_changed(self) -> bool:
         """Return True, once, if the peers need a new message. Send it only after the commit."""
@@ -100,12 +81,9 @@ class Founding:
     def forget(self, peer: str) -> None:
         self._peers.pop(peer, None)
 
-    def receive(self, peer: str, message: Message) -> None:
-        """Handle a `cluster` message. Raises MessageRejected if it is malformed or comes from another cluster."""
-        try:
-            store = self._peers[peer] = msgspec.convert(message, Store)
-        except msgspec.ValidationError as error:
-            raise MessageRejected(f"{MESSAGE} message: {error}") from None
+    def receive(self, peer: str, store: StoreReport) -> None:
+        """Handle a peer's report. Raises MessageRejected if it comes from another cluster."""
+        self._peers[peer] = store
         if self.cluster_id:
             self._check(peer, store)
         elif store.cluster_id and self._own.store_id in store.founding_stores:
@@ -113,14 +91,14 @@ class Founding:
         else:
             self._maybe_found()
 
-    def admits(self, peer: str, kind: object) -> bool:
+    def admits(self, peer: str, message: Message) -> bool:
         """Return whether to handle a message of any other type. Raises MessageRejected for another cluster's."""
         store = self._peers.get(peer)
         if self.cluster_id:
             if store is not None:
                 self._check(peer, store)
             return True
-        if kind != "append_entries":
+        if not isinstance(message, AppendEntries):
             return True
         # An empty store can follow any leader, but a restored one only a leader whose history starts with its state.
         if store is None or not store.cluster_id or self._own.origin not in ("", store.origin):
@@ -142,7 +120,7 @@ class Founding:
         missing = ", ".join(member for member in self._own.members if member not in stores)
         return f"waiting for a leader, or for all initial members to start a new cluster (missing: {missing or 'none'})"
 
-    def _obstacle(self, peer: str, store: Store) -> str:
+    def _obstacle(self, peer: str, store: StoreReport) -> str:
         own = self._own
         if own.origin and peer not in own.members:
             return ""  # a leftover worker of the old cluster must not block a restore
@@ -167,7 +145,7 @@ class Founding:
             )
         return ""
 
-    def _initial_stores(self) -> dict[str, Store]:
+    def _initial_stores(self) -> dict[str, StoreReport]:
         known = self._peers | {self._node: self._own}
         return {member: known[member] for member in self._own.members if member in known}
 
@@ -186,15 +164,11 @@ class Founding:
         logger.info("%s is a founding member of the new cluster %s", self._node, cluster_id)
 
     def _enter(self, cluster_id: str, origin: str, stores: tuple[str, ...]) -> None:
-        self._own = msgspec.structs.replace(self._own, cluster_id=cluster_id, origin=origin, founding_stores=stores)
+        self._own = replace(self._own, cluster_id=cluster_id, origin=origin, founding_stores=stores)
         self._meta.put_cluster(cluster_id, stores)
         self._meta.put_origin(origin)
         self._changed = True
 
-    def _check(self, peer: str, store: Store) -> None:
+    def _check(self, peer: str, store: StoreReport) -> None:
         if store.cluster_id not in ("", self.cluster_id):
             raise MessageRejected(other_cluster(peer, store.cluster_id, self.cluster_id))
-
-
-def _without_founding_stores(store: Store) -> Store:
-    return msgspec.structs.replace(store, founding_stores=())

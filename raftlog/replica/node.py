@@ -10,7 +10,7 @@ The driver runs each tick in this order, on input or at `next_deadline()`:
     deliver ready.results, ready.read_states, ready.events and ready.status
 
 Any exception other than RECOVERABLE_ERRORS aborts the open transaction and closes the node. Every later call raises
-LogFatalError, and the process must exit. The peer messages are listed in ready.py.
+LogFatalError, and the process must exit. The peer messages are in base/messages.py.
 """
 
 from __future__ import annotations
@@ -32,12 +32,22 @@ from raftlog.base.errors import (
 )
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.base.members import Members
-from raftlog.base.wire import Message
+from raftlog.base.messages import (
+    Hello,
+    Message,
+    PositionReport,
+    Propose,
+    ProposeResult,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    StoreReport,
+)
 from raftlog.consensus import guards
-from raftlog.consensus.core import Core, Hooks
+from raftlog.consensus.adapter import LibraryContext
+from raftlog.consensus.core import Core
+from raftlog.consensus.elections import Dependencies
 from raftlog.consensus.outbox import Outbox, Outgoing
-from raftlog.consensus.pysyncobj_bindings import LibraryContext, verify_library
-from raftlog.replica import founding
+from raftlog.replica.founding import Founding
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
 from raftlog.replica.read_index import LeaderReads, LocalReads
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
@@ -133,7 +143,6 @@ class RaftNode:
         """
         identity.validate()
         config.validate()
-        verify_library()
         self._identity = identity
         self._config = config
         self._disk = disk
@@ -150,7 +159,7 @@ class RaftNode:
         self._commit_seconds = 0.0
         try:
             self._core = self._open_store(random)
-            self._founding = founding.Founding(identity, self._meta, self._on_founded)
+            self._founding = Founding(identity, self._meta, self._on_founded)
             disk.commit()
         except BaseException:
             disk.abort()
@@ -180,19 +189,21 @@ class RaftNode:
         if meta.joined():
             self._rollback.start(self._incarnation)
         self._context = LibraryContext(clock=self._clock, random=random, journal=self._journal)
+        dependencies = Dependencies(
+            identity=self._identity,
+            config=self._config,
+            context=self._context,
+            journal=self._journal,
+            meta=meta,
+            disk=self._disk,
+            applier=self._applier,
+            outbox=self._outbox,
+            apply=self._apply_entry,
+            take_envelopes=self._leader_proposals.take,
+        )
+        applied_index = self._journal.checked(self._applier.applied_index(self._disk.transaction))
         with self._context:
-            return Core(
-                identity=self._identity,
-                config=self._config,
-                context=self._context,
-                journal=self._journal,
-                meta=meta,
-                disk=self._disk,
-                applier=self._applier,
-                outbox=self._outbox,
-                hooks=Hooks(apply=self._apply_entry, take_envelopes=self._leader_proposals.take),
-                applied_index=self._journal.checked(self._applier.applied_index(self._disk.transaction)),
-            )
+            return Core(dependencies, applied_index=applied_index)
 
     @property
     def incarnation(self) -> int:
@@ -224,7 +235,7 @@ class RaftNode:
         with self._call_guard:
             number = self._connections.open(peer)
             self._founding.forget(peer)
-            if (greeting := self._founding.message(self._core.term())) is not None:
+            if (greeting := self._founding.message(self._core.current_term)) is not None:
                 self._outbox.put(peer, greeting)
             self._rollback.connected(peer)
             self._core.peer_connected(peer)
@@ -246,11 +257,11 @@ class RaftNode:
         with self._call_guard:
             if not self._connections.is_open(peer, connection):
                 return
-            if message.get("type") == founding.MESSAGE:
+            guards.check_message(message, self._config)
+            if isinstance(message, StoreReport):
                 self._founding.receive(peer, message)
-            elif self._founding.admits(peer, message.get("type")):
-                guards.check_message(message, self._config)
-                _RECEIVERS.get(message["type"], RaftNode._receive_consensus)(self, peer, message)
+            elif self._founding.admits(peer, message):
+                self._dispatch(peer, message)
 
     def propose(self, proposal: Proposal) -> None:
         """Accept a local proposal and retry it until a Ready contains its result or it is cancelled.
@@ -349,7 +360,7 @@ class RaftNode:
 
     def _announce_cluster(self) -> None:
         """Tell the peers, after the commit, that this node has entered a cluster."""
-        if self._founding.take_changed() and (message := self._founding.message(self._core.term())) is not None:
+        if self._founding.take_changed() and (message := self._founding.message(self._core.current_term)) is not None:
             self._outbox.held += [Outgoing(peer, message) for peer in self._connections.peers()]
 
     # Proposal IDs after a disk loss.
@@ -387,10 +398,10 @@ class RaftNode:
 
     def _route(self) -> Route | None:
         """Return the route to the current leader, which may be this node, or None if no leader is reachable."""
-        leader = self._core.leader()
+        leader = self._core.leader
         if leader is None or not (self._core.is_leader() or self._core.is_connected(leader)):
             return None
-        return leader, self._core.term(), self._connections.last(leader)
+        return leader, self._core.current_term, self._connections.last(leader)
 
     def _route_own(self) -> None:
         route = self._route()
@@ -401,7 +412,7 @@ class RaftNode:
             if self._core.is_leader():
                 self._leader_proposals.offer(self._identity.node, pending.proposal_id, pending.envelope)
             else:
-                self._outbox.put(route[0], {"type": "propose", "envelope": pending.envelope})
+                self._outbox.put(route[0], Propose(pending.envelope))
         self._route_reads(now, route)
 
     def _route_reads(self, now: float, route: Route) -> None:
@@ -411,7 +422,7 @@ class RaftNode:
         if self._core.is_leader():
             self._leader_reads.add(self._identity.node, round_number)
         else:
-            self._outbox.put(route[0], {"type": "barrier", "id": round_number})
+            self._outbox.put(route[0], ReadIndexRequest(round_number))
 
     def _run_leader_work(self) -> None:
         """Send appends and confirm reads on a leader, or discard the leader's state on any other node."""
@@ -420,7 +431,7 @@ class RaftNode:
             self._leader_reads.reset()
             return
         if self._core.has_applied_own_term():
-            self._leader_reads.number(self._core.commit_index(), self._core.next_append_seq())
+            self._leader_reads.number(self._core.commit_index, self._core.next_append_seq())
         self._core.send_pending_appends(self._leader_reads.wanted_seq())
         for request in self._leader_reads.take_confirmed(self._core.is_echoed):
             self._respond_to_read(request.origin, request.round_number, request.read_index)
@@ -429,35 +440,34 @@ class RaftNode:
         if origin == self._identity.node:
             self._reads.confirm(round_number, read_index)
         else:
-            self._outbox.put(origin, {"type": "barrier_result", "id": round_number, "index": read_index})
+            self._outbox.put(origin, ReadIndexResponse(round_number, read_index))
 
     # Message handlers.
 
-    def _receive_consensus(self, peer: str, message: Message) -> None:
-        self._core.receive(peer, message)
+    def _dispatch(self, peer: str, message: Message) -> None:
+        match message:
+            case PositionReport():
+                self._rollback.on_position(peer, message)
+            case Hello():
+                self._on_hello(peer, message)
+            case Propose():
+                if self._core.is_leader():
+                    proposal = guards.forwarded_proposal(peer, message.envelope)
+                    self._leader_proposals.offer(peer, id_of(proposal), message.envelope)
+            case ProposeResult():
+                self._resolve(message.incarnation, message.seq, message.replies)
+            case ReadIndexRequest():
+                if self._core.is_leader():
+                    self._leader_reads.add(peer, message.round)
+            case ReadIndexResponse():
+                self._reads.confirm(message.round, message.read_index)
+            case _:
+                self._core.receive(peer, message)
 
-    def _receive_hello(self, peer: str, message: Message) -> None:
+    def _on_hello(self, peer: str, message: Hello) -> None:
         self._rollback.on_hello(peer, message)
         if all(map(self._rollback.has_verified, self._journal.membership.members.keys() - {self._identity.node})):
             self._core.abstains_until = -inf
-
-    def _receive_position(self, peer: str, message: Message) -> None:
-        self._rollback.on_position(peer, message)
-
-    def _receive_propose(self, peer: str, message: Message) -> None:
-        if self._core.is_leader():
-            proposal = guards.forwarded_proposal(peer, message["envelope"])
-            self._leader_proposals.offer(peer, id_of(proposal), message["envelope"])
-
-    def _receive_result(self, peer: str, message: Message) -> None:
-        self._resolve(message["incarnation"], message["seq"], message["replies"])
-
-    def _receive_read_request(self, peer: str, message: Message) -> None:
-        if self._core.is_leader():
-            self._leader_reads.add(peer, message["id"])
-
-    def _receive_read_response(self, peer: str, message: Message) -> None:
-        self._reads.confirm(message["id"], message["index"])
 
     # Applying.
 
@@ -484,8 +494,7 @@ class RaftNode:
         elif proposal.node == self._identity.node:
             self._resolve(proposal.incarnation, proposal.seq, applied.replies)
         elif origin is not None and sum(map(len, applied.replies)) <= self._config.result_bytes_max:
-            content = {"incarnation": proposal.incarnation, "seq": proposal.seq, "replies": list(applied.replies)}
-            self._outbox.put(origin, {"type": "result", **content})
+            self._outbox.put(origin, ProposeResult(proposal.incarnation, proposal.seq, list(applied.replies)))
 
     def _resolve(self, incarnation: int, seq: int, replies: Sequence[bytes]) -> None:
         if self._may_reuse_incarnation:
@@ -509,7 +518,7 @@ class RaftNode:
             immediate=immediate,
             held=held,
             results=results,
-            read_states=self._reads.take_completed(self._core.applied_index()),
+            read_states=self._reads.take_completed(self._core.last_applied),
             events=events,
             status=self._status,
             status_changed=status_changed,
@@ -519,10 +528,10 @@ class RaftNode:
         return LogStatus(
             node=self._identity.node,
             role=self._core.role(),
-            leader=self._core.leader(),
-            term=self._core.term(),
-            commit_index=self._core.commit_index(),
-            applied_index=self._core.applied_index(),
+            leader=self._core.leader,
+            term=self._core.current_term,
+            commit_index=self._core.commit_index,
+            applied_index=self._core.last_applied,
             last_index=self._journal.last_index,
             quorum=self._core.has_quorum(),
             members=self._core.committed_members(),
@@ -538,16 +547,6 @@ class RaftNode:
             joined=not self._needs_incarnation,
             damaged_peers=dict(self._rollback.damaged_peers),
         )
-
-
-_RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
-    "hello": RaftNode._receive_hello,
-    "position": RaftNode._receive_position,
-    "propose": RaftNode._receive_propose,
-    "result": RaftNode._receive_result,
-    "barrier": RaftNode._receive_read_request,
-    "barrier_result": RaftNode._receive_read_response,
-}
 
 
 def _key_fields(status: LogStatus) -> tuple[object, ...]:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Collection
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import LogCorrupted
 from raftlog.base.interface import Damage
-from raftlog.base.wire import Message
+from raftlog.base.messages import Hello, Position, PositionReport
 from raftlog.consensus.outbox import Outbox, Outgoing
 from raftlog.storage.meta import MetaStore
 
@@ -26,22 +26,12 @@ SAVE_PERIOD_S: Final = 1.0
 """Minimum interval between writes of the peers' positions. A peer's restart is written immediately."""
 
 
-class Position(NamedTuple):
-    """A point in the history of a node's database."""
-
-    incarnation: int
-    start_id: int
-    """A random number chosen at each start, because an older copy counts through the same incarnations again."""
-    writes: int
-    """The number of commits, over all starts, that changed the term, the vote or the log."""
-
-
 def rolled_back(evidence: str) -> LogCorrupted:
     return LogCorrupted(f"the database was replaced by an older copy: {evidence}")
 
 
 class RollbackDetector:
-    """The exchange of `hello` and `position` messages. Every write is part of the tick's transaction."""
+    """The exchange of `Hello` and `PositionReport` messages. Every write is part of the tick's transaction."""
 
     def __init__(
         self,
@@ -84,21 +74,20 @@ class RollbackDetector:
 
     def connected(self, peer: str) -> None:
         self.disconnected(peer)
-        self._outbox.put(peer, {"type": "hello", "seen": self._seen.get(peer), "damage": self._identity.damage})
+        self._outbox.put(peer, Hello(seen=self._seen.get(peer), damage=self._identity.damage))
 
     def disconnected(self, peer: str) -> None:
         self._verified.pop(peer, None)
         self.damaged_peers.pop(peer, None)
 
-    def on_hello(self, peer: str, message: Message) -> None:
+    def on_hello(self, peer: str, message: Hello) -> None:
         """Raise LogCorrupted if the peer has seen this node at a position that its database never reached."""
-        if message["seen"] is not None:
-            seen = Position(*message["seen"])
+        if (seen := message.seen) is not None:
             self.incarnation_seen = max(self.incarnation_seen, seen.incarnation)
             if not self._has_reached(seen):
                 raise rolled_back(f"node {peer} has seen later writes of this node (incarnation {seen.incarnation})")
-        if message["damage"] is not None:
-            self.damaged_peers[peer] = Damage(*message["damage"])
+        if message.damage is not None:
+            self.damaged_peers[peer] = Damage(*message.damage)
         self._verified[peer] = None, -inf
 
     def _has_reached(self, seen: Position) -> bool:
@@ -109,8 +98,8 @@ class RollbackDetector:
             start[:2] == seen[:2] and seen.writes <= end.writes for start, end in zip(self._starts, ends, strict=True)
         )
 
-    def on_position(self, peer: str, message: Message) -> None:
-        position, previous = Position(*message["position"]), self._seen.pop(peer, None)
+    def on_position(self, peer: str, message: PositionReport) -> None:
+        position, previous = message.position, self._seen.pop(peer, None)
         self._seen[peer] = position
         if len(self._seen) > PEERS_KEPT_MAX:
             del self._seen[next(iter(self._seen))]
@@ -140,9 +129,10 @@ class RollbackDetector:
 
     def _announce(self, messages: list[Outgoing], members: Collection[str], now: float, *, idle_s: float) -> None:
         """Tell the members that are recipients of `messages` or have not been told for `idle_s`."""
+        assert self._position is not None
         recipients = {outgoing.peer for outgoing in messages}
         for peer in members:
             sent, sent_at = self._verified.get(peer, (self._position, now))
             if sent != self._position and (peer in recipients or now - sent_at > idle_s):
                 self._verified[peer] = self._position, now
-                messages.insert(0, Outgoing(peer, {"type": "position", "position": self._position}))
+                messages.insert(0, Outgoing(peer, PositionReport(self._position)))

@@ -1,22 +1,13 @@
-"""The Raft log in LMDB, implementing PySyncObj's journal interface.
+"""The persistent state of a Raft node in LMDB: the log, the current term, the vote and the commit index.
 
-It differs from PySyncObj's journals as follows:
-
-- `add` resolves conflicts per entry and truncates only on a term mismatch, so a delayed append_entries cannot remove
-  acknowledged entries. `deleteEntriesFrom` therefore does nothing.
-- An attempt to truncate a committed entry stops the process.
-- The term and vote are written in the same transaction as the entries.
-- `compact` removes the oldest entries incrementally, and `install` restarts the log after a snapshot.
-- Recent entries are cached and `journal[i:]` is lazy, so a call reads only the entries that it uses.
+All of it is written in the tick's transaction. Recent entries are cached. An attempt to truncate a committed entry, or
+to lower the term or the commit index, stops the process.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
-from typing import Any, overload
-
-from pysyncobj.journal import Journal
+from typing import Any
 
 from raftlog.base.errors import LogCorrupted, LogFatalError
 from raftlog.storage import entry_codec
@@ -43,7 +34,7 @@ def keeps_log(held_term: int | None, term: int) -> bool:
     return held_term == term
 
 
-class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
+class LmdbJournal:
     """The `raft/log` database, which maps a big-endian 64-bit index to an entry (see entry_codec.py)."""
 
     def __init__(self, disk: Disk, meta: MetaStore, *, cache_bytes: int) -> None:
@@ -53,27 +44,25 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         self._cache: dict[int, Entry] = {}
         self._cache_bytes = 0
         self._cache_bytes_max = cache_bytes
-        self._first, self._last = self._bounds()
-        self._cache_first = self._last[1] + 1
+        self.first_entry, self.last_entry = self._bounds()
+        self._cache_first = self.last_entry[1] + 1
         """The first cached index. The cache holds every entry from here to the end."""
-        self._term, self._vote = meta.term_and_vote()
-        self._commit_index = self._stored_commit_index()
+        self.current_term, self.voted_for = meta.term_and_vote()
+        self.commit_index = self._stored_commit_index()
         self.membership = MembershipLog(meta)
-
-    # Methods used by raftlog.
 
     @property
     def first_index(self) -> int:
         """The oldest retained index. After a compaction or snapshot, use only that entry's term, not its payload."""
-        return self._first[1] or 1
+        return self.first_entry[1] or 1
 
     @property
     def last_index(self) -> int:
-        return self._last[1]
+        return self.last_entry[1]
 
     def promises(self) -> tuple[object, ...]:
         """Return a value that changes with the term, the vote or the last entry."""
-        return self._term, self._vote, self._last[1], self._last[2]
+        return self.current_term, self.voted_for, self.last_entry[1], self.last_entry[2]
 
     def disk_bytes(self) -> int:
         """Return the size of the log on disk, in bytes of whole pages."""
@@ -83,8 +72,8 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def entry(self, index: int) -> Entry:
         """Return the entry at `index`, which must be in the log."""
-        if index == self._last[1]:
-            return self._last
+        if index == self.last_entry[1]:
+            return self.last_entry
         cached = self._cache.get(index)
         return self._read(index) if cached is None else cached
 
@@ -103,18 +92,16 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         """Return `applied_index` if it lies within the log. Raises LogCorrupted if the state and log do not match."""
         if applied_index > self.last_index:
             raise LogCorrupted(f"the state is at index {applied_index}, but the log ends at {self.last_index}")
-        if applied_index > self._commit_index:
-            raise LogCorrupted(f"the state is at index {applied_index}, but the commit index is {self._commit_index}")
+        if applied_index > self.commit_index:
+            raise LogCorrupted(f"the state is at index {applied_index}, but the commit index is {self.commit_index}")
         if applied_index < self.first_index and self.first_index > 1:
             raise LogCorrupted(f"the state is at index {applied_index}, but the log starts at {self.first_index}")
         return applied_index
 
     def compact(self, first_index: int, entries_max: int) -> None:
         """Delete up to `entries_max` of the oldest entries before `first_index`. They must have been applied."""
-        if first_index > self._commit_index:
-            raise LogFatalError(
-                f"cannot compact to uncommitted entry {first_index} (commit index {self._commit_index})"
-            )
+        if first_index > self.commit_index:
+            raise LogFatalError(f"cannot compact to uncommitted entry {first_index} (commit index {self.commit_index})")
         first_index = min(first_index, self.first_index + entries_max)
         with self._disk.transaction.cursor(db=self._database) as cursor:
             cursor.first()
@@ -123,88 +110,52 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
                 entry = self._cache.pop(index, None)
                 self._cache_bytes -= len(entry[0]) if entry else 0
         self._cache_first = max(self._cache_first, first_index)
-        self._first = self.entry(first_index)
+        self.first_entry = self.entry(first_index)
         self.membership.compacted(first_index)
 
     def install(self, index: int, term: int) -> None:
         """Continue the log after a snapshot at (`index`, `term`). The log is kept if it contains that entry."""
-        if index <= self._commit_index:
-            raise LogFatalError(f"snapshot at index {index} is not newer than commit index {self._commit_index}")
+        if index <= self.commit_index:
+            raise LogFatalError(f"snapshot at index {index} is not newer than commit index {self.commit_index}")
         held_term = self.entry(index)[2] if self.first_index <= index <= self.last_index else None
         if not keeps_log(held_term, term):
             self._disk.transaction.drop(self._database, delete=False)
             self.membership.truncated(index)
             self._cache.clear()
             self._cache_bytes, self._cache_first = 0, index
-            self._first = self._last = _NOTHING
+            self.first_entry = self.last_entry = _NOTHING
             self._append((CONTENT_UNKNOWN, index, term))
-        self.setRaftCommitIndex(index)
+        self.commit_to(index)
 
-    # PySyncObj's journal interface. Positions are relative to the first retained entry.
+    def add(self, command: bytes, index: int, term: int) -> None:
+        """Append an entry, keep an identical existing one, or replace a conflicting uncommitted tail.
 
-    def add(self, command: bytes, idx: int, term: int) -> None:
-        """Append an entry, keep an identical existing one, or replace a conflicting uncommitted tail."""
-        if idx <= self.last_index:
-            if self._holds(command, idx, term):
+        Only a term mismatch truncates, so a delayed append cannot remove acknowledged entries.
+        """
+        if index <= self.last_index:
+            if self._holds(command, index, term):
                 return
-            self._truncate_from(idx)
-        if idx != self.last_index + 1:
-            raise LogFatalError(f"entry {idx} would leave a gap after {self.last_index}")
-        self._append((command, idx, term))
+            self._truncate_from(index)
+        if index != self.last_index + 1:
+            raise LogFatalError(f"entry {index} would leave a gap after {self.last_index}")
+        self._append((command, index, term))
 
-    def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803
-        """Do nothing. PySyncObj calls this before every overlapping append, even when the entries match."""
+    def commit_to(self, index: int) -> None:
+        if index < self.commit_index:
+            raise LogFatalError(f"the commit index cannot decrease from {self.commit_index} to {index}")
+        if index != self.commit_index:
+            self.commit_index = index
+            self._meta.put_commit_index(index)
 
-    def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: N802, N803
-        raise LogFatalError("PySyncObj must not compact the log")
-
-    def clear(self) -> None:
-        raise LogFatalError("PySyncObj must not install snapshots")
-
-    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803
-        if raftCommitIndex < self._commit_index:
-            raise LogFatalError(f"the commit index cannot decrease from {self._commit_index} to {raftCommitIndex}")
-        if raftCommitIndex != self._commit_index:
-            self._commit_index = raftCommitIndex
-            self._meta.put_commit_index(raftCommitIndex)
-
-    def getRaftCommitIndex(self) -> int:  # noqa: N802
-        return self._commit_index
-
-    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
-        if term < self._term:
-            raise LogFatalError(f"the term cannot decrease from {self._term} to {term}")
-        if (term, votedForNodeId) != (self._term, self._vote):
-            self._term, self._vote = term, votedForNodeId
-            self._meta.put_term_and_vote(term, votedForNodeId)
-
-    def getCurrentTerm(self) -> int:  # noqa: N802
-        return self._term
-
-    def getVotedForNodeId(self) -> str | None:  # noqa: N802
-        return self._vote
-
-    def _destroy(self) -> None:
-        """Do nothing. The journal does not own the disk."""
+    def set_term_and_vote(self, term: int, voted_for: str | None) -> None:
+        if term < self.current_term:
+            raise LogFatalError(f"the term cannot decrease from {self.current_term} to {term}")
+        if (term, voted_for) != (self.current_term, self.voted_for):
+            self.current_term, self.voted_for = term, voted_for
+            self._meta.put_term_and_vote(term, voted_for)
 
     def __len__(self) -> int:
         return self.last_index - self.first_index + 1
-
-    @overload
-    def __getitem__(self, item: int) -> Entry: ...
-    @overload
-    def __getitem__(self, item: slice) -> list[Entry] | Tail: ...
-    def __getitem__(self, item: int | slice) -> Entry | list[Entry] | Tail:
-        if self._first is not _NOTHING and item in (0, -1):
-            return self._last if item else self._first  # fast path: PySyncObj reads these constantly
-        if isinstance(item, slice):
-            start, stop, _ = item.indices(len(self))
-            tail = Tail(self, self.first_index + start)
-            return tail if item.stop is None else tail[: max(0, stop - start)]
-        index = self.first_index + item if item >= 0 else self.last_index + 1 + item
-        if not self.first_index <= index <= self.last_index:
-            raise IndexError(item)
-        return self.entry(index)
 
     # Internal helpers.
 
@@ -230,24 +181,24 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         return True
 
     def _truncate_from(self, index: int) -> None:
-        if index <= self._commit_index:
-            raise LogFatalError(f"cannot truncate committed entry {index} (commit index {self._commit_index})")
+        if index <= self.commit_index:
+            raise LogFatalError(f"cannot truncate committed entry {index} (commit index {self.commit_index})")
         for cut in range(index, self.last_index + 1):
             self._disk.transaction.delete(_KEY.pack(cut), db=self._database)
             entry = self._cache.pop(cut, None)
             self._cache_bytes -= len(entry[0]) if entry else 0
         self._cache_first = min(self._cache_first, index)
-        self._last = self.entry(index - 1)
+        self.last_entry = self.entry(index - 1)
         self.membership.truncated(index)
 
     def _append(self, entry: Entry) -> None:
         command, index, _ = entry
         if not self._disk.transaction.put(_KEY.pack(index), entry_codec.stored(entry), append=True, db=self._database):
             raise LogCorrupted(f"cannot append entry {index}: the stored log already has this index or a later one")
-        self._last = entry
+        self.last_entry = entry
         self.membership.appended(index, command)
-        if self._first is _NOTHING:
-            self._first = entry
+        if self.first_entry is _NOTHING:
+            self.first_entry = entry
         self._cache[index] = entry
         self._cache_bytes += len(command)
         while self._cache_bytes > self._cache_bytes_max:
@@ -267,29 +218,3 @@ def _entry_at(cursor: Any) -> Entry:
     if len(key) != _KEY.size:
         raise LogCorrupted(f"a log key has {len(key)} bytes instead of {_KEY.size}")
     return entry_codec.read(_KEY.unpack(key)[0], cursor.value())
-
-
-class Tail:
-    """A lazy view of the journal from an index onward, returned for `journal[i:]`."""
-
-    def __init__(self, journal: LmdbJournal, start_index: int) -> None:
-        self._journal = journal
-        self._start = start_index
-
-    def __len__(self) -> int:
-        return max(0, self._journal.last_index - self._start + 1)
-
-    def __iter__(self) -> Iterator[Entry]:
-        for index in range(self._start, self._journal.last_index + 1):
-            yield self._journal.entry(index)
-
-    @overload
-    def __getitem__(self, item: int) -> Entry: ...
-    @overload
-    def __getitem__(self, item: slice) -> list[Entry]: ...
-    def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
-        if isinstance(item, slice):
-            return [self._journal.entry(self._start + position) for position in range(*item.indices(len(self)))]
-        if not 0 <= item < len(self):
-            raise IndexError(item)
-        return self._journal.entry(self._start + item)

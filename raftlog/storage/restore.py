@@ -23,7 +23,7 @@ def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int, orig
     meta = MetaStore(disk)
     journal = LmdbJournal(disk, meta, cache_bytes=0)
     assert journal.last_index == 0, "the store must be empty"
-    journal.setCurrentTerm(term, None)
+    journal.set_term_and_vote(term, None)
     journal.install(index, term)
     meta.next_incarnation(least=incarnation + INCARNATIONS_SKIPPED)
     meta.put_origin(origin)

@@ -10,9 +10,10 @@ import selectors
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol
+from typing import Protocol
 
-from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, Message, pack, unpack
+from raftlog.base.messages import Message, decode_message, encode_message
+from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, pack, unpack
 from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake, SecretRejected, Session
 from raftlog.transport.framed_socket import FramedSocket
 from raftlog.transport.tls import TlsLayer
@@ -29,7 +30,7 @@ class ConnectionOwner(Protocol):
     def established(self, connection: Connection) -> None:
         """Handle a completed handshake."""
 
-    def received(self, connection: Connection, message: Any) -> None:
+    def received(self, connection: Connection, message: Message) -> None:
         """Handle an authenticated message. Raise WireError or MessageRejected to close the connection."""
 
     def closed(self, connection: Connection, reason: str, *, rejected: bool) -> None:
@@ -99,7 +100,7 @@ class Connection:
 
     def send(self, message: Message) -> None:
         """Queue a message until `flush`. Closes the connection if its buffer is full. Raises FrameTooLarge."""
-        self._send_body(pack(message))
+        self._send_body(encode_message(message))
 
     def ping(self) -> None:
         """Queue an empty authenticated frame as a keepalive."""
@@ -118,7 +119,7 @@ class Connection:
         if self.session is None:
             self._advance_handshake(content)
         elif body := self.session.verifier.verify(content):
-            self._owner.received(self, unpack(body))
+            self._owner.received(self, decode_message(body))
 
     def socket_closed(self, reason: str, *, rejected: bool) -> None:
         self._owner.closed(self, reason, rejected=rejected)

@@ -14,11 +14,12 @@ import selectors
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import Protocol
 
 from raftlog.base.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address, stream_socket
 from raftlog.base.members import NODE_ID_LENGTH_MAX, Members
-from raftlog.base.wire import FrameTooLarge, Message, WireError
+from raftlog.base.messages import Message
+from raftlog.base.wire import FrameTooLarge
 from raftlog.transport.auth import NONCE_BYTES, AcceptorHandshake, Credentials, DialerHandshake
 from raftlog.transport.connection import Connection
 from raftlog.transport.link import PING_PERIOD_S, Link
@@ -138,7 +139,7 @@ class Peers:
         try:
             connection.send(message)
         except FrameTooLarge as error:
-            logger.error("failed to send a %s message to %s: %s", message.get("type"), peer, error)
+            logger.error("failed to send a %s message to %s: %s", message.kind, peer, error)
 
     def flush(self) -> None:
         """Write queued messages, as far as the sockets accept them."""
@@ -218,11 +219,9 @@ class Peers:
         link.established(connection, self._node.peer_connected(link.peer))
         logger.info("connected %s", connection)
 
-    def received(self, connection: Connection, message: Any) -> None:
+    def received(self, connection: Connection, message: Message) -> None:
         assert connection.peer is not None
         link = self._links[connection.peer]
-        if type(message) is not dict:
-            raise WireError("a message must be a map")
         if link.connection is connection and link.epoch is not None:
             self._node.receive(link.peer, message, connection=link.epoch)
 

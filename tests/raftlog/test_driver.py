@@ -9,13 +9,14 @@ from typing import Any
 
 import pytest
 
+from raftlog.base.messages import ReadIndexRequest
 from raftlog.consensus.outbox import Outgoing
 from raftlog.driver import Driver
 from raftlog.replica.ready import Ready
 from tests.support.raftlog.sample_status import STATUS
 
-ONE = Outgoing("n2", {"type": "barrier", "id": 1})
-TWO = Outgoing("n3", {"type": "barrier", "id": 2})
+ONE = Outgoing("n2", ReadIndexRequest(1))
+TWO = Outgoing("n3", ReadIndexRequest(2))
 
 
 class Selector(selectors.DefaultSelector):
@@ -70,8 +71,8 @@ class Script:
     def next_turn_s(self) -> float:
         return self.deadlines["peers"]
 
-    def send(self, peer: str, message: dict[str, Any]) -> None:
-        self.call(f"send {message['id']}")
+    def send(self, peer: str, message: ReadIndexRequest) -> None:
+        self.call(f"send {message.round}")
 
     def flush(self) -> None:
         self.call("flush")

@@ -13,12 +13,18 @@ from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
-from msgspec import msgpack
-
 from chaos.history.events import VoteSent
 from chaos.sim.environment.virtual_loop import VirtualHandle, VirtualLoop
 from chaos.sim.plan import Plan
-from raftlog.base.wire import Message
+from raftlog.base.messages import (
+    Message,
+    PreVoteRequest,
+    PreVoteResponse,
+    Vote,
+    VoteRequest,
+    decode_message,
+    encode_message,
+)
 
 Link = tuple[str, str]
 """A directed link: (source, target)."""
@@ -30,7 +36,7 @@ DROP_RATE = 0.5
 """Fraction of lost connections that also drop their in-flight messages."""
 RECENT = 32
 """Number of messages that an old socket may deliver again."""
-VOTES = ("request_vote", "response_vote", "pre_vote", "pre_vote_answer")
+VOTES = (VoteRequest, Vote, PreVoteRequest, PreVoteResponse)
 BACKLOG_BYTES_MAX = 16 * 1024 * 1024
 """Send queue size at which a connection is dropped, as in raftlog/transport/connection.py."""
 
@@ -152,16 +158,16 @@ class Network:
 
     def send(self, source: str, messages: Iterable[tuple[str, Message]]) -> None:
         for peer, message in messages:
-            if message["type"] in VOTES:
-                self.votes.append(VoteSent(at_s=self._loop.now_s, node=source, message_type=message["type"]))
+            if isinstance(message, VOTES):
+                self.votes.append(VoteSent(at_s=self._loop.now_s, node=source, message_type=message.kind))
             connection = self.connections.get((source, peer) if source < peer else (peer, source))
             if connection is None or connection.numbers[source] is None:
                 continue
-            packed = msgpack.encode(message)
+            packed = encode_message(message)
             if (source, peer) in self._cuts:
-                connection.stalled[peer].append(_unpacked(packed))
+                connection.stalled[peer].append(decode_message(packed))
             elif connection.alive:
-                self._transmit(connection, peer, _unpacked(packed), len(packed))
+                self._transmit(connection, peer, decode_message(packed), len(packed))
 
     def _transmit(self, connection: Connection, target: str, message: Message, size: int = 0) -> None:
         delay_s = self._rng.expovariate(1 / self._plan.delay_s)
@@ -326,9 +332,3 @@ class Network:
         for connection in list(self.connections.values()):
             if name in connection.ends:
                 self._break(connection)
-
-
-def _unpacked(packed: bytes) -> Message:
-    """Decode a message as the receiver would: tuples become lists, and nothing is shared with the sender."""
-    message: Message = msgpack.decode(packed)
-    return message

@@ -33,7 +33,7 @@ from node.service.core.base import Identity
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, LogStatus, Role
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message
 from raftlog.ipc.client import LogClient
 from raftlog.storage.meta import MetaStore
 from statemachine.model.limits import ARCHIVE_AFTER_MS

@@ -19,7 +19,8 @@ from chaos.sim.environment.disk import SimulatedMachine
 from chaos.sim.environment.virtual_loop import Process, VirtualHandle, VirtualLoop
 from chaos.sim.environment.world import World
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, Message, frame
+from raftlog.base.messages import AppendResponse, Message, Vote, VoteRequest
+from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame
 from raftlog.ipc.protocol import socket_path
 from raftlog.ipc.service import LogService
 from raftlog.replica.node import RaftNode
@@ -222,12 +223,12 @@ class RaftProcess:
         """Return True if this step commits the given kind of change."""
         applied, self._applied_index = self._applied_index, ready.status.applied_index
         last, self._last_index = self._last_index, ready.status.last_index
-        types = {message["type"] for _, message in ready.held}
+        types = {type(message) for _, message in ready.held}
         events = {type(decode_event(body)) for _, _, bodies in ready.events for body in bodies}
         return {
             ANY: True,
-            VOTE: bool(types & {"request_vote", "response_vote"}),
-            ACKNOWLEDGEMENT: "next_node_idx" in types,
+            VOTE: bool(types & {VoteRequest, Vote}),
+            ACKNOWLEDGEMENT: AppendResponse in types,
             APPLY: ready.status.applied_index > applied > 0,
             LEASE: SessionRenewed in events,
             CLAIM: RunClaimed in events,

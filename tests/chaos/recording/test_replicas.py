@@ -56,7 +56,7 @@ class Writer:
     def write(self, entries: list[LoggedEntry], *, committed: int) -> None:
         for entry in entries:
             self._journal.add(entry.payload, entry.index, entry.term)
-        self._journal.setRaftCommitIndex(committed)
+        self._journal.commit_to(committed)
         for entry in entries:
             if entry.index <= committed:
                 self._machine.apply(self._disk.transaction, index=entry.index, proposal=entry.proposal)

@@ -7,7 +7,7 @@ import pytest
 from chaos.sim.environment.network import Network
 from chaos.sim.environment.virtual_loop import VirtualLoop
 from chaos.sim.plan import Plan
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message, ProposeResult
 
 
 class Receiver:
@@ -25,7 +25,7 @@ class Receiver:
     def disconnected(self, peer: str, number: int) -> None: ...
 
     def deliver(self, source: str, number: int, message: Message) -> None:
-        self.arrivals.append((self._loop.time(), message["number"]))
+        self.arrivals.append((self._loop.time(), message.seq))
 
 
 def test_queued_messages_arrive_in_order_when_a_bandwidth_limit_ends() -> None:
@@ -37,13 +37,13 @@ def test_queued_messages_arrive_in_order_when_a_bandwidth_limit_ends() -> None:
     network.up("n1")
     loop.run_until(1.0)
     network.throttle_links({("n1", "n2")}, 2000.0, 3.0)
-    message = {"type": "append_entries", "data": b"x" * 1000}
-    network.send("n1", [("n2", message | {"number": number}) for number in range(100)])
+    messages = [ProposeResult(incarnation=1, seq=number, replies=[b"x" * 1000]) for number in range(101)]
+    network.send("n1", [("n2", message) for message in messages[:100]])
     loop.run_until(3.9)
     slow = [number for _, number in receiver.arrivals]
     assert 4 <= len(slow) <= 6
     loop.run_until(4.1 + plan.delay_tail_s)
-    network.send("n1", [("n2", message | {"number": 100})])
+    network.send("n1", [("n2", messages[100])])
     loop.run_until(60.0)
     assert [number for _, number in receiver.arrivals] == list(range(101))
     assert receiver.arrivals[99][0] == pytest.approx(4.0, abs=0.01)

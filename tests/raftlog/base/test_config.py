@@ -7,7 +7,7 @@ import pytest
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.members import majority_of
-from raftlog.consensus.pysyncobj_bindings import library_settings
+from raftlog.consensus.adapter import library_settings
 
 
 def test_default_config_is_valid() -> None:

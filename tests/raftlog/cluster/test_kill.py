@@ -12,6 +12,7 @@ import pytest
 
 from raftlog.storage.entry_codec import NO_OP
 from raftlog.storage.envelope import decode
+from tests.support.raftlog.bench import entries_of
 from tests.support.raftlog.killable import opened
 
 ROUNDS = 4
@@ -68,7 +69,7 @@ def test_acknowledged_writes_survive_sigkill(tmp_path: Path) -> None:
 def digest_of_log(journal: object, applied_index: int) -> bytes:
     """Compute the expected state digest from the log up to `applied_index`."""
     digest = b""
-    for payload, index, _ in journal[0:]:  # type: ignore[index]
+    for payload, index, _ in entries_of(journal):
         if index <= applied_index and payload != NO_OP:
             for command in decode(payload[1:]).commands:
                 digest = blake2b(digest + command, digest_size=16).digest()

@@ -141,7 +141,7 @@ def test_simulator_detects_stale_read_indexes(tmp_path: Path, monkeypatch: pytes
 @pytest.mark.slow
 def test_simulator_detects_needless_leader_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Disable pre-vote and stickiness on a network whose round trip exceeds the heartbeat interval."""
-    monkeypatch.setattr(Elections, "_SyncObj__connectedToAnyone", _campaign_without_pre_vote)
+    monkeypatch.setattr(Elections, "_pre_vote", _campaign_without_pre_vote)
     monkeypatch.setattr(Elections, "_has_active_leader", lambda self: False)
     with pytest.raises(AssertionError, match="a leader was deposed"):
         for seed in DEPOSED_LEADER_SEEDS:
@@ -149,5 +149,4 @@ def test_simulator_detects_needless_leader_changes(tmp_path: Path, monkeypatch: 
 
 
 def _campaign_without_pre_vote(core: Elections) -> bool:
-    core._outbox.for_transfer = core._forced_campaign
     return core._may_campaign()

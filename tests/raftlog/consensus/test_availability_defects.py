@@ -12,19 +12,21 @@ from pysyncobj import syncobj
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.interface import Applied, Role
-from raftlog.consensus import elections, guards, pysyncobj_bindings
+from raftlog.base.messages import DiskReport, Vote
+from raftlog.consensus import adapter, guards
 from raftlog.consensus.core import Core
 from raftlog.replica.node import RaftNode
 from raftlog.replica.proposals import LocalProposals
 from tests.support.raftlog.bench import Bench, must_raise
 
 STOCK = syncobj.SyncObj
+LIBRARY_SETTINGS = adapter.library_settings
 
 
 def entries_sent(bench: Bench, source: str, target: str) -> list[int]:
     """Return the indexes of the entries in flight."""
-    messages = [message for message in bench.links[source, target] if message["type"] == "append_entries"]
-    return [entry[1] for message in messages for entry in message["entries"]]
+    messages = [message for message in bench.links[source, target] if message.kind == "append_entries"]
+    return [entry[1] for message in messages for entry in message.entries]
 
 
 def test_acknowledgement_does_not_rewind_the_next_index(bench: Bench, guard: Any) -> None:
@@ -69,17 +71,15 @@ def test_follower_that_needs_a_snapshot_does_not_cause_a_busy_loop(
 ) -> None:
     """Without snapshot data, PySyncObj spins for a whole heartbeat period, or forever on a frozen clock."""
     if guard.removed:  # PySyncObj's send loop needs a method that the stub serializer lacks
-        monkeypatch.setattr(
-            pysyncobj_bindings._NoSerializer, "getTransmissionData", lambda self, node: None, raising=False
-        )
+        monkeypatch.setattr(adapter._NoSerializer, "getTransmissionData", lambda self, node: None, raising=False)
     guard.remove(Core, "_SyncObj__sendAppendEntries", _stock_send_with_bound)
     bench.elect("n1")
     node = bench.nodes["n1"]
     with guard.verdict():
         for peer in node._core._peers:
-            node._core._SyncObj__raftNextIndex[peer] = 1
+            node._core.next_index[peer] = 1
         bench.now += 0.2
-        kinds = [message["type"] for _, message in bench.step("n1").immediate]
+        kinds = [message.kind for _, message in bench.step("n1").immediate]
         assert kinds == ["append_entries"] * 2 + ["snapshot_offer"] * 2
 
 
@@ -93,12 +93,11 @@ def _stock_send_with_bound(self: Core) -> None:
         return 0.0
 
     previous, syncobj.monotonicTime = syncobj.monotonicTime, monotonic
-    put, self._outbox.put = self._outbox.put, lambda peer, message: None
+    self._SyncObj__transport.send = lambda peer, message: None
     try:
         STOCK._SyncObj__sendAppendEntries(self)
     finally:
         syncobj.monotonicTime = previous
-        self._outbox.put = put
 
 
 def test_stale_leader_learns_the_current_term(bench: Bench, guard: Any) -> None:
@@ -106,7 +105,7 @@ def test_stale_leader_learns_the_current_term(bench: Bench, guard: Any) -> None:
     guard.remove(Core, "_reject_stale_leader", lambda self, node: None)
     bench.elect("n1")
     with bench.nodes["n2"]._context:
-        bench.nodes["n2"]._core._step_down(7)
+        bench.nodes["n2"]._core._become_follower(7)
     with guard.verdict():
         bench.now += 0.2
         bench.settle()
@@ -117,7 +116,7 @@ def test_stale_leader_learns_the_current_term(bench: Bench, guard: Any) -> None:
 def test_node_with_a_higher_term_rejoins_the_cluster(bench: Bench) -> None:
     bench.elect("n1")
     with bench.nodes["n2"]._context:
-        bench.nodes["n2"]._core._step_down(7)
+        bench.nodes["n2"]._core._become_follower(7)
     bench.run(4.0)
     statuses = [node.status for node in bench.nodes.values()]
     assert len({(status.leader, status.term) for status in statuses}) == 1
@@ -142,8 +141,8 @@ class CallsBack:
 
 
 def test_reentrant_call_during_a_step_is_fatal(bench: Bench, guard: Any) -> None:
-    guard.remove(pysyncobj_bindings.LibraryContext, "__enter__", lambda self: _enter_again(self))
-    guard.remove(pysyncobj_bindings.LibraryContext, "__exit__", lambda self, *error: None)
+    guard.remove(adapter.LibraryContext, "__enter__", lambda self: _enter_again(self))
+    guard.remove(adapter.LibraryContext, "__exit__", lambda self, *error: None)
     bench.elect("n1")
     node = bench.nodes["n1"]
     connection = bench.connections["n2", "n1"]
@@ -153,20 +152,23 @@ def test_reentrant_call_during_a_step_is_fatal(bench: Bench, guard: Any) -> None
         with guard.verdict(), must_raise(LogFatalError):
             bench.settle()
     finally:
-        pysyncobj_bindings._active = None
+        adapter._active = None
 
 
 def _enter_again(context: Any) -> None:
-    pysyncobj_bindings._active = context
+    adapter._active = context
 
 
 def test_send_only_collects_known_message_types(bench: Bench) -> None:
     """Network effects happen later, outside PySyncObj's loops."""
     bench.elect("n1")
     outbox = bench.nodes["n1"]._outbox
-    assert outbox.send(bench.nodes["n1"]._core._known["n2"], {"type": "response_vote", "term": 1})
+    outbox.put("n2", Vote(term=1))
+    assert outbox.take() == ([], [("n2", Vote(term=1))])
     with must_raise(LogFatalError):
-        outbox.put("n2", {"type": "transfer", "term": 1})
+        outbox.put("n2", DiskReport(low=True))
+    with must_raise(LogFatalError):
+        bench.nodes["n1"]._core._SyncObj__transport.send("n2", {"type": "transfer", "term": 1})
 
 
 class FailsAt:
@@ -220,23 +222,20 @@ def test_failed_node_rejects_every_call(bench: Bench) -> None:
             call()
 
 
-def test_core_attributes_are_readable_before_initialization(guard: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_core_properties_are_not_read_before_initialization(tmp_path: Any, guard: Any) -> None:
     """PySyncObj's constructor reads every name in dir(self), so a property would run too early."""
-    if guard.removed:
-        monkeypatch.setattr(Core, "last_index", property(lambda self: self._journal.last_index), raising=False)
-    bare = Core.__new__(Core)
+    guard.remove(Core, "__dir__", object.__dir__)
     with guard.verdict():
-        for name in (name for layer in Core.__mro__ if layer not in STOCK.__mro__ for name in vars(layer)):
-            try:
-                getattr(bare, name)
-            except AttributeError as error:
-                raise AssertionError(f"{name} cannot be read: {error}") from error
+        try:
+            Bench(tmp_path, 1).close()
+        except AttributeError as error:
+            raise AssertionError(f"a property was read: {error}") from error
 
 
 def test_pysyncobj_membership_entry_does_not_change_the_quorum(bench: Bench, guard: Any) -> None:
     """Such entries are pickled, and reverting them relies on a truncation that this journal does not perform."""
     guard.remove(guards, "is_payload", lambda payload, config: True)
-    guard.remove(elections, "library_settings", _with_membership)
+    guard.remove(adapter, "library_settings", _with_membership)
     bench.crash("n2")
     bench.start("n2")  # the settings are read when a node starts
     bench.connect_all()
@@ -248,20 +247,20 @@ def test_pysyncobj_membership_entry_does_not_change_the_quorum(bench: Bench, gua
     with guard.verdict():
         with contextlib.suppress(MessageRejected, NotImplementedError):
             content = message | {"entries": [[add_n9, 3, 1]], "last_index": 3, "confirmed_seq": 0}
-            bench.nodes["n2"].receive("n1", content, connection=bench.connections["n1", "n2"])
+            bench.inject("n1", "n2", content)
         assert set(core._SyncObj__otherNodes) == members
         assert bench.nodes["n2"]._journal.last_index == 2
 
 
 def _with_membership(config: RaftConfig) -> Any:
-    settings = pysyncobj_bindings.library_settings(config)
+    settings = LIBRARY_SETTINGS(config)
     settings.dynamicMembershipChange = True
     return settings
 
 
 def test_leader_without_responses_steps_down_promptly(bench: Bench, guard: Any) -> None:
     """n1's heartbeats arrive, but the responses do not. PySyncObj's default timeout is 30 seconds."""
-    guard.remove(elections, "library_settings", _with_fallback_of_30_s)
+    guard.remove(adapter, "library_settings", _with_fallback_of_30_s)
     bench.elect("n1")
     if guard.removed:  # the settings are read when a node starts
         bench.crash("n1")
@@ -283,7 +282,7 @@ def test_leader_without_responses_steps_down_promptly(bench: Bench, guard: Any) 
 
 
 def _with_fallback_of_30_s(config: RaftConfig) -> Any:
-    settings = pysyncobj_bindings.library_settings(config)
+    settings = LIBRARY_SETTINGS(config)
     settings.leaderFallbackTimeout = 30.0
     return settings
 
@@ -312,7 +311,7 @@ def test_dropped_forwarded_proposal_is_resent(bench: Bench, guard: Any) -> None:
     bench.elect("n1")
     bench.propose("n2", 1)
     bench.step("n2")
-    assert [message["type"] for message in bench.links["n2", "n1"]] == ["propose"]
+    assert [message.kind for message in bench.links["n2", "n1"]] == ["propose"]
     bench.links["n2", "n1"].clear()
     with guard.verdict():
         bench.run(bench.config.retry_s + 0.2)
@@ -320,7 +319,7 @@ def test_dropped_forwarded_proposal_is_resent(bench: Bench, guard: Any) -> None:
 
 
 def test_forwarded_proposal_is_resent_on_a_new_connection(bench: Bench, guard: Any) -> None:
-    guard.remove(RaftNode, "_route", lambda self: (self._core.leader(), self._core.term(), 0))
+    guard.remove(RaftNode, "_route", lambda self: (self._core.leader, self._core.current_term, 0))
     bench.elect("n1")
     bench.propose("n2", 1)
     bench.step("n2")
@@ -349,7 +348,7 @@ def test_proposal_with_a_lost_result_is_applied_once(bench: Bench) -> None:
 
 def test_pysyncobj_wakeup_pipe_is_not_used(bench: Bench, guard: Any) -> None:
     """With appendEntriesUseBatch=False, PySyncObj wakes itself through a pipe that fills after 65,536 commands."""
-    guard.remove(elections, "library_settings", _without_batch)
+    guard.remove(adapter, "library_settings", _without_batch)
     with guard.verdict():
         bench.crash("n1")
         try:
@@ -360,7 +359,7 @@ def test_pysyncobj_wakeup_pipe_is_not_used(bench: Bench, guard: Any) -> None:
 
 
 def _without_batch(config: RaftConfig) -> Any:
-    settings = pysyncobj_bindings.library_settings(config)
+    settings = LIBRARY_SETTINGS(config)
     settings.appendEntriesUseBatch = False
     return settings
 

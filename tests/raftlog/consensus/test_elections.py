@@ -45,12 +45,11 @@ def terms_of(bench: Bench) -> set[int]:
 
 
 def without_pre_votes(core: Elections) -> bool:
-    core._outbox.for_transfer = core._forced_campaign
     return core._may_campaign()
 
 
 def remove_pre_votes(guard: Any) -> None:
-    guard.remove(Elections, "_SyncObj__connectedToAnyone", without_pre_votes)
+    guard.remove(Elections, "_pre_vote", without_pre_votes)
 
 
 def remove_stickiness(guard: Any) -> None:
@@ -118,7 +117,7 @@ def test_partitioned_node_does_not_depose_the_leader_when_it_returns(bench: Benc
 def test_pre_vote_does_not_increase_the_term(bench: Bench) -> None:
     bench.expire_election_timer("n1")
     ready = bench.step("n1")
-    assert [(peer, message["type"]) for peer, message in ready.immediate] == [("n2", "pre_vote"), ("n3", "pre_vote")]
+    assert [(peer, message.kind) for peer, message in ready.immediate] == [("n2", "pre_vote"), ("n3", "pre_vote")]
     assert not ready.held
     assert (ready.status.role, ready.status.term) == (Role.FOLLOWER, 0)
     bench.deliver("n1", "n2")
@@ -126,14 +125,14 @@ def test_pre_vote_does_not_increase_the_term(bench: Bench) -> None:
     bench.deliver("n2", "n1")
     ready = bench.step("n1")
     assert (ready.status.role, ready.status.term) == (Role.CANDIDATE, 1)
-    assert [(message["type"], message["transfer"]) for _, message in ready.held] == [("request_vote", False)] * 2
+    assert [(message.kind, message.transfer) for _, message in ready.held] == [("request_vote", False)] * 2
 
 
 def pre_vote_response(bench: Bench, requester: str, recipient: str) -> Any:
     bench.expire_election_timer(requester)
     bench.step(requester)
     bench.deliver(requester, recipient)
-    *_, response = [message for _, message in bench.step(recipient).immediate if message["type"] == "pre_vote_answer"]
+    *_, response = [message for _, message in bench.step(recipient).immediate if message.kind == "pre_vote_answer"]
     return response
 
 
@@ -144,15 +143,14 @@ def test_pre_vote_is_denied_while_a_leader_is_active(bench: Bench, guard: Any) -
     bench.settle()  # delivers a heartbeat
     bench.now += bench.config.election_min_s - 0.01
     with guard.verdict():
-        assert not pre_vote_response(bench, "n2", "n3")["granted"]
-        assert not pre_vote_response(bench, "n2", "n1")["granted"], "the leader also denies it"
+        assert not pre_vote_response(bench, "n2", "n3").granted
+        assert not pre_vote_response(bench, "n2", "n1").granted, "the leader also denies it"
     bench.links["n2", "n3"].clear()
     bench.now += 0.02
-    assert pre_vote_response(bench, "n2", "n3")["granted"]
+    assert pre_vote_response(bench, "n2", "n3").granted
 
 
 def test_pre_vote_is_denied_to_an_older_log(bench: Bench, guard: Any) -> None:
-    guard.remove(Elections, "_last_entry", lambda self: (0, 0))
     bench.elect("n1")
     bench.disconnect("n1", "n2")
     bench.disconnect("n2", "n3")
@@ -161,14 +159,15 @@ def test_pre_vote_is_denied_to_an_older_log(bench: Bench, guard: Any) -> None:
     bench.crash("n1")
     bench.connect("n2", "n3")
     bench.now += bench.config.election_max_s
+    guard.remove(Elections, "_last_entry", lambda self: (0, 0))
     with guard.verdict():
-        assert not pre_vote_response(bench, "n2", "n3")["granted"]
-        assert pre_vote_response(bench, "n3", "n2")["granted"]
+        assert not pre_vote_response(bench, "n2", "n3").granted
+        assert pre_vote_response(bench, "n3", "n2").granted
 
 
 def test_pre_vote_rejection_propagates_a_higher_term(bench: Bench, guard: Any) -> None:
     """n2 has a higher term but an older log. n3 can win only after it adopts that term."""
-    guard.remove(Elections, "_step_down", lambda self, term: None)
+    guard.remove(Elections, "_become_follower", lambda self, term: None)
     bench.elect("n1")
     bench.disconnect("n1", "n2")
     bench.disconnect("n2", "n3")
@@ -209,7 +208,7 @@ def test_heartbeat_resets_the_pre_vote_round(bench: Bench, guard: Any) -> None:
     guard.remove(PreVotes, "reset", lambda self: None)
     bench.elect("n1")
     bench.now += bench.config.election_max_s
-    assert pre_vote_response(bench, "n2", "n3")["granted"]
+    assert pre_vote_response(bench, "n2", "n3").granted
     bench.step("n1")
     bench.deliver("n3", "n2")
     bench.deliver("n1", "n2")
@@ -232,7 +231,7 @@ def test_vote_request_does_not_depose_an_active_leader(bench: Bench, guard: Any,
     bench.elect("n1")
     bench.now += bench.config.election_min_s / 2
     with guard.verdict():
-        bench.nodes[recipient].receive("n2", vote_request(5), connection=bench.connections["n2", recipient])
+        bench.inject("n2", recipient, vote_request(5))
         ready = bench.step(recipient)
         assert ready.status.term == 1
         assert not ready.held
@@ -241,10 +240,10 @@ def test_vote_request_does_not_depose_an_active_leader(bench: Bench, guard: Any,
 def test_vote_is_granted_after_the_leader_goes_silent(bench: Bench) -> None:
     bench.elect("n1")
     bench.now += bench.config.election_min_s + 0.01
-    bench.nodes["n3"].receive("n2", vote_request(5), connection=bench.connections["n2", "n3"])
+    bench.inject("n2", "n3", vote_request(5))
     ready = bench.step("n3")
     assert ready.status.term == 5
-    assert [message["type"] for _, message in ready.held] == ["response_vote"]
+    assert [message.kind for _, message in ready.held] == ["response_vote"]
 
 
 def test_stickiness_ignores_a_leader_of_an_older_term(bench: Bench, guard: Any) -> None:
@@ -252,10 +251,10 @@ def test_stickiness_ignores_a_leader_of_an_older_term(bench: Bench, guard: Any) 
     guard.remove(Elections, "_has_active_leader", heard_any_leader_lately)
     bench.elect("n1")
     with bench.nodes["n3"]._context:
-        bench.nodes["n3"]._core._step_down(7)
+        bench.nodes["n3"]._core._become_follower(7)
     with guard.verdict():
-        bench.nodes["n3"].receive("n2", vote_request(8), connection=bench.connections["n2", "n3"])
-        assert [message["type"] for _, message in bench.step("n3").held] == ["response_vote"]
+        bench.inject("n2", "n3", vote_request(8))
+        assert [message.kind for _, message in bench.step("n3").held] == ["response_vote"]
 
 
 def heard_any_leader_lately(core: Elections) -> bool:
@@ -267,8 +266,9 @@ def heard_any_leader_lately(core: Elections) -> bool:
     [
         {"type": "request_vote", "term": 1, "last_log_index": 1, "last_log_term": 1},
         vote_request(1) | {"transfer": 1},
-        {"type": "pre_vote", "term": 1, "round": 1, "last_log_index": 1},
-        {"type": "pre_vote", "term": 1, "round": -1, "last_log_index": 1, "last_log_term": 1},
+        {"type": "pre_vote", "term": 1, "round": 1, "founders": {"n1": ""}, "last_log_index": 1},
+        {"type": "pre_vote", "term": 1, "round": -1, "founders": {"n1": ""}, "last_log_index": 1, "last_log_term": 1},
+        {"type": "pre_vote", "term": 1, "round": 1, "founders": {}, "last_log_index": 1, "last_log_term": 1},
         {"type": "pre_vote_answer", "term": 1, "round": 1},
         {"type": "pre_vote_answer", "term": 1, "round": 1, "granted": 1},
         {"type": "timeout_now"},
@@ -277,7 +277,7 @@ def heard_any_leader_lately(core: Elections) -> bool:
 )
 def test_malformed_election_message_is_rejected(bench: Bench, message: dict[str, Any]) -> None:
     with must_raise(MessageRejected):
-        bench.nodes["n1"].receive("n2", message, connection=bench.connections["n2", "n1"])
+        bench.inject("n2", "n1", message)
     assert bench.step("n1").status.term == 0
 
 

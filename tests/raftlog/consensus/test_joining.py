@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftlog.base.errors import LogOverloaded
 from raftlog.base.interface import Role
@@ -121,19 +122,19 @@ def test_joining_requires_the_leaders_whole_log_at_first_contact(bench: Bench, g
     bench.step("n1")
     (heartbeat,) = bench.deliver("n1", "n3")
     bench.step("n3")
-    assert heartbeat["last_index"] == 5
+    assert heartbeat.last_index == 5
     bench.deliver("n3", "n1")
     bench.step("n1")
     with guard.verdict():
-        entries = bench.links["n1", "n3"][0]["entries"]
+        entries = bench.links["n1", "n3"][0].entries
         message = bench.links["n1", "n3"].popleft()
         for count in (1, 2, 3):
-            part = message | {"entries": entries[:count], "confirmed_seq": message["seq"]}
-            bench.nodes["n3"].receive("n1", part, connection=bench.connections["n1", "n3"])
+            part = replace(message, entries=entries[:count], confirmed_seq=message.seq)
+            bench.inject("n1", "n3", part)
             bench.step("n3")
             assert not bench.nodes["n3"]._core._joining.has_joined()
-    whole = message | {"confirmed_seq": message["seq"]}
-    bench.nodes["n3"].receive("n1", whole, connection=bench.connections["n1", "n3"])
+    whole = replace(message, confirmed_seq=message.seq)
+    bench.inject("n1", "n3", whole)
     bench.step("n3")
     assert bench.nodes["n3"]._core._joining.has_joined()
 

@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 
 from raftlog.base.interface import Role
-from raftlog.consensus.elections import Elections
-from raftlog.consensus.leader_transfer import LeaderTransfer
-from raftlog.consensus.outbox import Outbox
+from raftlog.base.messages import VoteRequest
+from raftlog.consensus.elections import Elections, LeaderTransfer
 from tests.support.raftlog.bench import Bench
 
 
@@ -19,14 +18,14 @@ def leader_of(bench: Bench) -> tuple[str, int] | None:
     return (max(leading)[1], max(leading)[0]) if leading else None
 
 
-def send_without_transfer_flag(outbox: Outbox, node: Any, message: Any) -> bool:
-    outbox.put(node.id, message | {"transfer": False} if message["type"] == "request_vote" else message)
-    return True
+def request_vote_without_transfer_flag(core: Elections, voter: str) -> None:
+    last_term, last_index = core._last_entry()
+    core._outbox.put(voter, VoteRequest(core.current_term, last_index, last_term, transfer=False))
 
 
 def test_transfer_completes_without_an_election_timeout(bench: Bench, guard: Any) -> None:
     """The clock does not advance. Without the `transfer` flag, leader stickiness would deny the votes."""
-    guard.remove(Outbox, "send", send_without_transfer_flag)
+    guard.remove(Elections, "_request_vote", request_vote_without_transfer_flag)
     _elect_by_timeout(bench, "n1")
     bench.nodes["n1"].transfer("n2")
     with guard.verdict():
@@ -95,7 +94,7 @@ def test_target_catches_up_before_it_campaigns(bench: Bench, guard: Any) -> None
     bench.nodes["n1"].transfer("n2")
     with guard.verdict():
         bench.step("n1")
-        assert [message["type"] for message in bench.links["n1", "n2"]].count("timeout_now") == 0
+        assert [message.kind for message in bench.links["n1", "n2"]].count("timeout_now") == 0
         bench.links["n1", "n2"].appendleft(entries)
         bench.settle()
         assert leader_of(bench) == ("n2", 2)
@@ -165,7 +164,7 @@ def test_stepping_down_ends_the_transfer(bench: Bench) -> None:
     bench.elect("n1")
     bench.nodes["n1"].transfer("n2")
     with bench.nodes["n1"]._context:
-        bench.nodes["n1"]._core._step_down(7)
+        bench.nodes["n1"]._core._become_follower(7)
     bench.step("n1")
     assert not bench.nodes["n1"]._core.is_transferring()
 
@@ -178,17 +177,8 @@ def test_timeout_now_is_accepted_only_from_the_current_leader(bench: Bench, guar
     bench.elect("n1")
     order = {"type": "timeout_now", "term": term}
     with guard.verdict():
-        _receive(bench, "n2", sender, order, unguarded=guard.removed)
+        bench.inject(sender, "n2", order)
         assert bench.step("n2").status.role is Role.FOLLOWER
-
-
-def _receive(bench: Bench, name: str, sender: str, order: dict[str, Any], *, unguarded: bool) -> None:
-    """Deliver timeout_now. The dispatch table holds the original handler, so a replacement is called directly."""
-    if unguarded:
-        core = bench.nodes[name]._core
-        core._on_timeout_now(core._known[sender], order)
-    else:
-        bench.nodes[name].receive(sender, order, connection=bench.connections[sender, name])
 
 
 def test_timeout_now_is_not_deferred(bench: Bench, guard: Any) -> None:
@@ -196,7 +186,7 @@ def test_timeout_now_is_not_deferred(bench: Bench, guard: Any) -> None:
     guard.remove(Elections, "_clear_forced_campaign", lambda self: None)
     bench.elect("n1")
     order = {"type": "timeout_now", "term": 1}
-    bench.nodes["n2"].receive("n1", order, connection=bench.connections["n1", "n2"])
+    bench.inject("n1", "n2", order)
     bench.disconnect("n1", "n2")
     bench.disconnect("n2", "n3")
     bench.step("n2")
@@ -215,7 +205,7 @@ def test_heartbeat_after_timeout_now_does_not_delay_the_campaign(bench: Bench, g
     bench.step("n1")
     bench.now += 0.2
     bench.step("n1")
-    assert [message["type"] for message in bench.links["n1", "n2"]] == ["timeout_now", "append_entries"]
+    assert [message.kind for message in bench.links["n1", "n2"]] == ["timeout_now", "append_entries"]
     bench.deliver("n1", "n2")
     with guard.verdict():
         assert bench.step("n2").status.role is Role.CANDIDATE

@@ -11,6 +11,7 @@ import pytest
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import LogStartError, NoQuorum
 from raftlog.base.interface import Role
+from raftlog.base.messages import AppendResponse
 from raftlog.consensus.core import Core
 from raftlog.consensus.elections import Elections
 from tests.support.raftlog.bench import Bench
@@ -105,9 +106,9 @@ def test_learner_does_not_count_toward_a_quorum(bench: Bench, guard: Any) -> Non
 
 def _as_a_member(core: Core, peer: str) -> None:
     _learner_connected(core, peer)
-    core._SyncObj__otherNodes.add(core._known[peer])
-    core._SyncObj__lastResponseTime[core._known[peer]] = core._clock()
-    core._peers.append(core._known[peer])
+    core.last_response_at[peer] = core._clock()
+    core._peers.append(peer)
+    core._set_other_voters(core._peers)
 
 
 _learner_connected = Core._learner_connected
@@ -120,10 +121,10 @@ def test_learner_never_campaigns(bench: Bench, guard: Any) -> None:
     bench.expire_election_timer("w1")
     with guard.verdict():
         bench.crash("n1")
-        bench.nodes["w1"]._core._SyncObj__raftElectionDeadline = bench.now - 1
+        bench.nodes["w1"]._core.election_deadline = bench.now - 1
         bench.now += 1.0
         ready = bench.step("w1")
-        assert [message["type"] for _, message in (*ready.immediate, *ready.held)] == []
+        assert [message.kind for _, message in (*ready.immediate, *ready.held)] == []
         assert ready.status.role is Role.FOLLOWER
 
 
@@ -132,7 +133,7 @@ def test_vote_from_a_learner_is_ignored(bench: Bench, guard: Any) -> None:
     with_learner(bench)
     bench.campaign("n2")
     vote = {"type": "response_vote", "term": bench.step("n2").status.term}
-    bench.nodes["n2"].receive("w1", vote, connection=bench.connections["w1", "n2"])
+    bench.inject("w1", "n2", vote)
     with guard.verdict():
         assert bench.step("n2").status.role is Role.CANDIDATE
 
@@ -142,8 +143,8 @@ def test_pre_vote_from_a_learner_is_ignored(bench: Bench, guard: Any) -> None:
     with_learner(bench)
     bench.expire_election_timer("n2")
     pre_vote = bench.step("n2").immediate[0].message
-    grant = {"type": "pre_vote_answer", "term": pre_vote["term"], "round": pre_vote["round"], "granted": True}
-    bench.nodes["n2"].receive("w1", grant, connection=bench.connections["w1", "n2"])
+    grant = {"type": "pre_vote_answer", "term": pre_vote.term, "round": pre_vote.round, "granted": True}
+    bench.inject("w1", "n2", grant)
     with guard.verdict():
         assert bench.step("n2").status.role is Role.FOLLOWER
 
@@ -158,7 +159,7 @@ def test_leadership_is_not_transferred_to_a_learner(bench: Bench) -> None:
 def test_departed_learners_leak_no_state(bench: Bench) -> None:
     with_learner(bench)
     core = bench.nodes["n1"]._core
-    kept = [core._known, core._followers, core._SyncObj__raftMatchIndex, core._SyncObj__lastResponseTime]
+    kept = [core.connected, core.learners, core._progress, core.next_index, core.match_index, core.last_response_at]
     sizes = [len(item) for item in kept]
     for number in range(2, 6):
         bench.crash(f"w{number - 1}")
@@ -173,14 +174,13 @@ def test_message_after_disconnect_is_dropped(bench: Bench, name: str) -> None:
     """Regression test: a departed worker's last message crashed a member in the simulator."""
     with_learner(bench)
     core, connection = bench.nodes["n1"]._core, bench.connections[name, "n1"]
-    echoed_seq = core._followers[name].echoed_seq
+    echoed_seq = core._progress[name].echoed_seq
     bench.nodes["n1"].peer_disconnected(name, connection=connection)
-    late = {"type": "next_node_idx", "next_node_idx": 2, "reset": False, "success": True, "term": 1}
-    late |= {"seq": echoed_seq + 1, "joined": True}
+    late = AppendResponse(term=1, seq=echoed_seq + 1, next_index=2, rejected=False, success=True, joined=True)
     bench.nodes["n1"].receive(name, late, connection=connection)
     bench.nodes["n1"].peer_disconnected(name, connection=connection)
     if name in bench.members:
-        assert core._followers[name].echoed_seq == echoed_seq
+        assert core._progress[name].echoed_seq == echoed_seq
     bench.run(0.5)
     assert bench.nodes["n1"].status.role is Role.LEADER
 

@@ -7,18 +7,17 @@ from typing import Any
 import pytest
 
 from raftlog.base.config import RaftConfig
-from raftlog.consensus import core
+from raftlog.base.messages import AppendResponse
 from raftlog.consensus.core import Core
 from tests.support.raftlog.bench import Bench
 
 ENTRIES = 200
 
 
-def stock_response(self: Core, node: Any, reset: bool = False, **stock: Any) -> None:
+def stock_response(self: Core, leader: str, *, success: bool, next_index: int) -> None:
     """Respond as PySyncObj does: step back one entry, or to the end of the follower's log."""
-    next_index = stock.get("nextNodeIdx") or self._journal.last_index + 1
-    response = core.AppendResponse(self.term(), self._request_seq, next_index, reset, stock.get("success", False))
-    self._responses.add(node.id, response)
+    response = AppendResponse(self.current_term, self._request_seq, next_index, not success, success, joined=True)
+    self._responses.add(leader, response)
 
 
 def write_alone(bench: Bench, name: str, count: int) -> None:
@@ -84,16 +83,16 @@ def assert_catches_up_after_one_rejection(bench: Bench) -> None:
     bench.deliver("n3", "n1")
     bench.step("n1")
     rejection, *others = bench.deliver("n1", "n3")
-    assert (rejection["reset"], others) == (True, [])
+    assert (rejection.rejected, others) == (True, [])
     bench.step("n3")
     bench.deliver("n3", "n1")
     bench.step("n1")
     assert bench.log("n1") == bench.log("n3")
-    assert all(response["success"] for response in bench.deliver("n1", "n3"))
+    assert all(response.success for response in bench.deliver("n1", "n3"))
 
 
 def test_diverged_follower_catches_up_after_one_rejection(bench: Bench, guard: Any) -> None:
-    guard.remove(Core, "_SyncObj__sendNextNodeIdx", stock_response)
+    guard.remove(Core, "_respond_to_append", stock_response)
     diverged(bench)
     with guard.verdict():
         assert_catches_up_after_one_rejection(bench)
@@ -117,11 +116,11 @@ def test_only_the_first_of_many_rejections_is_handled(bench: Bench) -> None:
     while bench.links["n3", "n1"]:
         bench.deliver("n3", "n1", 1)
         bench.step("n1")
-    assert sum(message["reset"] for message in bench.links["n1", "n3"]) >= 10
+    assert sum(message.rejected for message in bench.links["n1", "n3"]) >= 10
     while bench.links["n1", "n3"]:
         bench.deliver("n1", "n3", 1)
         bench.step("n3")
-    sent = [entry[1] for message in bench.links["n3", "n1"] for entry in message["entries"]]
+    sent = [entry[1] for message in bench.links["n3", "n1"] for entry in message.entries]
     assert sent == sorted(set(sent)), "no entry may be sent twice"
     bench.deliver("n3", "n1")
     bench.step("n1")
@@ -146,7 +145,7 @@ def test_backlog_larger_than_the_in_flight_limit_needs_one_rejection(tmp_path: A
         bench.step("n3")
         bench.deliver("n3", "n1")
         bench.step("n1")
-        rejections += sum(message.get("reset", False) for message in bench.deliver("n1", "n3"))
+        rejections += sum(getattr(message, "rejected", False) for message in bench.deliver("n1", "n3"))
     assert rejections == 1
     assert bench.log("n1") == bench.log("n3")
     bench.close()

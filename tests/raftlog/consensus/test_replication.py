@@ -3,15 +3,18 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlog.consensus.replication import AppendResponse, Progress, ResponseBuffer, VoteTracker, is_actionable_rejection
+from raftlog.base.messages import AppendResponse
+from raftlog.consensus.elections import VoteTracker
+from raftlog.consensus.guards import is_new_rejection
+from raftlog.consensus.replication import Progress, ResponseBuffer
 
 
 def accepted(seq: int, next_index: int, term: int = 1) -> AppendResponse:
-    return AppendResponse(term=term, seq=seq, next_index=next_index, reset=False, success=True)
+    return AppendResponse(term=term, seq=seq, next_index=next_index, rejected=False, success=True, joined=True)
 
 
 def rejected(seq: int, next_index: int = 2, term: int = 1) -> AppendResponse:
-    return AppendResponse(term=term, seq=seq, next_index=next_index, reset=True, success=False)
+    return AppendResponse(term=term, seq=seq, next_index=next_index, rejected=True, success=False, joined=True)
 
 
 def merged(*given_responses: AppendResponse) -> list[tuple[int, int, bool, bool]]:
@@ -20,7 +23,7 @@ def merged(*given_responses: AppendResponse) -> list[tuple[int, int, bool, bool]
         responses.add("n1", response)
     messages = [message for peer, message in responses.take() if peer == "n1"]
     assert responses.take() == []
-    return [(m["seq"], m["next_node_idx"], m["reset"], m["success"]) for m in messages]
+    return [(m.seq, m.next_index, m.rejected, m.success) for m in messages]
 
 
 def test_acknowledgements_of_a_tick_are_merged() -> None:
@@ -47,7 +50,7 @@ def test_each_leader_gets_its_own_response() -> None:
     responses = ResponseBuffer()
     responses.add("n1", accepted(1, 5))
     responses.add("n2", accepted(1, 6, term=2))
-    assert [(peer, message["term"], message["next_node_idx"]) for peer, message in responses.take()] == [
+    assert [(peer, message.term, message.next_index) for peer, message in responses.take()] == [
         ("n1", 1, 5),
         ("n2", 2, 6),
     ]
@@ -69,7 +72,7 @@ def test_merging_responses_loses_no_information(responses: list[AppendResponse])
     assert len(sent) <= 2
     furthest = max((response.next_index for response in responses if response.success), default=None)
     assert furthest == max((next_index for _, next_index, _, success in sent if success), default=None)
-    assert sent[-1][2] == responses[-1].reset
+    assert sent[-1][2] == responses[-1].rejected
     assert sent[-1][0] == responses[-1].seq
 
 
@@ -89,11 +92,9 @@ def test_echo_releases_in_flight_bytes() -> None:
     assert follower.in_flight_bytes == 0
 
 
-def test_only_new_rejections_are_actionable() -> None:
-    follower = Progress(rejection_floor=5)
-    for seq, act in ((5, False), (6, True)):
-        assert is_actionable_rejection(follower, rejected(seq).message()) is act
-    assert not is_actionable_rejection(follower, accepted(6, 3).message())
+def test_rejection_is_new_only_above_the_floor() -> None:
+    assert not is_new_rejection(rejected(5), rejection_floor=5)
+    assert is_new_rejection(rejected(6), rejection_floor=5)
 
 
 def test_vote_counts_once_per_term() -> None:

@@ -5,14 +5,18 @@ A test that takes `guard` runs a second time with the guard removed, and its sce
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
+import msgspec
 import pytest
 from pysyncobj import syncobj
 
+from raftlog.base import messages
 from raftlog.base.errors import CommandTooLarge, LogFatalError, MessageRejected
 from raftlog.base.interface import Applied, Role
-from raftlog.consensus import core, guards, outbox, replication
+from raftlog.base.messages import Message
+from raftlog.consensus import adapter, elections, guards, outbox
 from raftlog.consensus.core import Core
 from raftlog.replica.node import RaftNode
 from raftlog.storage.journal import LmdbJournal
@@ -45,26 +49,30 @@ def committed_by(bench: Bench, name: str) -> int:
     return bench.step(name).status.commit_index
 
 
+def _pass_dicts_to_the_library(guard: Any) -> None:
+    """Remove the typed decoder and the adapter's translation."""
+    guard.remove(messages, "_DECODER", msgspec.msgpack.Decoder())
+    guard.remove(Core, "receive", syncobj.SyncObj._SyncObj__onMessageReceived)
+
+
 def test_append_without_a_consistency_check_commits_nothing(bench: Bench, guard: Any) -> None:
-    """Message validation also rejects such a message, but the core must not depend on that."""
-    guard.remove(guards, "bounded_append", lambda message: message)
     with_unverified_tail(bench)
+    _pass_dicts_to_the_library(guard)
     with guard.verdict():
-        node = bench.nodes["n1"]
-        with node._context:
-            node._core.receive("n2", append(2, 3))
+        with contextlib.suppress(MessageRejected):
+            bench.inject("n2", "n1", append(2, 3, entries=[]))
         assert committed_by(bench, "n1") == 2
         with must_raise(MessageRejected):
-            node.receive("n2", append(2, 3), connection=bench.connections["n2", "n1"])
+            bench.inject("n2", "n1", append(2, 3, entries=[]))
 
 
 def test_append_does_not_commit_past_verified_entries(bench: Bench, guard: Any) -> None:
     """A heartbeat carries a commit index beyond its prevLogIdx, where the follower has a different entry."""
-    guard.remove(guards, "bounded_append", lambda message: message)
+    guard.remove(guards, "verified_commit_index", lambda request: request.leader_commit)
     with_unverified_tail(bench)
     with guard.verdict():
         heartbeat = append(2, 3, prevLogIdx=2, prevLogTerm=1, entries=[])
-        bench.nodes["n1"].receive("n2", heartbeat, connection=bench.connections["n2", "n1"])
+        bench.inject("n2", "n1", heartbeat)
         assert committed_by(bench, "n1") == 2
 
 
@@ -81,11 +89,11 @@ def test_stale_term_response_is_ignored(bench_of_five: Bench, guard: Any) -> Non
     bench.deliver("n4", "n1")
     assert bench.log("n1")[-1] == (5, 3)
     with guard.verdict():
-        bench.nodes["n1"].receive("n2", stale, connection=bench.connections["n2", "n1"])
+        bench.inject("n2", "n1", stale)
         assert committed_by(bench, "n1") < 5, "committed on two nodes of five"
 
 
-def _acknowledgement_of_replaced_entries(bench: Bench) -> dict[str, Any]:
+def _acknowledgement_of_replaced_entries(bench: Bench) -> Message:
     bench.elect("n1")
     for other in ("n3", "n4", "n5"):
         bench.disconnect("n1", other)
@@ -95,7 +103,7 @@ def _acknowledgement_of_replaced_entries(bench: Bench) -> dict[str, Any]:
     bench.deliver("n1", "n2")
     bench.step("n2")
     (stale,) = bench.links["n2", "n1"]
-    assert (stale["term"], stale["next_node_idx"], stale["success"]) == (1, 6, True)
+    assert (stale.term, stale.next_index, stale.success) == (1, 6, True)
     for seq in (1, 2, 3):
         bench.nodes["n1"].cancel(incarnation=1, seq=seq)
     bench.disconnect("n1", "n2")
@@ -105,7 +113,7 @@ def _acknowledgement_of_replaced_entries(bench: Bench) -> dict[str, Any]:
     bench.now += 0.2
     bench.settle()
     assert bench.log("n1")[-1] == bench.log("n2")[-1] == (3, 2)
-    return dict(stale)
+    return stale
 
 
 def _lead_with(bench: Bench, name: str, voters: list[str]) -> None:
@@ -149,7 +157,7 @@ def test_vote_is_sent_after_the_commit(bench: Bench, guard: Any) -> None:
         _step_and_crash(bench, "n3")
         bench.start("n3")
         bench.connect("n2", "n3")
-        bench.nodes["n3"].receive("n2", request, connection=bench.connections["n2", "n3"])
+        bench.inject("n2", "n3", request)
         bench.step("n3")
         bench.deliver("n3", "n2")
         statuses = [bench.step(name).status for name in ("n1", "n2")]
@@ -166,13 +174,13 @@ def _step_and_crash(bench: Bench, name: str) -> None:
     ready = bench.nodes[name].step()
     for target, message in ready.immediate:
         if (name, target) in bench.connections:
-            bench.nodes[target].receive(name, message, connection=bench.connections[name, target])
+            bench.inject(name, target, message)
     bench.crash(name)
 
 
 def test_matching_entries_are_not_truncated(bench: Bench, guard: Any) -> None:
     """A repeated append_entries must not remove later entries that were acknowledged."""
-    guard.remove(LmdbJournal, "deleteEntriesFrom", _truncate_unconditionally)
+    guard.remove(adapter._Journal, "deleteEntriesFrom", _truncate_unconditionally)
     bench.elect("n1")
     for seq in (1, 2, 3):
         bench.propose("n1", seq)
@@ -180,16 +188,16 @@ def test_matching_entries_are_not_truncated(bench: Bench, guard: Any) -> None:
     (message,) = bench.deliver("n1", "n2")
     bench.step("n2")
     (response,) = bench.links["n2", "n1"]
-    assert response["next_node_idx"] == 6
+    assert response.next_index == 6
     with guard.verdict():
-        again = message | {"entries": message["entries"][:1]}
-        bench.nodes["n2"].receive("n1", again, connection=bench.connections["n1", "n2"])
+        again = msgspec.structs.replace(message, entries=message.entries[:1])
+        bench.inject("n1", "n2", again)
         bench.step("n2")
         assert bench.log("n2")[-1] == (5, 1)
 
 
-def _truncate_unconditionally(journal: LmdbJournal, position: int) -> None:
-    journal._truncate_from(journal.first_index + position)
+def _truncate_unconditionally(journal: Any, position: int) -> None:
+    journal._log._truncate_from(journal._log.first_index + position)
 
 
 def test_large_entry_is_not_split(bench: Bench, guard: Any) -> None:
@@ -217,12 +225,12 @@ def test_entry_larger_than_an_envelope_is_rejected(bench: Bench, guard: Any) -> 
         oversized = [b"\x00" + bytes(bench.config.envelope_bytes_max + 1), 3, 1]
         message = append(1, 2, prevLogIdx=2, prevLogTerm=1, entries=[oversized])
         with must_raise(MessageRejected):
-            bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
+            bench.inject("n1", "n2", message)
 
 
 def test_duplicate_vote_counts_once(bench_of_five: Bench, guard: Any) -> None:
     """n1's own vote and two from n2 are not a quorum of five."""
-    guard.remove(replication.VoteTracker, "is_first", lambda self, term, voter: True)
+    guard.remove(elections.VoteTracker, "is_first", lambda self, term, voter: True)
     bench = bench_of_five
     bench.campaign("n1")
     bench.step("n1")
@@ -230,7 +238,7 @@ def test_duplicate_vote_counts_once(bench_of_five: Bench, guard: Any) -> None:
     bench.step("n2")
     (vote,) = bench.deliver("n2", "n1")
     with guard.verdict():
-        bench.nodes["n1"].receive("n2", vote, connection=bench.connections["n2", "n1"])
+        bench.inject("n2", "n1", vote)
         assert bench.step("n1").status.role is Role.CANDIDATE
 
 
@@ -323,14 +331,13 @@ def test_stored_commit_index_past_the_log_is_capped(bench: Bench, guard: Any) ->
     "kind", ["apply_command", "apply_command_response", "transfer", "status", "add", "set_version"]
 )
 def test_pysyncobj_remote_commands_are_rejected(bench: Bench, guard: Any, kind: str) -> None:
-    guard.remove(guards, "check_message", lambda message, config: None)
-    guard.remove(core, "_HANDLERS", core._HANDLERS | {kind: Core._delegate})
     bench.elect("n1")
+    _pass_dicts_to_the_library(guard)
     before = bench.nodes["n2"].status
     message = {"type": kind, "term": 1, "request_id": 1, "command": b"\x03", "log_idx": 9, "log_term": 1}
     with guard.verdict():
         with must_raise(MessageRejected):
-            bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
+            bench.inject("n1", "n2", message)
         assert bench.step("n2").status == before, "a rejection leaves the node unchanged and running"
 
 
@@ -342,14 +349,14 @@ def test_pickled_entries_are_rejected(bench: Bench, guard: Any, type_byte: bytes
     message = append(1, 2, prevLogIdx=2, prevLogTerm=1, entries=[entry])
     with guard.verdict():
         with must_raise(MessageRejected):
-            bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
+            bench.inject("n1", "n2", message)
         assert bench.nodes["n2"]._journal.last_index == 2
 
 
 def test_pysyncobj_membership_code_version_and_transfer_are_disabled(bench: Bench) -> None:
     bench.elect("n1")
     node = bench.nodes["n1"]
-    assert node._outbox._onUtilityMessageCallbacks == {}
+    assert node._core._SyncObj__transport._onUtilityMessageCallbacks == {}
     with node._context:
         with must_raise(LogFatalError):
             node._core.setCodeVersion(0)

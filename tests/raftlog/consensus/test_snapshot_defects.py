@@ -10,9 +10,10 @@ import msgpack
 import pytest
 
 from raftlog.base.interface import Role
+from raftlog.base.messages import SnapshotResponse
 from raftlog.consensus import guards
-from raftlog.consensus.compaction import Compactor
 from raftlog.consensus.core import Core
+from raftlog.consensus.snapshots import Compactor
 from raftlog.storage import journal
 from tests.support.raftlog.bench import Bench
 from tests.support.raftlog.lagging_follower import (
@@ -52,36 +53,36 @@ def behind_by_its_commit_index(bench: Bench) -> Any:
     bench.propose("n1", 2)
     bench.step("n1")
     for message in bench.links["n1", "n2"]:
-        message["commit_index"] = 2
+        message.leader_commit = 2
     bench.deliver("n1", "n2")
     bench.step("n2")
     assert bench.log("n2")[-1] == (4, 1)
     return snapshot
 
 
-def send_snapshot(bench: Bench, snapshot: Any, *, index: int, target: str = "n2") -> dict[str, Any]:
+def send_snapshot(bench: Bench, snapshot: Any, *, index: int, target: str = "n2") -> SnapshotResponse:
     """Send a whole snapshot to `target` as n1 would, and return the response that ends the transfer."""
     named = {"term": bench.nodes["n1"].status.term, "snapshot": 9}
-    connection = bench.connections["n1", target]
-    node = bench.nodes[target]
-    node.receive("n1", {"type": "snapshot_offer", "index": index, "index_term": 1} | named, connection=connection)
+    bench.inject("n1", target, {"type": "snapshot_offer", "index": index, "index_term": 1} | named)
     for _ in range(4):
         bench.step(target)
     data, position = snapshot.read(b"", 1 << 20)
     snapshot.close()
     assert position is None
     content = {"chunk": 0, "data": data, "digest": guards.extend_digest(b"", data)}
-    node.receive("n1", {"type": "snapshot_chunk"} | named | content, connection=connection)
+    bench.inject("n1", target, {"type": "snapshot_chunk"} | named | content)
     bench.step(target)
-    responses = [message for message in bench.links[target, "n1"] if message.get("next_index")]
+    responses = [
+        message for message in bench.links[target, "n1"] if isinstance(message, SnapshotResponse) and message.next_index
+    ]
     assert responses, "the transfer did not finish"
-    return dict(responses[-1])
+    return responses[-1]
 
 
 def reset_commit_index(bench: Bench, name: str) -> None:
     """Reset a node's commit index to 2."""
     core = bench.nodes[name]._core
-    core._SyncObj__raftCommitIndex = core._journal._commit_index = 2
+    core.commit_index = core._journal.commit_index = 2
 
 
 def test_snapshot_keeps_later_acknowledged_entries(bench: Bench, guard: Any) -> None:
@@ -112,7 +113,7 @@ def test_snapshot_response_does_not_acknowledge_the_unverified_tail(bench: Bench
     reset_commit_index(bench, "n2")
     with guard.verdict():
         response = send_snapshot(bench, snapshot, index=3)
-        assert (response["next_index"], bench.log("n2")[-1][0]) == (4, 4)
+        assert (response.next_index, bench.log("n2")[-1][0]) == (4, 4)
 
 
 @pytest.mark.parametrize("index", [2, 3])
@@ -127,7 +128,7 @@ def test_stale_snapshot_is_declined(bench: Bench, guard: Any, index: int) -> Non
     assert before[0] == 5
     with guard.verdict():
         response = send_snapshot(bench, snapshot, index=index)
-        assert response["next_index"] == 6
+        assert response.next_index == 6
         assert state_of(bench, "n2") == before
 
 
@@ -137,12 +138,12 @@ def test_follower_responds_to_heartbeats_during_a_snapshot_transfer(bench: Bench
     until_chunks_flow(bench)
     cut_off(bench, "n2")
     before = leader_role_and_term(bench)
-    guard.remove(Core, "_SyncObj__sendNextNodeIdx", lambda self, node, **response: None)
+    guard.remove(Core, "_respond_to_append", lambda self, node, **response: None)
     with guard.verdict():
         for _ in range(50):
             bench.now += 0.1
             link = bench.links["n1", "n3"]
-            kept = [message for message in link if message["type"] != "snapshot_chunk"]
+            kept = [message for message in link if message.kind != "snapshot_chunk"]
             link.clear()
             link.extend(kept)
             step_round(bench)
@@ -160,10 +161,10 @@ def test_corrupt_snapshot_is_not_installed(bench: Bench, guard: Any) -> None:
     guard.remove(guards, "digests_match", lambda received, sent: True)
     left_behind(bench)
     until_chunks_flow(bench)
-    (message, *_) = [message for message in bench.links["n1", "n3"] if message["type"] == "snapshot_chunk"]
-    pairs = msgpack.unpackb(message["data"])
+    (message, *_) = [message for message in bench.links["n1", "n3"] if message.kind == "snapshot_chunk"]
+    pairs = msgpack.unpackb(message.data)
     assert pairs[0][0].startswith(LEDGER)
-    message["data"] = msgpack.packb([[pairs[0][0], b"7"], *pairs[1:]])
+    message.data = msgpack.packb([[pairs[0][0], b"7"], *pairs[1:]])
     with guard.verdict():
         until_installed(bench)
         assert all_equal(bench)
@@ -189,7 +190,7 @@ def test_snapshot_that_fails_to_install_is_requested_again(bench: Bench, monkeyp
 def test_malformed_chunk_discards_the_partial_snapshot(bench: Bench) -> None:
     left_behind(bench)
     until_chunks_flow(bench)
-    next(message for message in bench.links["n1", "n3"] if message["type"] == "snapshot_chunk")["data"] = b"\xc1"
+    next(message for message in bench.links["n1", "n3"] if message.kind == "snapshot_chunk").data = b"\xc1"
     step_round(bench)
     assert bench.nodes["n3"]._core._snapshots_in._receiving is None
     until_installed(bench)
@@ -250,7 +251,7 @@ def test_entries_applied_in_a_tick_are_not_compacted_in_that_tick(bench: Bench, 
     """A snapshot opened in the same tick sees the previous commit, and needs the term of its last entry."""
     bench.elect("n1")
     node = bench.nodes["n1"]
-    guard.remove(Compactor, "step", lambda self, _, **needs: STEP(self, node._core.applied_index(), **needs))
+    guard.remove(Compactor, "step", lambda self, _, **needs: STEP(self, node._core.last_applied, **needs))
     cut_off(bench, "n3")
     write(bench, "n1", 1, ENTRIES)
     for seq in range(1000, 1000 + 2 * CONFIG.log_keep_entries):

@@ -112,12 +112,12 @@ def test_transfer_restarts_under_a_new_leader(bench: Bench) -> None:
 def test_chunks_from_a_deposed_leader_are_ignored(bench: Bench) -> None:
     left_behind(bench)
     until_chunks_flow(bench, 20)
-    (chunk, *_) = [message for message in bench.links["n1", "n3"] if message["type"] == "snapshot_chunk"]
+    (chunk, *_) = [message for message in bench.links["n1", "n3"] if message.kind == "snapshot_chunk"]
     cut_off(bench, "n1")
     bench.elect("n2")
     bench.connect("n1", "n3")
     before = bench.nodes["n3"]._core._snapshots_in._receiving
-    bench.nodes["n3"].receive("n1", chunk, connection=bench.connections["n1", "n3"])
+    bench.inject("n1", "n3", chunk)
     assert bench.nodes["n3"]._core._snapshots_in._receiving == before
 
 
@@ -196,7 +196,7 @@ def test_stalled_transfer_recovers_from_ignored_chunks(bench: Bench, guard: Any)
     left_behind(bench)
     until_chunks_flow(bench, 20)
     lost = bench.links["n1", "n3"]
-    kept = [message for message in lost if message["type"] != "snapshot_chunk"]
+    kept = [message for message in lost if message.kind != "snapshot_chunk"]
     lost.clear()
     lost.extend(kept)
     with guard.verdict():

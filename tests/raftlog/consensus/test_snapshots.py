@@ -76,7 +76,7 @@ def test_heartbeats_continue_during_a_transfer(bench: Bench) -> None:
     for _ in range(5):
         bench.now += 0.11
         bench.step("n1")
-        kinds = [message["type"] for message in bench.links["n1", "n3"]]
+        kinds = [message.kind for message in bench.links["n1", "n3"]]
         assert "append_entries" in kinds
         step_round(bench)
 
@@ -86,12 +86,12 @@ def test_chunk_is_acknowledged_after_the_commit(bench: Bench) -> None:
     until_chunks_flow(bench)
     bench.deliver("n1", "n3")
     ready = bench.nodes["n3"].step()
-    responses = [message for _, message in ready.held if message["type"] == "snapshot_answer"]
+    responses = [message for _, message in ready.held if message.kind == "snapshot_answer"]
     assert len(responses) == 1, "merged"
-    assert not [message for _, message in ready.immediate if message["type"] == "snapshot_answer"]
+    assert not [message for _, message in ready.immediate if message.kind == "snapshot_answer"]
     bench.nodes["n3"].commit()
     assert bench.nodes["n3"]._core._snapshots_in._receiving is not None
-    assert responses[0]["chunk"] == bench.nodes["n3"]._core._snapshots_in._receiving.chunk
+    assert responses[0].chunk == bench.nodes["n3"]._core._snapshots_in._receiving.chunk
 
 
 def test_chunks_in_flight_are_limited(bench: Bench) -> None:
@@ -208,11 +208,11 @@ def test_slow_chunk_reads_continue_in_the_next_step(bench: Bench, monkeypatch: p
     assert sender._snapshot is not None
     read = sender._snapshot.chunk
 
-    def slow(number: int) -> Any:
+    def slow(term: int, number: int) -> Any:
         bench.now += 0.02
-        return read(number)
+        return read(term, number)
 
-    monkeypatch.setattr(type(sender._snapshot), "chunk", lambda self, number: slow(number))
+    monkeypatch.setattr(type(sender._snapshot), "chunk", lambda self, term, number: slow(term, number))
     bench.deliver("n1", "n3")
     bench.step("n3")
     bench.deliver("n3", "n1")
@@ -232,16 +232,16 @@ def test_invalid_snapshot_response_is_rejected(bench: Bench, changed: dict[str, 
     until_chunks_flow(bench)
     node = bench.nodes["n1"]
     with must_raise(MessageRejected):
-        node.receive("n3", response(node, **changed), connection=bench.connections["n3", "n1"])
+        bench.inject("n3", "n1", response(node, **changed))
     bench.connect("n1", "n3")
     with must_raise(MessageRejected):
-        node.receive("n3", response(node, **changed), connection=bench.connections["n3", "n1"])
+        bench.inject("n3", "n1", response(node, **changed))
 
 
 def test_snapshot_response_with_a_higher_term_deposes_the_leader(bench: Bench) -> None:
     left_behind(bench)
     node = bench.nodes["n1"]
-    node.receive("n3", response(node, term=node.status.term + 1), connection=bench.connections["n3", "n1"])
+    bench.inject("n3", "n1", response(node, term=node.status.term + 1))
     assert bench.step("n1").status.role is Role.FOLLOWER
 
 
@@ -266,4 +266,4 @@ def test_snapshot_response_with_a_higher_term_deposes_the_leader(bench: Bench) -
 def test_invalid_offer_or_chunk_is_rejected(bench: Bench, message: dict[str, Any]) -> None:
     bench.elect("n1")
     with pytest.raises(MessageRejected):
-        bench.nodes["n3"].receive("n1", message, connection=bench.connections["n1", "n3"])
+        bench.inject("n1", "n3", message)

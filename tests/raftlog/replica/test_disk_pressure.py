@@ -16,12 +16,13 @@ from msgspec.structs import replace
 from raftlog.base.config import MIB
 from raftlog.base.errors import DiskFull, MessageRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
+from raftlog.base.messages import DiskReport, ReadIndexRequest
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica import disk_pressure
 from raftlog.replica.disk_pressure import DiskGauge, DiskLimits, DiskMonitor, DiskSpace, Level
 from raftlog.replica.ready import Ready
 from raftlog.storage.disk import LmdbDisk
-from tests.support.raftlog.bench import Bench
+from tests.support.raftlog.bench import Bench, entries_of, over_the_wire
 from tests.support.raftlog.sample_status import STATUS
 
 LIMITS = DiskLimits(reserve_bytes=100, stop_bytes=20, share=0.1, recovery=1.25)
@@ -66,7 +67,7 @@ class Watch:
 
     def hear(self, peer: str, *, low: bool) -> None:
         number = self.watch.peer_connected(peer)
-        self.watch.receive(peer, {"type": "disk", "low": low}, connection=number)
+        self.watch.receive(peer, DiskReport(low=low), connection=number)
 
     @property
     def status(self) -> LogStatus:
@@ -181,11 +182,11 @@ class TestDiskMessages:
     def test_state_is_sent_once_per_connection_and_change(self) -> None:
         node = Watch(**FOLLOWS)
         node.watch.peer_connected("n2")
-        assert node.turn() == [("n2", {"type": "disk", "low": False})]
+        assert node.turn() == [("n2", DiskReport(low=False))]
         assert node.turn() == []
-        assert node.turn(99) == [("n2", {"type": "disk", "low": True})]
+        assert node.turn(99) == [("n2", DiskReport(low=True))]
         node.watch.peer_connected("n2")
-        assert node.turn() == [("n2", {"type": "disk", "low": True})]
+        assert node.turn() == [("n2", DiskReport(low=True))]
 
     def test_one_low_disk_of_three_does_not_affect_other_nodes(self) -> None:
         node = Watch()
@@ -221,7 +222,7 @@ class TestDiskMessages:
         node = Watch()
         old = node.watch.peer_connected("n2")
         node.hear("n2", low=False)
-        node.watch.receive("n2", {"type": "disk", "low": True}, connection=old)
+        node.watch.receive("n2", DiskReport(low=True), connection=old)
         assert node.status.low_disks == ()
 
     @pytest.mark.parametrize(
@@ -231,12 +232,12 @@ class TestDiskMessages:
         node = Watch()
         number = node.watch.peer_connected("n2")
         with pytest.raises(MessageRejected):
-            node.watch.receive("n2", message, connection=number)
+            node.watch.receive("n2", over_the_wire(message), connection=number)
 
     def test_other_messages_are_passed_to_the_node(self) -> None:
         node = Watch()
-        node.watch.receive("n2", {"type": "barrier", "id": 1}, connection=7)
-        assert node.node.calls == [("receive", "n2", {"type": "barrier", "id": 1}, 7)]
+        node.watch.receive("n2", ReadIndexRequest(1), connection=7)
+        assert node.node.calls == [("receive", "n2", ReadIndexRequest(1), 7)]
 
 
 class TestFull:
@@ -273,7 +274,7 @@ class FillingDisk:
         self.bench, self.name, self.size = bench, name, size
 
     def measure(self) -> DiskSpace:
-        entries = self.bench.nodes[self.name]._journal[0:]
+        entries = entries_of(self.bench.nodes[self.name]._journal)
         return DiskSpace(self.size - sum(len(command) for command, _, _ in entries), 64 * MIB)
 
 

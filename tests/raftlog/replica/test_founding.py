@@ -154,4 +154,4 @@ def test_malformed_description_is_rejected(new: Bench, fields: dict[str, object]
     start(new, "n1", "n2")
     valid = {"store_id": "s", "origin": "", "may_found": True, "members": []}
     with pytest.raises(MessageRejected):
-        new.nodes["n1"].receive("n2", {"type": "cluster", **valid, **fields}, connection=new.connections["n2", "n1"])
+        new.inject("n2", "n1", {"type": "cluster", **valid, **fields})

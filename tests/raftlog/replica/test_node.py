@@ -7,6 +7,7 @@ import pytest
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogFatalError, LogOverloaded, MessageRejected
 from raftlog.base.interface import Proposal
+from raftlog.base.messages import ProposeResult
 from raftlog.replica.proposals import Result
 from raftlog.replica.ready import AppliedEvents
 from raftlog.storage.envelope import decode, encode
@@ -35,9 +36,9 @@ def test_forwarded_proposal_completes_before_the_follower_applies_it(bench: Benc
     bench.deliver("n3", "n1")
     bench.step("n1")
     result = bench.links["n1", "n2"].pop()
-    assert result == {"type": "result", "incarnation": 1, "seq": 1, "replies": [b"1"]}
+    assert result == ProposeResult(incarnation=1, seq=1, replies=[b"1"])
     bench.links["n1", "n2"].clear()
-    bench.nodes["n2"].receive("n1", result, connection=bench.connections["n1", "n2"])
+    bench.inject("n1", "n2", result)
     ready = bench.step("n2")
     assert ready.results == [Result(1, 1, [b"1"])]
     assert ready.status.applied_index == 2
@@ -53,8 +54,8 @@ def test_result_is_sent_after_the_leaders_commit(bench: Bench) -> None:
     bench.step("n2")
     bench.deliver("n2", "n1")
     ready = bench.nodes["n1"].step()
-    assert "result" not in [message["type"] for _, message in ready.immediate]
-    assert "result" in [message["type"] for _, message in ready.held]
+    assert "result" not in [message.kind for _, message in ready.immediate]
+    assert "result" in [message.kind for _, message in ready.held]
 
 
 def test_oversized_result_comes_from_the_proposers_own_apply(bench: Bench) -> None:
@@ -113,9 +114,7 @@ def test_proposal_for_another_node_is_rejected(bench: Bench) -> None:
     bench.elect("n1")
     foreign = encode(Proposal(node="n3", incarnation=1, seq=1, acknowledged=0, commands=[b"x"]))
     with pytest.raises(MessageRejected, match="'n3'"):
-        bench.nodes["n1"].receive(
-            "n2", {"type": "propose", "envelope": foreign}, connection=bench.connections["n2", "n1"]
-        )
+        bench.inject("n2", "n1", {"type": "propose", "envelope": foreign})
     with must_raise(LogFatalError):
         bench.nodes["n1"].propose(decode(foreign))
 
@@ -123,9 +122,7 @@ def test_proposal_for_another_node_is_rejected(bench: Bench) -> None:
 def test_malformed_proposal_does_not_enter_the_log(bench: Bench) -> None:
     bench.elect("n1")
     with pytest.raises(MessageRejected):
-        bench.nodes["n1"].receive(
-            "n2", {"type": "propose", "envelope": b"junk"}, connection=bench.connections["n2", "n1"]
-        )
+        bench.inject("n2", "n1", {"type": "propose", "envelope": b"junk"})
     bench.settle()
     assert bench.nodes["n1"].status.last_index == 2
 

@@ -39,7 +39,7 @@ def test_term_and_vote_survive_a_restart(bench: Bench) -> None:
     bench.crash("n2")
     bench.start("n2")
     assert bench.nodes["n2"].status.term == 1
-    assert bench.nodes["n2"]._journal.getVotedForNodeId() == "n1"
+    assert bench.nodes["n2"]._journal.voted_for == "n1"
 
 
 def test_state_ahead_of_the_log_is_rejected_at_startup(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ import pytest
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import LogFatalError
 from raftlog.base.interface import Role
+from raftlog.base.messages import Vote
 from raftlog.replica.node import RaftNode
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.journal import LmdbJournal
@@ -74,7 +75,7 @@ def test_many_appends_in_a_tick_get_one_response(bench: Bench) -> None:
     bench.deliver("n1", "n2")
     bench.step("n2")
     (response,) = bench.links["n2", "n1"]
-    assert response["next_node_idx"] == 8
+    assert response.next_index == 8
 
 
 def test_nodes_in_one_process_have_separate_clocks(tmp_path: Path) -> None:
@@ -114,7 +115,7 @@ def test_two_leaders_in_one_term_is_fatal(bench: Bench) -> None:
         "confirmed_seq": 0,
     }
     with pytest.raises(LogFatalError, match="two leaders in term 1"):
-        bench.nodes["n2"].receive("n3", message, connection=bench.connections["n3", "n2"])
+        bench.inject("n3", "n2", message)
 
 
 def test_isolated_node_does_not_increase_its_term(bench: Bench) -> None:
@@ -143,13 +144,11 @@ def test_leader_that_conflicts_with_a_committed_entry_is_fatal(bench: Bench) -> 
         "confirmed_seq": 0,
     }
     with pytest.raises(LogFatalError, match=r"entry 2 .* term 1.* n1"):
-        bench.nodes["n2"].receive(
-            "n1", message | {"prevLogIdx": 2, "prevLogTerm": 0}, connection=bench.connections["n1", "n2"]
-        )
+        bench.inject("n1", "n2", message | {"prevLogIdx": 2, "prevLogTerm": 0})
 
 
 def test_message_from_an_unconnected_peer_is_dropped(bench: Bench) -> None:
-    bench.nodes["n1"].receive("n9", {"type": "response_vote", "term": 1}, connection=1)
+    bench.nodes["n1"].receive("n9", Vote(term=1), connection=1)
     assert bench.step("n1").status.role is Role.FOLLOWER
 
 

@@ -66,7 +66,7 @@ def test_idle_leaders_deadline_is_its_next_heartbeat(bench: Bench) -> None:
     assert 0 < leader.next_deadline() - bench.now <= bench.config.heartbeat_s + 0.002
     assert 0 < follower.next_deadline() - bench.now <= bench.config.tick_wait_max_s + 1e-6
     bench.now = leader.next_deadline()
-    assert [message["type"] for _, message in bench.step("n1").immediate] == ["append_entries"] * 2
+    assert [message.kind for _, message in bench.step("n1").immediate] == ["append_entries"] * 2
 
 
 def test_election_timer_fires_at_the_reported_deadline(bench: Bench) -> None:
@@ -77,7 +77,7 @@ def test_election_timer_fires_at_the_reported_deadline(bench: Bench) -> None:
         bench.now = max(bench.now, bench.nodes[name].next_deadline())
         for member in bench.members:
             if bench.nodes[member].next_deadline() <= bench.now:
-                if [message for _, message in bench.step(member).immediate if message["type"] == "pre_vote"]:
+                if [message for _, message in bench.step(member).immediate if message.kind == "pre_vote"]:
                     names.add(member)
                 assert bench.nodes[member].next_deadline() > bench.now
         if names:
@@ -107,7 +107,7 @@ class Slow(ChainApplier):
 
 
 def test_apply_yields_to_heartbeats(tmp_path: Path, guard: Any) -> None:
-    guard.remove(Core, "_SyncObj__applyLogEntries", _apply_everything)
+    guard.remove(Core, "_apply_committed", _apply_everything)
     bench = Bench(tmp_path, make_applier=Slow, started=())
     Slow.bench = bench
     for name in bench.members:
@@ -161,8 +161,7 @@ def test_apply_budget_follows_commit_duration_up_to_a_limit(
     bench.close()
 
 
-def _apply_everything(core: Core) -> bool:
-    while core.applied_index() < core.commit_index():
-        core._hooks.apply(core._journal.entry(core.applied_index() + 1))
-        core._SyncObj__raftLastApplied += 1
-    return False
+def _apply_everything(core: Core) -> None:
+    while core.last_applied < core.commit_index:
+        core._apply(core._journal.entry(core.last_applied + 1))
+        core.last_applied += 1

@@ -185,7 +185,7 @@ def test_follower_completes_a_read_after_applying_its_index(bench: Bench) -> Non
     bench.step("n2")
     bench.deliver("n2", "n1")
     bench.step("n1")
-    responses_before = [message for message in bench.links["n1", "n2"] if message["type"] == "barrier_result"]
+    responses_before = [message for message in bench.links["n1", "n2"] if message.kind == "barrier_result"]
     assert responses_before == []
     bench.run(1.0)
     assert bench.read_states["n2"] == [ReadState(9, 5)]

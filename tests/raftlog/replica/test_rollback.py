@@ -238,7 +238,7 @@ def test_lost_vote_cannot_elect_a_second_leader(five: Bench, guard: Any) -> None
     five.deliver("n5", "n2")
     five.step("n2")
     five.deliver("n2", "n5")
-    (request,) = (message for message in five.links["n5", "n3"] if message["type"] == "request_vote")
+    (request,) = (message for message in five.links["n5", "n3"] if message.kind == "request_vote")
     five.disconnect("n5", "n3")
     wipe(five, "n2")
     for name in ("n1", "n4"):
@@ -270,4 +270,4 @@ def test_lost_vote_cannot_elect_a_second_leader(five: Bench, guard: Any) -> None
 )
 def test_malformed_message_is_rejected(bench: Bench, message: dict[str, Any]) -> None:
     with pytest.raises(MessageRejected):
-        bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
+        bench.inject("n1", "n2", message)

@@ -11,6 +11,7 @@ from raftlog.base.errors import LogFatalError
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
+from tests.support.raftlog.bench import entries_of
 
 
 def opened(path: Path, *, cache_bytes: int = 1 << 20) -> LmdbJournal:
@@ -37,69 +38,30 @@ def fill(journal: LmdbJournal, count: int, term: int = 1) -> None:
 def test_new_journal_is_empty(journal: LmdbJournal) -> None:
     assert len(journal) == 0
     assert journal.last_index == 0
-    assert not journal[0:]
-    with pytest.raises(IndexError):
-        journal[-1]
-
-
-def test_positions_count_from_the_first_entry(journal: LmdbJournal) -> None:
-    fill(journal, 5)
-    assert len(journal) == 5
-    assert journal[0] == (b"entry 1", 1, 1)
-    assert journal[1] == (b"entry 2", 2, 1)
-    assert journal[-1] == (b"entry 5", 5, 1)
-    assert journal[-5] == (b"entry 1", 1, 1)
-    for position in (5, -6):
-        with pytest.raises(IndexError):
-            journal[position]
-
-
-def test_slices_behave_like_list_slices(journal: LmdbJournal) -> None:
-    fill(journal, 6)
-    model = [(b"entry %d" % index, index, 1) for index in range(1, 7)]
-    for start in range(-1, 9):
-        tail = journal[max(start, 0) :]
-        assert list(tail) == model[max(start, 0) :]
-        assert len(tail) == len(model[max(start, 0) :])
-        for stop in range(start, 9):
-            assert journal[max(start, 0) : stop] == model[max(start, 0) : stop]
-            assert tail[: max(0, stop)] == model[max(start, 0) :][: max(0, stop)]
-
-
-def test_tail_reads_lazily(journal: LmdbJournal, monkeypatch: pytest.MonkeyPatch) -> None:
-    fill(journal, 1000)
-    read_indexes: list[int] = []
-    entry = LmdbJournal.entry
-    monkeypatch.setattr(LmdbJournal, "entry", lambda self, index: (read_indexes.append(index), entry(self, index))[1])
-    tail = journal[99:]
-    assert len(tail) == 901
-    assert tail[0][1] == 100
-    assert [item[1] for _, item in zip(range(3), tail, strict=False)] == [100, 101, 102]
-    assert len(read_indexes) <= 6
+    assert not entries_of(journal)
 
 
 def test_journal_survives_reopening(journal: LmdbJournal) -> None:
     fill(journal, 3)
-    journal.setCurrentTerm(4, "n2")
-    journal.setRaftCommitIndex(2)
+    journal.set_term_and_vote(4, "n2")
+    journal.commit_to(2)
     again = reopened(journal)
-    assert list(again[0:]) == list(journal[0:])
-    assert (again.getCurrentTerm(), again.getVotedForNodeId(), again.getRaftCommitIndex()) == (4, "n2", 2)
+    assert entries_of(again) == entries_of(journal)
+    assert (again.current_term, again.voted_for, again.commit_index) == (4, "n2", 2)
 
 
 def test_aborted_writes_are_lost(journal: LmdbJournal) -> None:
     fill(journal, 3)
     journal._disk.commit()
     fill(journal, 2)
-    journal.setCurrentTerm(9, "n3")
+    journal.set_term_and_vote(9, "n3")
     journal._disk.abort()
     again = reopened(journal)
-    assert (again.last_index, again.getCurrentTerm()) == (3, 0)
+    assert (again.last_index, again.current_term) == (3, 0)
 
 
 def test_matching_entry_keeps_later_entries(journal: LmdbJournal) -> None:
     fill(journal, 5)
-    journal.deleteEntriesFrom(2)
     journal.add(b"entry 3", 3, 1)
     assert journal.last_index == 5
 
@@ -107,13 +69,13 @@ def test_matching_entry_keeps_later_entries(journal: LmdbJournal) -> None:
 def test_conflicting_entry_replaces_the_tail(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.add(b"other", 3, 2)
-    assert list(journal[0:]) == [(b"entry 1", 1, 1), (b"entry 2", 2, 1), (b"other", 3, 2)]
-    assert list(reopened(journal)[0:]) == list(journal[0:])
+    assert entries_of(journal) == [(b"entry 1", 1, 1), (b"entry 2", 2, 1), (b"other", 3, 2)]
+    assert entries_of(reopened(journal)) == entries_of(journal)
 
 
 def test_committed_entry_is_never_truncated(journal: LmdbJournal) -> None:
     fill(journal, 5)
-    journal.setRaftCommitIndex(3)
+    journal.commit_to(3)
     with pytest.raises(LogFatalError, match="committed entry 3"):
         journal.add(b"other", 3, 2)
     journal.add(b"other", 4, 2)
@@ -134,21 +96,12 @@ def test_gap_in_the_log_is_fatal(journal: LmdbJournal) -> None:
 
 def test_term_and_commit_index_never_decrease(journal: LmdbJournal) -> None:
     fill(journal, 3)
-    journal.setCurrentTerm(2, "n1")
-    journal.setRaftCommitIndex(3)
+    journal.set_term_and_vote(2, "n1")
+    journal.commit_to(3)
     with pytest.raises(LogFatalError, match=r"term .* 2 to 1"):
-        journal.setCurrentTerm(1, None)
+        journal.set_term_and_vote(1, None)
     with pytest.raises(LogFatalError, match=r"commit index .* 3 to 2"):
-        journal.setRaftCommitIndex(2)
-
-
-def test_pysyncobj_cannot_compact_or_clear_the_log(journal: LmdbJournal) -> None:
-    """Only PySyncObj's own snapshots use these methods, and a call would lose entries."""
-    fill(journal, 3)
-    with pytest.raises(LogFatalError):
-        journal.deleteEntriesTo(1)
-    with pytest.raises(LogFatalError):
-        journal.clear()
+        journal.commit_to(2)
 
 
 def test_uncached_entries_are_read_from_disk(tmp_path: Path) -> None:
@@ -157,7 +110,7 @@ def test_uncached_entries_are_read_from_disk(tmp_path: Path) -> None:
     assert len(journal._cache) < 150
     assert journal._cache_bytes <= 1000
     assert journal.entry(1) == (b"entry 1", 1, 1)
-    assert [entry[1] for entry in journal[0:]] == list(range(1, 501))
+    assert [entry[1] for entry in entries_of(journal)] == list(range(1, 501))
 
 
 def test_cache_holds_a_contiguous_suffix_of_the_log(tmp_path: Path) -> None:
@@ -185,12 +138,12 @@ def test_batch_ends_with_the_entry_that_fills_it(journal: LmdbJournal) -> None:
 
 def test_unchanged_term_or_commit_index_writes_nothing(journal: LmdbJournal) -> None:
     fill(journal, 3)
-    journal.setCurrentTerm(2, "n1")
-    journal.setRaftCommitIndex(3)
+    journal.set_term_and_vote(2, "n1")
+    journal.commit_to(3)
     journal._disk.commit()
     before = journal._disk.environment.info()["last_txnid"]
-    journal.setCurrentTerm(2, "n1")
-    journal.setRaftCommitIndex(3)
+    journal.set_term_and_vote(2, "n1")
+    journal.commit_to(3)
     journal._disk.commit()
     assert journal._disk.environment.info()["last_txnid"] == before
 
@@ -219,51 +172,51 @@ def test_journal_matches_a_list_model(
                 model[index - 1 :] = [entry]
     if reopen:
         journal = reopened(journal)
-    assert list(journal[0:]) == model
+    assert entries_of(journal) == model
     assert len(journal) == len(model)
     journal._disk.close()
 
 
 def test_compaction_removes_the_oldest_entries_incrementally(journal: LmdbJournal) -> None:
     fill(journal, 20)
-    journal.setRaftCommitIndex(15)
+    journal.commit_to(15)
     journal.compact(10, 4)
     assert (journal.first_index, len(journal)) == (5, 16)
     journal.compact(10, 100)
-    assert [entry[1] for entry in journal[0:]] == list(range(10, 21))
-    assert journal[0] == journal.entry(10)
+    assert [entry[1] for entry in entries_of(journal)] == list(range(10, 21))
+    assert journal.first_entry == journal.entry(10)
     with pytest.raises(LogFatalError, match="missing"):
         journal.entry(9)
     reopened_journal = reopened(journal)
-    assert [entry[1] for entry in reopened_journal[0:]] == list(range(10, 21))
+    assert [entry[1] for entry in entries_of(reopened_journal)] == list(range(10, 21))
     assert reopened_journal.first_index == 10
 
 
 def test_compaction_never_passes_the_commit_index(journal: LmdbJournal) -> None:
     fill(journal, 20)
-    journal.setRaftCommitIndex(15)
+    journal.commit_to(15)
     with pytest.raises(LogFatalError, match="uncommitted entry 16"):
         journal.compact(16, 100)
     journal.compact(15, 100)
-    assert [entry[1] for entry in journal[0:]] == list(range(15, 21))
+    assert [entry[1] for entry in entries_of(journal)] == list(range(15, 21))
 
 
 @pytest.mark.parametrize("cache_bytes", [0, 100, 1 << 20])
 def test_compaction_evicts_cached_entries(tmp_path: Path, cache_bytes: int) -> None:
     journal = opened(tmp_path, cache_bytes=cache_bytes)
     fill(journal, 30)
-    journal.setRaftCommitIndex(30)
+    journal.commit_to(30)
     journal.compact(28, 100)
     fill(journal, 30)
     assert sorted(journal._cache) == list(range(journal._cache_first, journal.last_index + 1))
     assert sum(len(entry[0]) for entry in journal._cache.values()) == journal._cache_bytes
-    assert [entry[1] for entry in journal[0:]] == list(range(28, 61))
+    assert [entry[1] for entry in entries_of(journal)] == list(range(28, 61))
 
 
 def test_compaction_reduces_disk_usage(journal: LmdbJournal) -> None:
     for index in range(1, 101):
         journal.add(bytes(4000), index, 1)
-    journal.setRaftCommitIndex(100)
+    journal.commit_to(100)
     before = journal.disk_bytes()
     assert before > 400_000
     journal.compact(50, 1000)
@@ -273,16 +226,16 @@ def test_compaction_reduces_disk_usage(journal: LmdbJournal) -> None:
 def test_snapshot_beyond_the_log_starts_a_new_log(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.install(9, 3)
-    assert (journal.first_index, journal.last_index, journal.getRaftCommitIndex()) == (9, 9, 9)
+    assert (journal.first_index, journal.last_index, journal.commit_index) == (9, 9, 9)
     journal.add(b"next", 10, 4)
     journal = reopened(journal)
-    assert [entry[1:] for entry in journal[0:]] == [(9, 3), (10, 4)]
-    assert journal.getRaftCommitIndex() == 9
+    assert [entry[1:] for entry in entries_of(journal)] == [(9, 3), (10, 4)]
+    assert journal.commit_index == 9
 
 
 def test_snapshot_keeps_a_log_that_contains_its_entry(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.install(3, 1)
-    assert (journal.first_index, journal.last_index, journal.getRaftCommitIndex()) == (1, 5, 3)
+    assert (journal.first_index, journal.last_index, journal.commit_index) == (1, 5, 3)
     with pytest.raises(LogFatalError, match="commit index 3"):
         journal.install(3, 1)

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from raftlog.base.addresses import Address
-from raftlog.base.wire import FRAME_BYTES_MAX, Message, frame, pack, unpack
+from raftlog.base.messages import Message, Propose, ProposeResult, encode_message
+from raftlog.base.wire import FRAME_BYTES_MAX, frame, unpack
 from raftlog.transport import connection as connection_module
 from raftlog.transport.link import BACKOFF_MAX_S, PING_PERIOD_S
 from raftlog.transport.listener import ACCEPT_PAUSE_S
@@ -34,7 +35,7 @@ def test_messages_pass_both_ways_in_order(net: Net) -> None:
 def test_large_messages_are_delivered(net: Net) -> None:
     one, two = net.pair()
     net.run_until(lambda: bool(one.connected() and two.connected()))
-    big = {"type": "propose", "envelope": bytes(3 * 1024 * 1024)}
+    big = Propose(bytes(3 * 1024 * 1024))
     received: list[Message] = []
     net.nodes["n2"].receive = lambda peer, message, *, connection: received.append(message)  # type: ignore[method-assign]
     for _ in range(4):
@@ -48,7 +49,7 @@ def test_oversized_message_is_dropped_without_affecting_others(net: Net) -> None
     one, two = net.pair()
     net.run_until(lambda: bool(one.connected() and two.connected()))
     one.send("n2", note(1))
-    one.send("n2", {"type": "propose", "envelope": bytes(FRAME_BYTES_MAX)})
+    one.send("n2", Propose(bytes(FRAME_BYTES_MAX)))
     one.send("n2", note(2))
     one.flush()
     net.run_until(lambda: len(net.nodes["n2"].events) == 3)
@@ -245,7 +246,7 @@ class TestTimeouts:
     def test_slowly_arriving_frame_keeps_the_connection_alive(self, net: Net) -> None:
         net.start("n2", {"n1": Address("127.0.0.1", 1)})
         peer = RawPeer(net)
-        sealed = peer.do_handshake().signer.sign(pack(note(1)))
+        sealed = peer.do_handshake().signer.sign(encode_message(note(1)))
         link = net.peers["n2"]._links["n1"]
         for byte in frame(sealed, FRAME_BYTES_MAX):
             net.clock.now_s += 0.6 * TIMEOUT_S
@@ -259,7 +260,7 @@ class TestOverflow:
         monkeypatch.setattr(connection_module, "OUTGOING_BYTES_MAX", 100_000)
         two = net.start("n2", {"n1": Address("127.0.0.1", 1)})
         RawPeer(net).do_handshake()
-        message = {"type": "propose", "envelope": bytes(30_000)}
+        message = Propose(bytes(30_000))
         for _ in range(TURNS_MAX):
             two.send("n1", message)
             two.flush()
@@ -275,11 +276,11 @@ class TestOverflow:
         peer = RawPeer(net)
         session = peer.do_handshake()
         for number in range(300):
-            two.send("n1", {**note(number), "envelope": bytes(20_000)})
+            two.send("n1", ProposeResult(incarnation=1, seq=number, replies=[bytes(20_000)]))
         two.flush()
         assert two._links["n1"].live is not None
         assert two._links["n1"].live.outgoing_bytes > 0
-        seen = [unpack(session.verifier.verify(peer.read()))["id"] for _ in range(300)]
+        seen = [unpack(session.verifier.verify(peer.read()))["seq"] for _ in range(300)]
         assert seen == list(range(300))
         assert two._links["n1"].live.outgoing_bytes == 0
 

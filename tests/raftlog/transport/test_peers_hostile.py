@@ -75,7 +75,8 @@ class TestHostile:
             ["no", "map"],
             "text",
             None,
-            {"type": "a message that the node rejects"},
+            {"type": "unknown"},
+            {"type": "timeout_now", "term": 1},  # well-formed, but the node rejects it
         ],
     )
     def test_malformed_message_from_an_authenticated_peer_is_rejected(

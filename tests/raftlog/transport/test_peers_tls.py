@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftlog.base.addresses import Address
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message, Propose
 from raftlog.transport.tls import RaftTls, RaftTlsFiles, TlsLayer
 from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError
 from tests.support.certificates import Authority
@@ -61,7 +61,7 @@ def test_messages_pass_both_ways_in_order(net: Net, authority: Authority) -> Non
 
 def test_large_messages_pass_in_both_directions_at_once(net: Net, authority: Authority) -> None:
     pair(net, authority)
-    big = {"type": "propose", "envelope": bytes(3 * 1024 * 1024)}
+    big = Propose(bytes(3 * 1024 * 1024))
     received: dict[str, list[Message]] = {"n1": [], "n2": []}
     for name, other in (("n1", "n2"), ("n2", "n1")):
         into = received[name]

@@ -10,17 +10,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import msgpack
 import msgspec
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Proposal, Role
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message, decode_message, encode_message
 from raftlog.replica.node import RaftNode
 from raftlog.replica.proposals import Result
 from raftlog.replica.read_index import ReadState
 from raftlog.replica.ready import Ready
 from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.entry_codec import Entry
+from raftlog.storage.journal import LmdbJournal
 from tests.support.raftlog.applier import ChainApplier
 
 MAP_BYTES = 64 * 1024 * 1024
@@ -39,10 +40,13 @@ def must_raise(expected: type[BaseException]) -> Iterator[None]:
     raise AssertionError(f"no {expected.__name__}")
 
 
-def over_the_wire(message: Message) -> Message:
-    """Round-trip a message through msgpack, so that tuples become lists and nothing is shared."""
-    unpacked: Message = msgpack.unpackb(msgpack.packb(message, use_bin_type=True), raw=False)
-    return unpacked
+def over_the_wire(message: Message | dict[str, Any]) -> Message:
+    """Encode and decode a message, so that nothing is shared. A dict is in the wire format, and may be malformed."""
+    return decode_message(encode_message(message))
+
+
+def entries_of(journal: LmdbJournal) -> list[Entry]:
+    return [journal.entry(index) for index in range(journal.first_index, journal.last_index + 1)]
 
 
 class Bench:
@@ -140,8 +144,7 @@ class Bench:
         self.read_states[name].extend(ready.read_states)
         self.events[name].extend(ready.events)
         immediate, held = (
-            [item for item in items if item.message["type"] not in BOOKKEEPING]
-            for items in (ready.immediate, ready.held)
+            [item for item in items if item.message.kind not in BOOKKEEPING] for items in (ready.immediate, ready.held)
         )
         return msgspec.structs.replace(ready, immediate=immediate, held=held)
 
@@ -149,8 +152,8 @@ class Bench:
         for target, message in messages:
             if (source, target) not in self.connections:
                 continue
-            if message["type"] in BOOKKEEPING:
-                self.nodes[target].receive(source, over_the_wire(message), connection=self.connections[source, target])
+            if message.kind in BOOKKEEPING:
+                self.inject(source, target, message)
             else:
                 self.links[source, target].append(over_the_wire(message))
 
@@ -161,6 +164,10 @@ class Bench:
         for message in delivered:
             self.nodes[target].receive(source, message, connection=self.connections[source, target])
         return delivered
+
+    def inject(self, source: str, target: str, message: Message | dict[str, Any]) -> None:
+        """Deliver a message ahead of those in flight. Raises MessageRejected."""
+        self.nodes[target].receive(source, over_the_wire(message), connection=self.connections[source, target])
 
     def settle(self, rounds: int = 30) -> None:
         """Deliver and step until no message is in flight, without advancing the clock."""
@@ -192,7 +199,7 @@ class Bench:
 
     def expire_election_timer(self, name: str) -> None:
         """Expire a node's election timer."""
-        self.nodes[name]._core._SyncObj__raftElectionDeadline = self.now - 1
+        self.nodes[name]._core.election_deadline = self.now - 1
 
     def propose(self, name: str, seq: int, *commands: bytes, acknowledged: int = 0) -> Proposal:
         proposal = Proposal(
@@ -208,7 +215,7 @@ class Bench:
     def log(self, name: str) -> list[tuple[int, int]]:
         """Return the (index, term) of every entry."""
         journal = self.nodes[name]._journal
-        return [(entry[1], entry[2]) for entry in journal[0:]]
+        return [(entry[1], entry[2]) for entry in entries_of(journal)]
 
     def digests(self) -> dict[str, bytes]:
         return {name: self.appliers[name].digest(self.disks[name].transaction) for name in self.nodes}

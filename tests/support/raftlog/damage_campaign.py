@@ -22,6 +22,7 @@ from typing import Any
 from chaos.live.damage import flip_bits, truncate
 from raftlog import process
 from raftlog.base.interface import Proposal
+from raftlog.base.messages import Hello, Position
 from raftlog.driver import Driver
 from raftlog.storage.damage import pending_damage
 from raftlog.storage.disk import LmdbDisk
@@ -48,7 +49,8 @@ class Session:
 
     def run(self, driver: Driver) -> str:
         node: Any = driver._node
-        node.receive("w", {"type": "hello", "seen": self._seen, "damage": None}, connection=node.peer_connected("w"))
+        hello = Hello(seen=Position(*self._seen) if self._seen else None, damage=None)
+        node.receive("w", hello, connection=node.peer_connected("w"))
         self._step(node)
         reader = StateReader(node._disk.environment)
         self._read(reader, node)

@@ -57,7 +57,7 @@ def step_round(bench: Bench) -> None:
 
 
 def chunks_in_flight(bench: Bench, source: str = "n1", target: str = "n3") -> list[int]:
-    return [message["chunk"] for message in bench.links[source, target] if message["type"] == "snapshot_chunk"]
+    return [message.chunk for message in bench.links[source, target] if message.kind == "snapshot_chunk"]
 
 
 def until_chunks_flow(bench: Bench, number: int = 10, target: str = "n3") -> None:

@@ -120,7 +120,7 @@ def _stall_snapshots(sender: str) -> None:
     received = SnapshotReceiver.received
 
     def drop_late_chunks(self: SnapshotReceiver, peer: str, message: Any, commit_index: int) -> Any:
-        if peer == sender and message["chunk"] >= STALL_CHUNK:
+        if peer == sender and message.chunk >= STALL_CHUNK:
             return None
         return received(self, peer, message, commit_index)
 

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Proposal
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message
 from raftlog.replica.node import RaftNode
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier

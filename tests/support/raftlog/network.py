@@ -6,7 +6,7 @@ import random
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message
 from tests.support.raftlog.bench import over_the_wire
 from tests.support.raftlog.machine import Machine
 

@@ -12,7 +12,8 @@ import pytest
 
 from raftlog.base.addresses import Address
 from raftlog.base.errors import MessageRejected
-from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, Message, frame, pack, unpack
+from raftlog.base.messages import Message, ReadIndexRequest, encode_message
+from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, unpack
 from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, Session
 from raftlog.transport.peers import Peers
 from raftlog.transport.tls import RaftTls
@@ -24,7 +25,7 @@ TURNS_MAX = 2000
 
 def note(number: int) -> Message:
     """Return an arbitrary numbered message."""
-    return {"type": "barrier", "id": number}
+    return ReadIndexRequest(number)
 
 
 class Clock:
@@ -50,9 +51,9 @@ class Recorder:
         self.events.append(("lost", peer, connection))
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
-        if "id" not in message:
-            raise MessageRejected("a message without an id")
-        self.events.append((message["id"], peer, connection))
+        if not isinstance(message, ReadIndexRequest):
+            raise MessageRejected("not a note")
+        self.events.append((message.round, peer, connection))
 
 
 class Net:
@@ -208,7 +209,7 @@ class RawPeer:
 
     def send(self, message: Any) -> None:
         assert self.handshake.session is not None
-        self.write(self.handshake.session.signer.sign(pack(message)))
+        self.write(self.handshake.session.signer.sign(encode_message(message)))
 
     @property
     def is_closed(self) -> bool:

@@ -21,7 +21,7 @@ from typing import Any
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogCorrupted
 from raftlog.base.interface import Proposal, Role
-from raftlog.base.wire import Message
+from raftlog.base.messages import Message
 from raftlog.replica.ready import Ready
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.meta import MetaStore

@@ -60,7 +60,7 @@ async def test_restored_log_starts_after_the_state_with_unused_incarnations(idle
     meta = MetaStore(disk)
     journal = LmdbJournal(disk, meta, cache_bytes=1000)
     assert journal.checked(header.applied_index) == header.applied_index == journal.last_index
-    assert journal.getCurrentTerm() == header.term
+    assert journal.current_term == header.term
     assert meta.origin() and not meta.cluster_id(), "restored members found a new cluster"
     assert meta.next_incarnation() > idle.log.incarnation + 1000
     disk.close()

@@ -1,0 +1,217 @@
+"""The messages between nodes.
+
+On the wire, a message is a msgpack map whose `type` is the struct's tag. The tags and field names are a stored format:
+several differ from the names used here, and none may change. Unknown fields are ignored. `decode_message` checks types
+and ranges; `guards.check_message` checks what depends on the settings or on other fields.
+"""
+
+from typing import Annotated, NamedTuple, Union
+
+from msgspec import DecodeError, Meta, Struct, field, msgpack
+
+from raftlog.base.errors import MessageRejected
+from raftlog.base.interface import REASON_LENGTH_MAX
+from raftlog.base.members import Members
+
+Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+Index = Annotated[int, Meta(ge=1, le=2**63 - 1)]
+Name = Annotated[str, Meta(pattern=r"^[\w.-]{0,64}\Z")]
+
+
+class Message(Struct):
+    """The base of every message. A direct subclass is accepted from peers."""
+
+    @property
+    def kind(self) -> str:
+        """The message's `type` on the wire."""
+        return str(self.__struct_config__.tag)
+
+
+# Replication.
+
+
+class AppendEntries(Message, tag="append_entries", omit_defaults=True):
+    term: Number
+    leader_commit: Number = field(name="commit_index")
+    entries: list[tuple[bytes, int, int]]
+    """The (payload, index, term) of each entry. Empty in a heartbeat."""
+    prev_log_index: Number = field(name="prevLogIdx")
+    prev_log_term: Number = field(name="prevLogTerm")
+    seq: Number
+    """Increases with every AppendEntries that the leader sends. The response echoes it."""
+    last_index: Number
+    confirmed_seq: Number
+    """The highest `seq` to which a quorum has responded."""
+    initial_members: Members | None = field(default=None, name="founders")
+    """Sent until the follower has joined."""
+
+
+class AppendResponse(Message, tag="next_node_idx"):
+    term: Number
+    seq: Number
+    next_index: Index = field(name="next_node_idx")
+    rejected: bool = field(name="reset")
+    """True if the consistency check failed. Neither this nor `success` is set in the response to a stale leader."""
+    success: bool
+    joined: bool
+    """True if the sender may count toward a quorum (see `Joining`)."""
+
+
+class MembersReport(Message, tag="members"):
+    """The sender's view of the membership."""
+
+    members: Members
+
+
+# Elections.
+
+
+class VoteRequest(Message, tag="request_vote"):
+    term: Number
+    last_log_index: Number
+    last_log_term: Number
+    transfer: bool
+    """True in a leadership transfer, which overrides leader stickiness."""
+
+
+class Vote(Message, tag="response_vote"):
+    """A granted vote. A denied request gets no response."""
+
+    term: Number
+
+
+class PreVoteRequest(Message, tag="pre_vote"):
+    term: Number
+    """The sender's current term, not the one in which it would campaign."""
+    round: Number
+    initial_members: Members = field(name="founders")
+    last_log_index: Number
+    last_log_term: Number
+
+
+class PreVoteResponse(Message, tag="pre_vote_answer"):
+    term: Number
+    round: Number
+    granted: bool
+
+
+class TimeoutNow(Message, tag="timeout_now"):
+    """The leader's request to campaign at once, which completes a leadership transfer."""
+
+    term: Number
+
+
+# Snapshots. A snapshot is identified by `term` and its number, `snapshot`.
+
+
+class SnapshotOffer(Message, tag="snapshot_offer"):
+    index: Index
+    index_term: Number
+    term: Number
+    snapshot: Number
+    members: Members | None = None
+    """The membership at `index`, or None for the initial members."""
+
+
+class SnapshotChunk(Message, tag="snapshot_chunk"):
+    term: Number
+    snapshot: Number
+    chunk: Number
+    data: bytes
+    digest: bytes
+    """Empty except in the last chunk."""
+
+
+class SnapshotResponse(Message, tag="snapshot_answer"):
+    term: Number
+    snapshot: Number
+    ready: bool
+    chunk: Number
+    """The next chunk that the follower needs."""
+    next_index: Number
+    """The next entry that the follower needs, or 0 while it needs a snapshot."""
+
+
+# Requests that a node forwards to the leader.
+
+
+class Propose(Message, tag="propose"):
+    envelope: bytes
+    """An encoded proposal; see storage/envelope.py."""
+
+
+class ProposeResult(Message, tag="result"):
+    incarnation: Number
+    seq: Number
+    replies: list[bytes]
+
+
+class ReadIndexRequest(Message, tag="barrier"):
+    round: Number = field(name="id")
+
+
+class ReadIndexResponse(Message, tag="barrier_result"):
+    round: Number = field(name="id")
+    read_index: Number = field(name="index")
+
+
+# Reports about the sender's store.
+
+
+class StoreReport(Message, tag="cluster"):
+    """The sender's cluster and store; see replica/founding.py."""
+
+    cluster_id: Name
+    """Empty if the store belongs to no cluster yet."""
+    store_id: Name
+    origin: Name
+    """The checksum of the backup that the store was restored from, or empty."""
+    may_found: bool
+    members: tuple[Name, ...]
+    """The initial members."""
+    founding_stores: tuple[Name, ...] = ()
+    """The stores that the founder saw. Sent only before the first election, after which they may have voted."""
+    is_rebuilding: bool = False
+    """True if the store replaces a damaged one, which shows that a cluster already exists."""
+
+
+class Position(NamedTuple):
+    """A point in the history of a node's database; see replica/rollback.py."""
+
+    incarnation: Number
+    start_id: Number
+    """A random number chosen at each start, because an older copy counts through the same incarnations again."""
+    writes: Number
+    """The number of commits, over all starts, that changed the term, the vote or the log."""
+
+
+class Hello(Message, tag="hello"):
+    """Opens a connection."""
+
+    seen: Position | None
+    """The recipient's last position that the sender knows."""
+    damage: tuple[Number, Annotated[str, Meta(max_length=REASON_LENGTH_MAX)]] | None
+    """The `Damage` from which the sender is rebuilding."""
+
+
+class PositionReport(Message, tag="position"):
+    position: Position
+
+
+class DiskReport(Message, tag="disk", forbid_unknown_fields=True):
+    """The sender's disk pressure; see replica/disk_pressure.py."""
+
+    low: bool
+
+
+_DECODER: msgpack.Decoder[Message] = msgpack.Decoder(Union[*Message.__subclasses__()])
+
+encode_message = msgpack.Encoder().encode
+
+
+def decode_message(content: bytes) -> Message:
+    """Raise MessageRejected for a malformed message or an unknown type ("unsafe remote commands" in DESIGN.md)."""
+    try:
+        return _DECODER.decode(content)
+    except (DecodeError, UnicodeError, RecursionError) as error:
+        raise MessageRejected(f"malformed message: {error}") from None
