@@ -12,9 +12,9 @@ from bench.harness.targets import at_least, at_most
 from bench.history.benchmarks import HistoryGrowth, HistoryPages
 from bench.large_table.benchmark import LargeTable
 from bench.latency import Latency
+from bench.many_workers import Workers
 from bench.overload import Overload
 from bench.sustained import Sustained
-from bench.workers import Workers
 
 BENCHMARKS: dict[str, Benchmark] = {
     "burst": Burst(speed_targets={RATE_TO_BARE: at_least(1.3), DELAY_P99: at_most(2, 0.5, scaled=True)}),

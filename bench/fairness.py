@@ -15,10 +15,11 @@ from typing import ClassVar, NamedTuple
 from bench.harness.api import Api, Json, spread
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import api_time, final_runs
+from bench.harness.jobs import final_runs
 from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import Round, percentile, start_delay_s, unix_s
 from bench.harness.targets import Target, at_most
+from node.base.clock import rfc3339
 
 CREATES_PER_S = 300
 """Job creation rate of a slow machine, used to choose a due time by which all of the large team's jobs exist."""
@@ -59,7 +60,7 @@ class Fairness:
                     f"crowd-{number}",
                     "crowd",
                     url=f"{url}/{self.hold_time_s(number):.3f}",
-                    run_at=api_time(due_ms),
+                    run_at=rfc3339(due_ms),
                 ),
             )
             if clock.wall_ms() >= due_ms:
@@ -67,7 +68,7 @@ class Fairness:
             runs = await final_runs(api, crowd, "", timeout_s=due_ms / 1000 - clock.wall_ms() / 1000 + FINISH_TIMEOUT_S)
             ended_ms = round(max(unix_s(run["finished_at"]) for of_job in runs for run in of_job) * 1000)
             started_ms = round(min(unix_s(run["started_at"]) for of_job in runs for run in of_job) * 1000)
-            query = f"&from={api_time(alone_ms)}&to={api_time(ended_ms)}"
+            query = f"&from={rfc3339(alone_ms)}&to={rfc3339(ended_ms)}"
             [single_runs] = await final_runs(api, [single], query, timeout_s=FINISH_TIMEOUT_S)
         spans = Spans(alone_ms / 1000, alone_ms / 1000 + self.alone_s, started_ms / 1000, ended_ms / 1000)
         return fairness_figures(single_runs, spans, self.jobs)

@@ -19,10 +19,9 @@ from typing import ClassVar
 from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import api_time
 from bench.harness.stats import Round, percentile
 from bench.harness.targets import Target, at_most
-from node.base.clock import Clock
+from node.base.clock import Clock, rfc3339
 
 WARM_UP = 10
 """Samples discarded while connections open and caches fill."""
@@ -108,7 +107,7 @@ async def _leader_and_follower(api: Api) -> tuple[str, str]:
 
 async def _write_ms(api: Api, clock: Clock, node: str, name: str) -> float:
     """Time one create. It is not retried, because that would measure more than one commit."""
-    body = {"name": name, "target": {"type": "noop"}, "run_at": api_time(clock.wall_ms() + FAR_MS)}
+    body = {"name": name, "target": {"type": "noop"}, "run_at": rfc3339(clock.wall_ms() + FAR_MS)}
     started = clock.monotonic()
     status, response = await api.once("POST", "/v1/jobs", node=node, json=body)
     took_ms = (clock.monotonic() - started) * 1000

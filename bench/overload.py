@@ -14,10 +14,11 @@ from prometheus_client.parser import text_string_to_metric_families
 from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import api_time, create_jobs, names
+from bench.harness.jobs import create_jobs, names
 from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
+from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
 
 CREATES_PER_S = 250
@@ -62,8 +63,8 @@ class Overload:
             ticks_s = range(first_s, first_s + self.seconds)
             schedule = {
                 "schedule": "@every 1s",
-                "starts_at": api_time(first_s * 1000),
-                "ends_at": api_time(ticks_s.stop * 1000 - 500),
+                "starts_at": rfc3339(first_s * 1000),
+                "ends_at": rfc3339(ticks_s.stop * 1000 - 500),
                 "misfire_grace_s": self.grace_s,
             }
             target = {"type": "http", "url": f"{url}/{self.hold_s}"} if self.hold_s else env.receiver.target

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from html import escape
 from pathlib import Path
+from typing import NamedTuple
 
 from bench.catalog import BENCHMARKS
-from bench.charts import BLUE, ORANGE, Bar, bar_chart
 from bench.harness.receiver import EXACTLY_ONCE
-from bench.report import format_limits, format_number, format_value
+from bench.report import NOT_MEASURED, format_limits, format_number, format_value
 from bench.results import BARE, Results, judge, load_results, median_of
 from bench.sustained import ARCHIVED
 
@@ -22,6 +23,17 @@ CALLBACK_BENCHMARKS = {
     "burst-100k": "one burst of 100,000",
     "sustained": "continuous load",
 }
+WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 820, 380, 240, 24
+BLUE, ORANGE = "#2b6cb0", "#c05621"
+
+
+class Bar(NamedTuple):
+    """One row of a chart. A `value` of None is shown as not measured. `text` replaces the printed value."""
+
+    label: str
+    value: float | None
+    color: str = BLUE
+    text: str | None = None
 
 
 def performance_files(docs: Path) -> dict[str, Callable[[], str]]:
@@ -77,7 +89,7 @@ def targets_chart(results: Results) -> str:
     """Chart each result as a multiple of its `must` limit, inverted for upper limits."""
     bars = [bar for name in BENCHMARKS for bar in _target_bars(results, name)]
     title = "Results against the required targets, scaled as in the table (longer is better; dashed line: target)"
-    return bar_chart(title, bars, mark=1, value_max=3)
+    return _bar_chart(title, bars, mark=1, value_max=3)
 
 
 def _target_bars(results: Results, name: str) -> Iterator[Bar]:
@@ -100,7 +112,7 @@ def _target_bars(results: Results, name: str) -> Iterator[Bar]:
 def callbacks_chart(results: Results) -> str:
     bars = [Bar(f"{name} ({load})", median_of(results, name, RATE)) for name, load in CALLBACK_BENCHMARKS.items()]
     bare = Bar("bare client (one process, before burst)", median_of(results, "burst", BARE), "gray")
-    return bar_chart("Callbacks per second from three nodes on one machine", [*bars, bare])
+    return _bar_chart("Callbacks per second from three nodes on one machine", [*bars, bare])
 
 
 def cpu_chart(results: Results) -> str:
@@ -109,4 +121,34 @@ def cpu_chart(results: Results) -> str:
         leader = median_of(results, "sustained", f"CPU per run, leader: {process} (µs)")
         followers = median_of(results, "sustained", f"CPU per run, followers: {process} (µs)")
         bars += [Bar(f"leader: {process}", leader), Bar(f"each follower: {process}", followers and followers / 2)]
-    return bar_chart("CPU time per run and process in the sustained benchmark, in µs", bars)
+    return _bar_chart("CPU time per run and process in the sustained benchmark, in µs", bars)
+
+
+def _bar_chart(title: str, bars: Sequence[Bar], *, mark: float | None = None, value_max: float | None = None) -> str:
+    """Return a horizontal bar chart, with a dashed line at `mark`. Bars beyond `value_max` end in an arrow."""
+    longest = value_max or max([mark or 0.0, *(bar.value or 0.0 for bar in bars)]) or 1.0
+    height = (len(bars) + 2) * ROW_HEIGHT
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" font-family="sans-serif" '
+        'font-size="13">',
+        '<rect width="100%" height="100%" fill="white"/>',
+        f'<text x="10" y="20" font-weight="bold">{escape(title)}</text>',
+    ]
+    for row, bar in enumerate(bars):
+        parts += _chart_row(bar, round((row + 1.5) * ROW_HEIGHT), longest)
+    if mark is not None:
+        x = LABEL_WIDTH + round(BAR_WIDTH * mark / longest)
+        parts.append(f'<path d="M{x} {ROW_HEIGHT + 6}V{height - 10}" stroke="black" stroke-dasharray="4 3"/>')
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def _chart_row(bar: Bar, top: int, longest: float) -> Iterator[str]:
+    width = round(BAR_WIDTH * min((bar.value or 0.0) / longest, 1.0))
+    text = NOT_MEASURED if bar.value is None else bar.text or format_number(bar.value)
+    end = LABEL_WIDTH + BAR_WIDTH
+    yield f'<text x="{LABEL_WIDTH - 8}" y="{top + 13}" text-anchor="end">{escape(bar.label)}</text>'
+    yield f'<rect x="{LABEL_WIDTH}" y="{top}" width="{width}" height="17" fill="{bar.color}"/>'
+    if (bar.value or 0.0) > longest:
+        yield f'<path d="M{end} {top}l8 8.5l-8 8.5z" fill="{bar.color}"/>'
+    color = ORANGE if bar.color == ORANGE else "black"
+    yield f'<text x="{end + 12}" y="{top + 13}" fill="{color}">{escape(text)}</text>'

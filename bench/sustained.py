@@ -9,10 +9,11 @@ from typing import Any
 from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
-from bench.harness.jobs import api_time, create_jobs, names
+from bench.harness.jobs import create_jobs, names
 from bench.harness.receiver import EXACTLY_ONCE, Deliveries
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import REFERENCE_BARE_PER_S, Target, at_least, at_most
+from node.base.clock import rfc3339
 
 RATE, ARCHIVED = "callbacks per s", "runs archived"
 START_AFTER_S = 8
@@ -60,7 +61,7 @@ async def start_load(env: Environment, api: Api, *, rate: int, seconds: int, **m
     Returns just after the warm-up, with the job IDs and the next `seconds` ticks in Unix seconds.
     """
     first_s = env.clock.wall_ms() // 1000 + START_AFTER_S
-    fields = {"schedule": "@every 1s", "starts_at": api_time(first_s * 1000), "target": env.receiver.target}
+    fields = {"schedule": "@every 1s", "starts_at": rfc3339(first_s * 1000), "target": env.receiver.target}
     job_ids = await create_jobs(api, names("load", rate), **fields, **more)
     start_s = max(first_s, env.clock.wall_ms() // 1000 + 1) + WARM_UP_S
     await env.sleep_until(start_s - 0.1)

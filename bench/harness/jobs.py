@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Any
 
 from bench.harness.api import Api, Json, spread
@@ -66,8 +65,3 @@ async def _runs(api: Api, job_id: str, query: str) -> list[Json]:
 
 def _all_final(runs: list[Json] | None) -> bool:
     return bool(runs) and all(run["state"] in FINAL for run in runs or ())
-
-
-def api_time(unix_ms: int) -> str:
-    """Format Unix milliseconds as an RFC 3339 timestamp."""
-    return datetime.fromtimestamp(unix_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -10,17 +10,17 @@ import pytest
 
 from bench.burst import RATE_TO_BARE, burst_figures
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import api_time
 from bench.harness.receiver import DUPLICATED, MISSING, REPEATED, find_nginx, match_deliveries, run_receiver
 from bench.harness.stats import DELAY_MAX
 from bench.sustained import RATE, sustained_figures
+from node.base.clock import rfc3339
 from tests.support.programs import program
 
 DUE_S = 1_800_000_000
 
 
 def line(job: str, *, tick: int = 0, arrived: float = 0.1, run: str = "r") -> str:
-    return f"{DUE_S + arrived:.3f} {api_time((DUE_S + tick) * 1000)} {job} {run}"
+    return f"{DUE_S + arrived:.3f} {rfc3339((DUE_S + tick) * 1000)} {job} {run}"
 
 
 def test_missing_duplicated_and_repeated_ticks_are_counted_separately() -> None:
@@ -52,7 +52,7 @@ def test_sustained_rate_excludes_a_backlog() -> None:
 @pytest.mark.slow
 async def test_nginx_logs_callbacks(tmp_path: Path) -> None:
     program("nginx")
-    headers = {"Horae-Job-Id": "a", "Horae-Run-Id": "r", "Horae-Due-At": api_time(DUE_S * 1000)}
+    headers = {"Horae-Job-Id": "a", "Horae-Run-Id": "r", "Horae-Due-At": rfc3339(DUE_S * 1000)}
     async with run_receiver(tmp_path / "nginx") as receiver, aiohttp.ClientSession() as session:
         async with session.post(receiver.url, headers=headers) as response:
             assert response.status == 200

@@ -11,6 +11,7 @@ import aiohttp
 
 from bench.harness import jobs
 from bench.harness.api import Api, Json
+from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
 
 POLL_EVERY_S = 0.1
@@ -91,4 +92,4 @@ def http_target(url: str, **fields: Any) -> Json:
 
 def api_time(seconds: float) -> str:
     """Format Unix seconds as an API timestamp."""
-    return jobs.api_time(round(seconds * 1000))
+    return rfc3339(round(seconds * 1000))
