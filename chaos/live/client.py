@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Any
 
 import aiohttp
 import msgspec
 
-from chaos.live.http import Json, NodeHttp, format_instant, unix_ms
+from chaos.live.http import NodeHttp
 from chaos.workload.workload import Client
+from node.base.clock import rfc3339
 from node.interface.dead_runs import DeadFilter, DeadGroups
 from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
@@ -25,6 +27,7 @@ from statemachine.model.targets import HttpTarget, NoopTarget
 LIMIT = 500
 APPLIED_INDEX = "Horae-Applied-Index"
 STALE = "Horae-Stale-Seconds"
+Json = dict[str, Any]
 
 
 class LiveClient(Client):
@@ -75,7 +78,7 @@ class _Jobs(_Service):
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         body, _ = await self._http.request("POST", "/v1/jobs", key=idempotency_key, body=request)
         return JobCreated(
-            job_id=body["job_id"], version=body["version"], next_run_ms=unix_ms(body["next_run_at"]), created=True
+            job_id=body["job_id"], version=body["version"], next_run_ms=_unix_ms(body["next_run_at"]), created=True
         )
 
     async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
@@ -168,9 +171,9 @@ class _Calendars(_Service):
 
 class _Backfills(_Service):
     async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
-        payload = {"from": format_instant(from_ms), "to": format_instant(to_ms), "dry_run": True}
+        payload = {"from": rfc3339(from_ms), "to": rfc3339(to_ms), "dry_run": True}
         body, _ = await self._http.request("POST", f"/v1/jobs/{job_id}:backfill", body=payload)
-        first_ms, last_ms = unix_ms(body["first_at"]), unix_ms(body["last_at"])
+        first_ms, last_ms = _unix_ms(body["first_at"]), _unix_ms(body["last_at"])
         return BackfillPlan(count=body["count"], first_ms=first_ms, last_ms=last_ms)
 
     async def start(
@@ -183,7 +186,7 @@ class _Backfills(_Service):
         overlap_policy: OverlapPolicy | None,
         idempotency_key: str,
     ) -> BackfillView:
-        times = {"from": format_instant(from_ms), "to": format_instant(to_ms)}
+        times = {"from": rfc3339(from_ms), "to": rfc3339(to_ms)}
         payload = {**times, "args": args, "overlap_policy": overlap_policy}
         body, _ = await self._http.request("POST", f"/v1/jobs/{job_id}:backfill", key=idempotency_key, body=payload)
         return _backfill(body)
@@ -191,6 +194,10 @@ class _Backfills(_Service):
     async def cancel(self, backfill_id: str, *, reason: str) -> BackfillView:
         body, _ = await self._http.request("POST", f"/v1/backfills/{backfill_id}:cancel", body={"reason": reason})
         return _backfill(body)
+
+
+def _unix_ms(text: str | None) -> int | None:
+    return None if text is None else round(datetime.fromisoformat(text).timestamp() * 1000)
 
 
 def _read(headers: Mapping[str, str]) -> Read:
@@ -205,10 +212,10 @@ def _job_view(body: Json) -> JobView:
         team=body["team"],
         target=NoopTarget(),
         version=body["version"],
-        created_ms=unix_ms(body["created_at"]) or 0,
-        updated_ms=unix_ms(body["updated_at"]) or 0,
+        created_ms=_unix_ms(body["created_at"]) or 0,
+        updated_ms=_unix_ms(body["updated_at"]) or 0,
     )
-    return JobView(job=job, next_run_ms=unix_ms(body["next_run_at"]))
+    return JobView(job=job, next_run_ms=_unix_ms(body["next_run_at"]))
 
 
 def _job_changed(body: Json) -> JobChanged:
@@ -222,8 +229,8 @@ def _run(body: Json) -> Run:
         job_version=body["job_version"],
         team=body["team"],
         kind=RunKind(body["kind"]),
-        due_ms=unix_ms(body["due_at"]) or 0,
-        release_ms=unix_ms(body["release_at"]) or 0,
+        due_ms=_unix_ms(body["due_at"]) or 0,
+        release_ms=_unix_ms(body["release_at"]) or 0,
         priority=0,
         state=RunState(body["state"]),
         token=body["fence_token"],
@@ -236,9 +243,9 @@ def _backfill(body: Json) -> BackfillView:
         backfill_id=body["backfill_id"],
         job_id=body["job_id"],
         team=body["team"],
-        from_ms=unix_ms(body["from"]) or 0,
-        to_ms=unix_ms(body["to"]) or 0,
-        next_ms=unix_ms(body["next_at"]),
-        created_ms=unix_ms(body["created_at"]) or 0,
+        from_ms=_unix_ms(body["from"]) or 0,
+        to_ms=_unix_ms(body["to"]) or 0,
+        next_ms=_unix_ms(body["next_at"]),
+        created_ms=_unix_ms(body["created_at"]) or 0,
     )
     return BackfillView(backfill=record, outstanding=body["outstanding"])

@@ -6,10 +6,11 @@ Each node runs in its own network namespace, or all run on loopback.
 from __future__ import annotations
 
 import asyncio
+import random
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -18,15 +19,17 @@ import aiohttp
 
 from chaos.history.events import LeaderObserved, Operation, Sample
 from chaos.live import sink
-from chaos.live.auth import log_in
 from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
-from chaos.live.http import NodeHttp, open_session
+from chaos.live.http import NodeHttp, log_in, open_session
 from chaos.live.network import BridgedNetwork, Cut, name_of
 from chaos.live.node import Exit, LiveNode
+from chaos.live.plan import FaultFailed
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
+from chaos.workload.requests import NodeUnreachable
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
+from node.interface.errors import HoraeError
 from node.launcher.cluster import loopback_places
 from node.launcher.ports import PortBlock
 from node.launcher.process import HORAE, NodePlace, NodeProcess, ensure_secret
@@ -35,6 +38,10 @@ RAFT_LOG_MIB = 1
 """The smallest Raft log size, so that a node that was down for long must recover from a snapshot."""
 LOG_POLL_S = 0.2
 """Poll interval for the Raft logs. Checks that compare a time with the log have this much tolerance."""
+READY_S = 30.0
+"""Time allowed for a node to become ready in a healthy cluster."""
+RETRY_S = 0.5
+TRY_TIMEOUT_S = 3.0
 STATUS_EVERY_S = 0.3
 STATUS_TIMEOUT_S = 1.0
 ADMIN_TIMEOUT_S = 10.0
@@ -56,7 +63,7 @@ class LiveCluster:
     """An async context manager that starts the nodes on entry, without waiting for readiness, and cleans up on exit.
 
     `isolated` selects network namespaces. `small_disks` needs root, and `own_clocks` needs libfaketime. `program` is
-    the `horae` command of the nodes. The `workers` are not started; see workers.py.
+    the `horae` command of the nodes. The `workers` wait for `start_workers`.
     """
 
     def __init__(
@@ -236,6 +243,25 @@ class LiveCluster:
         await log_in(self._session, next(iter(self.nodes.values())).place.url, self.secret_file)
         return self._session
 
+    async def start_workers(self) -> None:
+        """Give each worker a token, start it, and wait for its session. Raises TimeoutError."""
+        rng = random.Random(0)
+        try:
+            for worker in self.workers.values():
+                await self.issue_token(worker, rng)
+                worker.up()
+        except FaultFailed as error:
+            raise TimeoutError(f"the workers could not be started: {error}") from None
+        if not await self.wait_workers():
+            raise TimeoutError(f"the workers did not become ready within {READY_S:g} s; check their logs")
+
+    async def issue_token(self, worker: LiveNode, rng: random.Random) -> None:
+        """Create the token of a worker's next start. Raises FaultFailed."""
+        created = await self.retry_request(rng, "POST", "/v1/tokens", {"role": "worker"})
+        path = self.token_file_of(worker.name)
+        path.touch(mode=0o600)
+        path.write_text(created["token"])
+
     # Operations for nemeses.
 
     async def cut(self, cuts: Iterable[Cut]) -> None:
@@ -333,6 +359,16 @@ class LiveCluster:
         """Wait until /healthz succeeds on every node. Returns False on timeout."""
         return await self._until(lambda: self._all_succeed("/healthz"), timeout_s)
 
+    async def wait_workers(self) -> bool:
+        """Wait until every worker gets runs. Returns False on timeout."""
+        rng, until_s = random.Random(0), self.now() + READY_S
+        with suppress(FaultFailed):
+            while self.workers and self.now() < until_s:
+                if (await self.retry_request(rng, "GET", "/v1/cluster"))["workers"]["available"] == len(self.workers):
+                    return True
+                await asyncio.sleep(RETRY_S)
+        return not self.workers
+
     async def wait_applied(self, name: str, index: int, timeout_s: float) -> bool:
         async def there() -> bool:
             return self.applied(name) >= index
@@ -373,6 +409,22 @@ class LiveCluster:
     async def admin_request(self, name: str, method: str, path: str, body: dict[str, str] | None = None) -> bool:
         """Send an administrative request to a node and return True if it succeeded."""
         return await self.http(name).try_request(method, path, body, timeout_s=ADMIN_TIMEOUT_S) is not None
+
+    async def retry_request(
+        self, rng: random.Random, method: str, path: str, body: dict[str, str] | None = None
+    ) -> Any:
+        """Repeat a request through random members until it succeeds, and return the response. Raises FaultFailed.
+
+        Each try gets a new `name` in its body, because an earlier one may have been applied.
+        """
+        until_s = self.now() + READY_S
+        while self.now() < until_s:
+            named = body and body | {"name": f"worker {self.now():.6f}"}
+            with suppress(HoraeError, NodeUnreachable, TimeoutError):
+                async with asyncio.timeout(TRY_TIMEOUT_S):
+                    return (await self.http(rng.choice(list(self.nodes))).request(method, path, body=named))[0]
+            await asyncio.sleep(RETRY_S)
+        raise FaultFailed(f"{method} {path} did not succeed within {READY_S:g} s")
 
     async def _watch_logs(self) -> None:
         while True:

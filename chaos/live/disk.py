@@ -1,8 +1,9 @@
-"""A small ext4 image mounted on a node's data directory, for the disk-full nemesis. It needs root."""
+"""Failing disks: a small one that can be filled, and damage to an LMDB data file."""
 
 from __future__ import annotations
 
 import os
+import random
 from pathlib import Path
 
 from chaos.live.network import command
@@ -12,10 +13,13 @@ DISK_BYTES = 256 * 1024 * 1024
 FILLER = "filler"
 PIECE_BYTES = 8 * 1024 * 1024
 PIECE_BYTES_MIN = 4096
+PAGE_BYTES = 4096
+HEADER_BYTES = 64
+"""The start of a page: its header and first record offsets. A flip here breaks the tree instead of one record."""
 
 
 class SmallDisk:
-    """A loop-mounted disk image. `close` unmounts it."""
+    """An ext4 image that is mounted on a node's data directory, which needs root. `close` unmounts it."""
 
     def __init__(self, image: Path, place: Path) -> None:
         self._image = image
@@ -52,3 +56,24 @@ class SmallDisk:
         if self._mounted:
             await command("umount", str(self._place), check=False)
             self._mounted = False
+
+
+def flip_bits(data: Path, rng: random.Random) -> None:
+    """Flip 1 to 30 random bits in the pages that have been written. Half of them are in page headers."""
+    pages = _written_pages(data)
+    with data.open("r+b", buffering=0) as file:
+        for _ in range(rng.choice([1, 3, 30]) if pages else 0):
+            offset = rng.randrange(pages) * PAGE_BYTES + rng.randrange(rng.choice([HEADER_BYTES, PAGE_BYTES]))
+            byte = os.pread(file.fileno(), 1, offset)[0]
+            os.pwrite(file.fileno(), bytes([byte ^ 1 << rng.randrange(8)]), offset)
+
+
+def truncate(data: Path, rng: random.Random) -> None:
+    """Cut the file at a random byte within the pages that have been written."""
+    os.truncate(data, rng.randrange(_written_pages(data) * PAGE_BYTES + 1))
+
+
+def _written_pages(data: Path) -> int:
+    """Count the pages before the first hole, where the padding starts."""
+    with data.open("rb") as file:
+        return os.lseek(file.fileno(), 0, os.SEEK_HOLE) // PAGE_BYTES if data.stat().st_size else 0

@@ -1,9 +1,10 @@
-"""HTTP requests to one node. Each failure says whether the request may still have taken effect."""
+"""The live run's HTTP session, its admin token, and its requests to one node."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -12,9 +13,14 @@ import msgspec
 from chaos.workload.requests import NodeUnreachable
 from node.interface.errors import HoraeError
 from node.launcher.client import NodeClient
+from node.launcher.process import run_horae
 
 CONNECT_S = 3.0
-Json = dict[str, Any]
+LOGIN_TIMEOUT_S = 10.0
+
+
+class LoginFailed(OSError):
+    """No admin token could be created."""
 
 
 class ErrorResponse(HoraeError):
@@ -85,11 +91,17 @@ def open_session() -> aiohttp.ClientSession:
     )
 
 
-def unix_ms(text: str | None) -> int | None:
-    """Convert an RFC 3339 timestamp to Unix milliseconds."""
-    return None if text is None else round(msgspec.convert(text, datetime).timestamp() * 1000)
-
-
-def format_instant(at_ms: int) -> str:
-    """Convert Unix milliseconds to an RFC 3339 timestamp."""
-    return datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
+async def log_in(session: aiohttp.ClientSession, url: str, secret_file: Path) -> None:
+    """Create an admin token on the node at `url` and use it for all requests of `session`. Raises LoginFailed."""
+    done = await run_horae("token", "bootstrap", "--cluster-secret-file", str(secret_file))
+    if done.returncode:
+        raise LoginFailed(f"horae token bootstrap: {done.stderr.strip()}")
+    node = NodeHttp(session, url, done.stdout.strip())
+    try:
+        async with asyncio.timeout(LOGIN_TIMEOUT_S):
+            created, _ = await node.request("POST", "/v1/tokens", body={"name": "chaos", "role": "admin"})
+    except ErrorResponse as error:
+        raise LoginFailed(f"cannot create a token at {url}: {error.status} {error}") from None
+    except (NodeUnreachable, TimeoutError) as error:
+        raise LoginFailed(f"cannot create a token at {url}: {type(error).__name__} {error}") from None
+    session.headers["Authorization"] = f"Bearer {created['token']}"

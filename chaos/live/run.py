@@ -30,10 +30,9 @@ from chaos.history.notifications import parse_notification
 from chaos.live import sink
 from chaos.live.attacks import hostile_workload
 from chaos.live.client import HttpScheduler, LiveClient
-from chaos.live.cluster import LiveCluster
-from chaos.live.nemeses import READY_S, Nemeses
+from chaos.live.cluster import READY_S, LiveCluster
+from chaos.live.nemeses.injector import Nemeses
 from chaos.live.plan import KINDS, draw_schedule
-from chaos.live.workers import start_workers, wait_available
 from chaos.recording.archived import with_archived_args
 from chaos.recording.replica_replay import Replayed, replay_across_upgrade
 from chaos.recording.replica_state import Backlog, final_state
@@ -138,7 +137,7 @@ class LiveRun:
             if not await cluster.wait_ready(READY_S):
                 raise TimeoutError(f"the nodes did not become ready within {READY_S:g} s; check their logs")
             session = await cluster.log_in()
-            await start_workers(cluster)
+            await cluster.start_workers()
             work = await self._start_hostile_workload(session) if self._plan.hostile else self._start_workload(session)
             await nemeses.run(cluster.now() + self._plan.duration_s)
             if cluster.transfers:
@@ -219,7 +218,7 @@ class LiveRun:
             if not task.done() or task.exception() is not None:
                 cluster.failed(task.exception() if task.done() else TimeoutError("a client did not stop"))
                 task.cancel()
-        if not await wait_available(cluster):
+        if not await cluster.wait_workers():
             cluster.errors.append("not all workers were available after everything was healed")
         self._end_s = cluster.now()
 

@@ -15,13 +15,13 @@ from chaos.checkers.isolation import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Sample, SessionEnded
-from chaos.live.http import format_instant
+from node.base.clock import rfc3339
 from tests.support.chaos.cases import InvalidCase, checkers_in, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, create, operation, target_call
 
 FLOOD = replace(operation("flood", "hog"), client=HOSTILE_TEAM, invoked_s=7.0)
 WRITE = replace(operation("quota", "t"), invoked_s=20.0, ended_s=20.1)
-TICKS = [target_call(due_s, due_at=format_instant(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
+TICKS = [target_call(due_s, due_at=rfc3339(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
 UNHARMED = replace(
     GOOD, operations=[create(team=BYSTANDER_TEAM), FLOOD, WRITE], truth=[], calls=[*TICKS, target_call(7, job_id="hog")]
 )

@@ -13,7 +13,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from chaos.live.nemeses import NEMESES, Nemeses
+from chaos.live.nemeses.injector import NEMESES, Nemeses
 from chaos.live.plan import FaultFailed, PlannedFault
 
 

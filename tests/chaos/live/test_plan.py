@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 
 from chaos.live import network as live_network
-from chaos.live.nemeses import NEMESES
+from chaos.live.nemeses.injector import NEMESES
 from chaos.live.network import Cut, both_ways, ring_cuts, rules_of
 from chaos.live.plan import FIRST_S, KINDS, LASTS_IN_SHORT_RUN_S, PlannedFault, draw_schedule
 

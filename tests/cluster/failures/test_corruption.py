@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from bench.harness.api import Api, Json
-from chaos.live.damage import flip_bits, truncate
+from chaos.live.disk import flip_bits, truncate
 from node.launcher.cluster import LocalCluster
 from raftlog.base.config import MIB
 from statemachine.machine import Machine

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.live.auth import LoginFailed, log_in
-from chaos.live.http import open_session
+from chaos.live.http import LoginFailed, log_in, open_session
 from node.launcher.process import HORAE
 from tests.support.horae.processes import Node
 

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from chaos.live.damage import flip_bits, truncate
+from chaos.live.disk import flip_bits, truncate
 from raftlog import process
 from raftlog.base.interface import Proposal
 from raftlog.base.messages import Hello, Position

@@ -1,0 +1,134 @@
+"""Inject the faults of a schedule, and record their outcomes."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import AbstractAsyncContextManager
+
+from chaos.history.events import Fault
+from chaos.live.cluster import LiveCluster
+from chaos.live.nemeses import administration, commands, partitions, processes, storage, worker_faults
+from chaos.live.plan import EXCLUSIVE, SERIAL, FaultFailed, PlannedFault
+
+CONCURRENT_MAX = 2
+"""Maximum number of concurrent faults."""
+AFTERMATH_S = 15.0
+"""Time after a fault during which it explains the failure of another nemesis."""
+
+NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], AbstractAsyncContextManager[str]]] = {
+    "kill": processes.kill,
+    "pause": processes.pause,
+    "kill-supervisor": commands.kill_supervisor,
+    "partition": partitions.partition,
+    "one-way": partitions.one_way,
+    "isolate-leader": partitions.isolate_leader,
+    "majority-ring": partitions.majority_ring,
+    "flap": partitions.flap,
+    "reset": partitions.reset,
+    "disk-full": storage.disk_full,
+    "clock": processes.clock,
+    "restart": processes.restart,
+    "rolling": processes.rolling,
+    "upgrade": processes.upgrade,
+    "transfer": administration.transfer,
+    "wipe": storage.wipe,
+    "corrupt": storage.corrupt,
+    "stale-disk": storage.stale_disk,
+    "members": administration.members,
+    "long-restart": commands.long_restart,
+    "long-outage": commands.long_outage,
+    "lose-majority": storage.lose_majority,
+    "defrag": storage.defrag,
+    "rotate-secret": administration.rotate_secret,
+    "readdress": partitions.readdress,
+    "pause-cluster": administration.pause_cluster,
+    "kill-worker": worker_faults.kill_worker,
+    "pause-worker": worker_faults.pause_worker,
+    "partition-worker": worker_faults.partition_worker,
+    "kill-gateway": worker_faults.kill_gateway,
+    "revoke-token": worker_faults.revoke_token,
+}
+
+
+class Nemeses:
+    """Runs a fault schedule. Each fault has its own random generator, seeded from the seed and the fault's number."""
+
+    def __init__(self, cluster: LiveCluster, schedule: Iterable[PlannedFault], seed: int) -> None:
+        self.injected: list[Fault] = []
+        self.outcomes = Counter[str]()
+        """The number of faults by kind. Those that failed or were interrupted are counted separately."""
+        self._cluster = cluster
+        self._schedule = list(schedule)
+        self._seed = seed
+        self._active: dict[asyncio.Task[None], str] = {}
+
+    async def run(self, until_s: float) -> None:
+        """Inject the scheduled faults until run time `until_s`, then heal those still active."""
+        start_s = self._cluster.now()
+        try:
+            async with asyncio.timeout(until_s - start_s):
+                for planned in self._schedule:
+                    await asyncio.sleep(start_s + planned.at_s - self._cluster.now())
+                    await self._start_fault(planned)
+                await asyncio.sleep(until_s)
+        except TimeoutError:
+            pass
+        finally:
+            await self._heal()
+
+    async def _start_fault(self, planned: PlannedFault) -> None:
+        allowed = 0 if planned.kind in EXCLUSIVE else CONCURRENT_MAX - 1
+        while len(self._active) > allowed or (planned.kind in SERIAL and planned.kind in self._active.values()):
+            await asyncio.wait(self._active, return_when=asyncio.FIRST_COMPLETED)
+        if planned.kind in EXCLUSIVE:
+            await self._inject(planned)
+            return
+        task = asyncio.create_task(self._inject(planned))
+        self._active[task] = planned.kind
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        del self._active[task]
+        if not task.cancelled() and task.exception() is not None:
+            self._cluster.failed(task.exception())
+
+    async def _heal(self) -> None:
+        for task in tuple(self._active):
+            task.cancel()
+        await asyncio.gather(*self._active, return_exceptions=True)
+
+    async def _inject(self, planned: PlannedFault) -> None:
+        rng = random.Random(f"{self._seed} {planned.number}")
+        from_s = self._cluster.now()
+        what, outcome = "interrupted by the end of the run", f"{planned.kind} interrupted"
+        try:
+            async with NEMESES[planned.kind](self._cluster, planned, rng) as what:
+                outcome = planned.kind
+                self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
+                await asyncio.sleep(planned.lasts_s)
+        except FaultFailed as error:
+            what, outcome = f"failed: {error}", f"{planned.kind} failed"
+            self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
+            if not self._was_disturbed(planned.kind, from_s):
+                self._cluster.errors.append(f"{planned.kind} at {from_s:.1f} s, with no other fault, {what}")
+        finally:
+            self.outcomes[outcome] += 1
+            node = what.split()[0]
+            self.injected.append(
+                Fault(
+                    at_s=from_s,
+                    description=f"{planned.kind} {what}",
+                    node=node if node in self._cluster.processes else None,
+                    until_s=self._cluster.now(),
+                )
+            )
+
+    def _was_disturbed(self, kind: str, from_s: float) -> bool:
+        """Return whether another fault overlapped the current one, or one of another kind has just ended."""
+        recent_s = min(from_s, self._cluster.now() - AFTERMATH_S)
+        return any(task is not asyncio.current_task() for task in self._active) or any(
+            (fault.until_s or 0.0) > (from_s if fault.kind == kind else recent_s) for fault in self.injected
+        )
