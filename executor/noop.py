@@ -8,10 +8,7 @@ SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED)
 
 
 class NoopExecutor:
-    """Succeeds immediately. As an InstantExecutor, it needs no task per attempt."""
-
-    def run_instantly(self, assignment: Assignment) -> Outcome:
-        return SUCCEEDED
+    """Succeeds immediately."""
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         return SUCCEEDED

@@ -29,7 +29,7 @@ class Call:
 def scripted_executors(node: str, calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
     """Return a node's executor for each target type. All of them append to `calls`."""
     target = _Target(node, calls, now_ms)
-    return {"http": target, "command": target, "container": target, "noop": _InstantTarget(node, calls, now_ms)}
+    return {"http": target, "command": target, "container": target, "noop": _NoopTarget(node, calls, now_ms)}
 
 
 class _Target:
@@ -59,8 +59,8 @@ class _Target:
         """Do nothing; there are no resources to release."""
 
 
-class _InstantTarget(_Target):
-    def run_instantly(self, assignment: Assignment) -> Outcome:
+class _NoopTarget(_Target):
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         self._calls.append(Call(assignment, self._node, self._now_ms(), OutcomeKind.SUCCEEDED))
         return Outcome(kind=OutcomeKind.SUCCEEDED)
 

@@ -132,15 +132,6 @@ class Executor(Protocol):
 
 
 @runtime_checkable
-class InstantExecutor(Executor, Protocol):
-    """An executor whose attempts never wait, so the node can finish many without creating a task for each."""
-
-    def run_instantly(self, assignment: Assignment) -> Outcome:
-        """Return the outcome that `run` would return. Does no I/O, writes no output and never raises."""
-        ...
-
-
-@runtime_checkable
 class PreparingExecutor(Executor, Protocol):
     """An executor that can do part of its work once per job, before the job is due."""
 

@@ -1,7 +1,6 @@
 """Run the attempts of due claims on this node and report their outcomes.
 
-Instant attempts (noop) run inline. Every other attempt gets a slot, or waits in the backlog. It also gets a task,
-unless its executor can start it directly.
+An attempt gets a slot, or waits in the backlog. It also gets a task, unless its executor can start it directly.
 
 An attempt that this node kills is lost, and its run is redelivered. An attempt stopped on request is reported as
 cancelled. An attempt that finished is always reported under its own fencing token,
@@ -29,7 +28,6 @@ from executor.base.interface import (
     DirectExecutor,
     DurableExecutor,
     Executor,
-    InstantExecutor,
     Outcome,
     OutcomeKind,
     OutputSink,
@@ -55,8 +53,6 @@ from statemachine.model.records import Job
 from statemachine.protocol.commands import AbandonCause
 from statemachine.protocol.events import RunClaimed
 
-INSTANT_SLICE_MAX = 256
-"""Number of inline (noop) attempts to run before checking the session lease again."""
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
 run then reaches LOSSES_MAX and becomes dead.
@@ -127,9 +123,6 @@ class Attempts:
         self._clock = clock
         self._executors = executors
         # Precomputed: a runtime Protocol check per run took 8% of a node's CPU time.
-        self._instant_executors = {
-            kind: executor for kind, executor in executors.items() if isinstance(executor, InstantExecutor)
-        }
         self._durable = {
             kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)
         }
@@ -143,7 +136,6 @@ class Attempts:
         self._missing_grant = missing_grant
         self._denials: dict[GrantKey, str | None] = {}
         """Results of `missing_grant` by team, target type and namespace, during one step."""
-        self._instant: deque[ClaimedAttempt] = deque()
         self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
         self._pending: dict[ClaimKey, ClaimedAttempt] = {}
@@ -168,7 +160,7 @@ class Attempts:
     @property
     def waiting(self) -> int:
         """Number of due claims waiting for a slot."""
-        return len(self._backlog) + len(self._instant) + len(self._awaiting_isolation)
+        return len(self._backlog) + len(self._awaiting_isolation)
 
     def teams_waiting(self, count: int) -> set[str]:
         """Return the teams with at least `count` attempts that wait for a slot."""
@@ -180,10 +172,7 @@ class Attempts:
     def take(self, attempts: Iterable[ClaimedAttempt]) -> None:
         """Queue attempts that are due."""
         for attempt in attempts:
-            if attempt.kind in self._instant_executors and not attempt.claim.commit_start:
-                self._instant.append(attempt)
-            else:
-                self._backlog.push(attempt)
+            self._backlog.push(attempt)
             self._note_deadline(attempt)
 
     def _note_deadline(self, attempt: ClaimedAttempt) -> None:
@@ -200,16 +189,13 @@ class Attempts:
             lambda attempt: attempt.claim.start_by_ms is not None and attempt.claim.start_by_ms <= now_ms
         )
         self._start_by_ms = None
-        for attempt in (*self._instant, *self._backlog, *self._awaiting_isolation, *self._pending.values()):
+        for attempt in (*self._backlog, *self._awaiting_isolation, *self._pending.values()):
             self._note_deadline(attempt)
         return late
 
     def step(self) -> None:
         """Start as many attempts as the slots and the lease allow, and report the starts of long-running ones."""
         self._denials.clear()
-        while self._instant and self._may_start():
-            for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
-                self._guarded(self._run_instantly, self._instant.popleft())
         self._start_granted()
         if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
             self._backlog.push(suspect)
@@ -254,7 +240,7 @@ class Attempts:
         while self._granted and self._may_start():
             attempt = self.drop_pending(self._granted.popleft())
             if attempt is not None:
-                self._guarded(self._run_instantly if attempt.kind in self._instant_executors else self._start, attempt)
+                self._guarded(self._start, attempt)
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
@@ -262,13 +248,10 @@ class Attempts:
 
     def remove_waiting(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts that have not started."""
-        instant = [attempt for attempt in self._instant if matches(attempt)]
-        if instant:
-            self._instant = deque(attempt for attempt in self._instant if not matches(attempt))
         pending = [attempt for attempt in self._pending.values() if matches(attempt)]
         for attempt in pending:
             self.drop_pending(attempt.key)
-        return instant + pending + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
+        return pending + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
 
     def kill(self, cause: AbandonCause, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True) -> int:
         """Stop the matching running attempts, which are then lost. Return how many were not already stopping."""
@@ -355,17 +338,6 @@ class Attempts:
             step(attempt, *arguments)
         except Exception as error:
             self._sink.crashed(attempt.claim, error)
-
-    def _run_instantly(self, attempt: ClaimedAttempt) -> None:
-        executor = self._instant_executors[attempt.kind]
-        started_ms = self._clock.wall_ms()
-        self._sink.started(attempt, started_ms)
-        span = self._start_span(attempt, started_ms)
-        outcome = executor.run_instantly(attempt.assignment(started_ms))
-        finished_ms = self._clock.wall_ms()
-        if span is not None:
-            span.end(outcome, finished_ms)
-        self._sink.ended(attempt, outcome, started_ms, finished_ms, BufferedLog(self._logs, attempt.claim))
 
     def _start(self, attempt: ClaimedAttempt) -> None:
         started_ms = self._clock.wall_ms()

@@ -72,13 +72,10 @@ class ScriptedNoop:
         self._node = node
         self._recorder = recorder
 
-    def run_instantly(self, assignment: Assignment) -> Outcome:
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         self._recorder.called(self._node, assignment)
         self._recorder.ended(self._node, assignment, "succeeded")
         return SUCCEEDED
-
-    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        return self.run_instantly(assignment)
 
     async def close(self) -> None:
         """Do nothing; there are no resources to release."""

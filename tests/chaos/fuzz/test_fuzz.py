@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from chaos.fuzz.generate import JOB_FIELDS, generate
 from chaos.fuzz.runner import run_scenario, run_seed
 from chaos.fuzz.scenario import parse_scenario
-from executor.noop import SUCCEEDED
+from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
 from node.cron.schedule import Schedule
 from node.policy.misfire import without_recorded
@@ -68,7 +68,7 @@ def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
         ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
         ("statemachine.runs.overlap._may_start", lambda *_: False, "unjustified-skipped-overlap"),
-        ("chaos.fuzz.target._InstantTarget.run_instantly", lambda *_: SUCCEEDED, "unjustified-succeeded"),
+        ("chaos.fuzz.target._NoopTarget.run", NoopExecutor.run, "unjustified-succeeded"),
     ],
 )
 def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, check: str) -> None:

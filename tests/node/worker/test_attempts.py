@@ -82,9 +82,9 @@ async def test_waiting_attempt_is_removed_after_its_start_deadline(harness: Harn
     late, later = (
         limited(claimed(name), harness.clock.wall_ms() + by_ms) for name, by_ms in (("late", 0), ("later", 5000))
     )
-    instant = limited(claimed("n", NoopTarget()), harness.clock.wall_ms())
-    harness.attempts.take([claimed("a"), claimed("b"), late, later, instant, claimed("c")])
-    assert harness.attempts.remove_late() == [instant, late]
+    noop = limited(claimed("n", NoopTarget()), harness.clock.wall_ms())
+    harness.attempts.take([claimed("a"), claimed("b"), late, later, noop, claimed("c")])
+    assert harness.attempts.remove_late() == [late, noop]
     harness.attempts.step()
     assert harness.sink.began == ["a", "b"]
     harness.clock.now_s += 4.9
@@ -94,16 +94,6 @@ async def test_waiting_attempt_is_removed_after_its_start_deadline(harness: Harn
     assert harness.attempts.remove_late() == [] and harness.attempts.waiting == 1
 
 
-async def test_instant_attempts_need_no_slot_and_no_task(harness: Harness) -> None:
-    harness.attempts.take([claimed("a"), claimed("b")])
-    harness.attempts.step()
-    tasks = len(asyncio.all_tasks())
-    harness.attempts.take([claimed(f"n{number}", NoopTarget()) for number in range(1000)])
-    harness.attempts.step()
-    assert len(harness.sink.finished) == 1000
-    assert len(asyncio.all_tasks()) == tasks
-
-
 async def test_nothing_starts_while_fenced(harness: Harness) -> None:
     harness.holds[0] = False
     harness.attempts.take([claimed("a"), claimed("n", NoopTarget())])
@@ -111,14 +101,14 @@ async def test_nothing_starts_while_fenced(harness: Harness) -> None:
     assert harness.sink.began == []
     harness.holds[0] = True
     harness.attempts.step()
-    assert harness.sink.began == ["n", "a"]
+    assert harness.sink.began == ["a", "n"]
 
 
 async def test_lease_is_rechecked_during_a_burst() -> None:
     responses = iter([True, True, False, False])
     sink = RecordingSink()
     attempts = Attempts(
-        slots=1,
+        slots=1000,
         start_report_after_s=1.0,
         clock=Clock(),
         executors={"noop": NoopExecutor()},
@@ -129,6 +119,7 @@ async def test_lease_is_rechecked_during_a_burst() -> None:
     )
     attempts.take([claimed(f"n{number}", NoopTarget()) for number in range(1000)])
     attempts.step()
+    await settle()
     assert 0 < len(sink.finished) < 1000
     assert attempts.waiting == 1000 - len(sink.finished)
 
@@ -295,6 +286,8 @@ async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harne
     harness.attempts.step()
     assert (harness.sink.intents, harness.sink.began) == (["a", "b"], [])
     harness.holds[0] = True
+    harness.attempts.step()
+    await settle()
     harness.attempts.step()
     assert (harness.sink.intents, harness.sink.began) == (["a", "b", "c"], ["b"])
 
