@@ -1,4 +1,4 @@
-"""The validator and the executor of each target type. The fields are declared in statemachine/model/targets.py."""
+"""How a node validates, enables and runs each target type. Its fields are in statemachine/model/targets.py."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ from executor.base.secret_refs import (
     with_placeholders,
 )
 from executor.grpc import library as grpc_library
-from executor.grpc.executor import GrpcExecutor
+from executor.grpc.executor import CALLS_MAX, GrpcExecutor
 from executor.grpc.validation import check_grpc
 from executor.http.egress import EgressRules
-from executor.http.executor import HttpExecutor
+from executor.http.executor import CONNECTIONS_MAX, HttpExecutor
 from executor.http.validation import check_http
 from executor.kubernetes.validation import check_kubernetes
 from executor.noop import NoopExecutor
 from executor.process.allow_list import Allowed
+from executor.process.container import CONTAINERS_MAX
 from executor.process.validation import check_command, check_container
 from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.settings import Settings
@@ -37,16 +38,22 @@ _PLACEHOLDER_KEY = "x" * 32
 class Registration(NamedTuple):
     check: Callable[[Mapping[str, Any], bool], Iterable[FieldError]]
     """Validator, called with the target and `allow_link_local`."""
-    enabled_by: str | None = None
-    """The `horae serve` flag that a node needs to run this type."""
+    setting: str | None = None
+    """The node setting that enables this type, if it is off by default."""
+    extra: str | None = None
+    """The optional dependency whose installation enables this type."""
+    slots_max: int | None = None
+    """Concurrent attempts per node. Further ones would queue inside the executor, which is not fair to teams."""
 
 
 REGISTRY = {
-    "http": Registration(check_http),
-    "container": Registration(lambda target, _: check_container(target), enabled_by="--docker-socket"),
-    "command": Registration(lambda target, _: check_command(target), enabled_by="--allow-commands"),
-    "kubernetes": Registration(lambda target, _: check_kubernetes(target), enabled_by="--kubernetes"),
-    "grpc": Registration(check_grpc),
+    "http": Registration(check_http, slots_max=CONNECTIONS_MAX),
+    "container": Registration(
+        lambda target, _: check_container(target), setting="docker_socket", slots_max=CONTAINERS_MAX
+    ),
+    "command": Registration(lambda target, _: check_command(target), setting="allow_commands"),
+    "kubernetes": Registration(lambda target, _: check_kubernetes(target), setting="kubernetes"),
+    "grpc": Registration(check_grpc, extra="grpc", slots_max=CALLS_MAX),
     "noop": Registration(lambda target, _: ()),
 }
 
@@ -92,14 +99,16 @@ def build_executors(
 
 def describe_missing(kind: str) -> str:
     """Return the error message for a run whose target type has no executor on this node."""
-    flag = REGISTRY[kind].enabled_by if kind in REGISTRY else None
-    return f"this node cannot run targets of type {kind}" + (f"; start it with {flag}" if flag else "")
+    setting = REGISTRY[kind].setting if kind in REGISTRY else None
+    remedy = f"; start it with --{setting.replace('_', '-')}" if setting else ""
+    return f"this node cannot run targets of type {kind}{remedy}"
 
 
 def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -> list[FieldError]:
     """Return the errors in a target, which is given as JSON values including `type`.
 
-    This does no I/O. It does not resolve host names, or check that secrets exist or that any node runs the type.
+    This does no I/O. It does not resolve host names, or check that secrets exist or that any node runs the type. The
+    caller checks the ranges and choices that the fields declare.
     """
     registration = REGISTRY.get(target.get("type", ""))
     if registration is None:

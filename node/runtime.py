@@ -40,7 +40,7 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import EVERY_NODE, Log, LogStatus
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import Session
-from statemachine.model.targets import TARGET_TYPES
+from statemachine.model.targets import REMOTE_TYPES, TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_event
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import (
@@ -350,7 +350,7 @@ class Runtime:
         """Return whether a remote attempt went on after this node stopped. A partial log must not replace its log."""
         with self._reader.read_view() as view:
             run = view.run(run_id)
-        if run is None or not run.lane or kind_of_lane(run.lane) != "kubernetes":
+        if run is None or not run.lane or kind_of_lane(run.lane) not in REMOTE_TYPES:
             return False
         return not any((ended.attempt, ended.node) == (attempt, self._config.node) for ended in run.attempts)
 

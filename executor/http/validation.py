@@ -20,8 +20,6 @@ URL_CHARS_MAX = 2048
 HEADERS_MAX = 64
 HEADER_VALUE_CHARS_MAX = 4096
 BODY_BYTES_MAX = 64 * 1024
-HEARTBEAT_S_MIN, HEARTBEAT_S_MAX = 5.0, 24 * 3600.0
-"""Range of the heartbeat timeout. With a shorter one, attempts could time out during a leader election."""
 _PLAIN_URL = re.compile(r"(https?://[\w.-]+(?::[0-9]+)?)(?:/[!-~]*)?", re.ASCII)
 """A URL without credentials whose validity depends only on its origin, which many jobs share."""
 _USER_INFO = re.compile(r"\w+://[^/?#]*@")
@@ -48,9 +46,6 @@ def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
     body = target.get("body")
     if body is not None and len(body.encode()) > BODY_BYTES_MAX:
         yield "target.body", f"is longer than {BODY_BYTES_MAX} bytes"
-    heartbeat_s = target.get("heartbeat_s")
-    if heartbeat_s is not None and not HEARTBEAT_S_MIN <= heartbeat_s <= HEARTBEAT_S_MAX:
-        yield "target.heartbeat_s", f"must be from {HEARTBEAT_S_MIN:g} to {HEARTBEAT_S_MAX:g}"
     try:
         parse_success_codes(target.get("success_codes", "2xx"))
     except ValueError as error:

@@ -14,15 +14,6 @@ ARGUMENTS_MAX = 128
 ARGUMENT_CHARS_MAX = 8192
 IMAGE_CHARS_MAX = 512
 PATH_CHARS_MAX = 4095
-PULLS = ("missing", "always", "never")
-CPU_MIN, CPU_MAX = 0.01, 1024
-CONTAINER_MEMORY_MB_MIN = 6
-"""Docker's minimum."""
-COMMAND_MEMORY_MB_MIN = 16
-"""Smallest address space limit with which a dynamically linked program can start."""
-MEMORY_MB_MAX = 16 * 1024 * 1024
-CPU_S_MAX = 30 * 24 * 3600
-OPEN_FILES_MIN, OPEN_FILES_MAX = 8, 1_000_000
 
 _COMPONENT = r"[a-z0-9]+(?:(?:__|[._]|-+)[a-z0-9]+)*"
 _HOST = r"[A-Za-z0-9][A-Za-z0-9.-]*(?::\d{1,5})?"
@@ -65,10 +56,6 @@ def check_container(target: Mapping[str, Any]) -> Iterator[FieldError]:
     yield from _check_arguments("target.entrypoint", entrypoint)
     yield from _check_arguments("target.command", target.get("command") or (), preceding=entrypoint)
     yield from _check_variables(target.get("env") or {})
-    yield from _check_range("target.cpu", target.get("cpu"), CPU_MIN, CPU_MAX, "processors")
-    yield from _check_range("target.memory_mb", target.get("memory_mb"), CONTAINER_MEMORY_MB_MIN, MEMORY_MB_MAX, "MiB")
-    if target.get("pull", "missing") not in PULLS:
-        yield "target.pull", f"must be one of {', '.join(PULLS)}"
     network = target.get("network")
     if network is not None and not (isinstance(network, str) and _NETWORK.fullmatch(network)):
         # This also rejects container:ID, which would join another container's network.
@@ -95,9 +82,6 @@ def check_command(target: Mapping[str, Any]) -> Iterator[FieldError]:
     yield from _check_directory("target.cwd", target.get("cwd"))
     if (user := target.get("user")) is not None and not USER_NAME.fullmatch(user):
         yield "target.user", "must be the name of a user on the node, such as www-data"
-    yield from _check_range("target.memory_mb", target.get("memory_mb"), COMMAND_MEMORY_MB_MIN, MEMORY_MB_MAX, "MiB")
-    yield from _check_range("target.cpu_s", target.get("cpu_s"), 1, CPU_S_MAX, "seconds of processor time")
-    yield from _check_range("target.open_files", target.get("open_files"), OPEN_FILES_MIN, OPEN_FILES_MAX, "files")
 
 
 def _check_directory(path: str, directory: str | None) -> Iterator[FieldError]:
@@ -127,8 +111,3 @@ def _check_variables(env: Mapping[str, Any]) -> Iterator[FieldError]:
         error = variable_error(name, value)
         if error is not None:
             yield f"target.env.{name}", error
-
-
-def _check_range(path: str, value: float | None, least: float, most: float, unit: str) -> Iterator[FieldError]:
-    if value is not None and not least <= value <= most:  # also rejects NaN
-        yield path, f"must be from {least:g} to {most:,} {unit}"

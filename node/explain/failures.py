@@ -118,7 +118,7 @@ def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCo
         return "timeout", "Find out why the target is slow, or raise the timeout.", [command]
     if attempt.status is not None and job.target_type == "http" and attempt.token is None:
         return "http_status", _http_remedy(attempt.status), []
-    if attempt.status is not None and job.target_type in ("command", "container", "kubernetes"):
+    if attempt.status is not None and job.target.has_exit_code:
         return "exit_code", "Fix the error that the log shows.", []
     for pattern, code, remedy in _DETAILS:
         if pattern.match(attempt.detail or ""):

@@ -6,6 +6,7 @@ from itertools import islice
 
 import msgspec
 
+from executor.registry import REGISTRY
 from statemachine.dispatch.capacity import spare_fraction
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.model.health import WAITING
@@ -20,12 +21,6 @@ UNPLACEABLE_COUNTED_MAX = 10_000
 NEEDS_READ_MAX = 1_000
 START_REPORTED_MS = 2_000
 """A run still marked as claimed this long after its release is really waiting: a start would be reported by now."""
-_HOW_TO_ENABLE = {
-    "command": "enable them with the node setting allow_commands",
-    "container": "enable them with the node setting docker_socket",
-    "kubernetes": "enable them with the node setting kubernetes",
-    "grpc": "install horae[grpc] on one",
-}
 _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 
@@ -74,12 +69,11 @@ def describe_wait(wait: Wait, team: str) -> str:
     """Return an obstacle as a clause in the present tense, such as "no node is live"."""
     about, kind = wait.about, wait.target_type
     where = f" with the tags {about}" if about else ""
-    hint = f" ({_HOW_TO_ENABLE[kind]})" if kind in _HOW_TO_ENABLE else ""
     holder = f"node {about} has no slot for team {team}" if about else f"team {team} holds {wait.used} slots"
     return {
         "overlap": f"run {about} has not finished" if about else "another run of the job has not finished",
         "no_matching_node": f"no live node has the tags {about}" if about else "no node is live",
-        "target_type_disabled": f"no live node{where} runs targets of type {kind}{hint}",
+        "target_type_disabled": f"no live node{where} runs targets of type {kind}{_how_to_enable(kind)}",
         "target_type_down": f"no live node{where} can run targets of type {kind} at the moment",
         "team_quota": f"team {team} has reached its max_concurrent limit of {wait.limit}, with {wait.used} in progress",
         "nodes_draining": f"no node that can run it takes runs (draining: {about})",
@@ -89,6 +83,13 @@ def describe_wait(wait: Wait, team: str) -> str:
         "slots_reserved": f"{holder}; {_HEADROOM}",
         "no_free_slot": f"every slot that can run it is in use ({wait.limit} for {kind} targets)",
     }[wait.cause]
+
+
+def _how_to_enable(kind: str) -> str:
+    registration = REGISTRY.get(kind)
+    if registration is not None and registration.setting is not None:
+        return f" (enable them with the node setting {registration.setting})"
+    return f" (install horae[{registration.extra}] on one)" if registration and registration.extra else ""
 
 
 def unplaceable(view: ReadView) -> int:
@@ -111,6 +112,6 @@ def _node_queue(view: ReadView, run: Run) -> Wait | None:
         return None
     session = None if run.node is None else view.session(run.node)
     code = run.lane[1] & KIND_MASK
-    if session is None or not code or spare_fraction(NodeState(session), TARGET_TYPES[code]) >= 0:
+    if session is None or spare_fraction(NodeState(session), TARGET_TYPES[code]) >= 0:
         return None
     return Wait(cause="slots_reserved", at_ms=clock_ms, about=session.node)

@@ -39,7 +39,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job
-from statemachine.model.targets import KubernetesTarget, NoopTarget
+from statemachine.model.targets import NoopTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
@@ -102,10 +102,9 @@ def admit(
         *check_target(msgspec.to_builtins(request.target), allow_link_local=allow_link_local),
         *notify_errors(request.notify, allow_link_local=allow_link_local),
     ]
-    if request.all_nodes and isinstance(request.target, KubernetesTarget):
-        errors.append(
-            ("all_nodes", "cannot be used with a kubernetes target, whose Job runs on no Horae node; remove it")
-        )
+    if request.all_nodes and request.target.is_remote:
+        kind = request.target.__struct_config__.tag
+        errors.append(("all_nodes", f"cannot be used with a {kind} target, which runs on no Horae node; remove it"))
     if before is not None:
         errors += _replacement_errors(request, before.job)
     args = _encode_args(request.args, errors)

@@ -15,6 +15,7 @@ from statemachine.model.records import (
     Run,
     RunState,
 )
+from statemachine.model.targets import REMOTE_TYPES
 from statemachine.model.workers import WorkerSession
 from statemachine.store.keys import kind_of_lane
 
@@ -145,4 +146,4 @@ def _log_node(run: Run, attempt: int) -> str | None:
 
 def _may_have_moved(run: Run) -> bool:
     """Return whether another node may have taken over an attempt, so that a log on this node is only its start."""
-    return bool(run.lane) and kind_of_lane(run.lane) == "kubernetes"
+    return bool(run.lane) and kind_of_lane(run.lane) in REMOTE_TYPES

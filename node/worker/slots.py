@@ -4,14 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from executor.grpc.executor import CALLS_MAX
-from executor.http.executor import CONNECTIONS_MAX
-from executor.process.container import CONTAINERS_MAX
+from executor.registry import REGISTRY
 from node.worker.assignment import ClaimedAttempt
 from statemachine.model.fair_share import admits
-
-_EXECUTOR_LIMITS = {"http": CONNECTIONS_MAX, "container": CONTAINERS_MAX, "grpc": CALLS_MAX}
-"""Maximum slots by target type. Further attempts would queue inside the executor, which is not fair to teams."""
 
 
 class Slots:
@@ -20,8 +15,8 @@ class Slots:
     def __init__(self, total: int, by_kind: Mapping[str, int]) -> None:
         self._total = total
         self._limits = dict(by_kind)
-        for kind, limit in _EXECUTOR_LIMITS.items():
-            if limit < by_kind.get(kind, total):
+        for kind, registration in REGISTRY.items():
+            if (limit := registration.slots_max) is not None and limit < by_kind.get(kind, total):
                 self._limits[kind] = limit
         self.used_by_kind: dict[str, int] = {}
         self._used = 0

@@ -124,6 +124,10 @@ class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
     """The type's number in stored keys: the next unused one, below 16. Never change or reuse a code."""
     survives_restart: ClassVar[bool] = False
     """True if attempts outlive the node process. Their start is committed first, so that they always have a lease."""
+    is_remote: ClassVar[bool] = False
+    """True if attempts run in another system, so that any node can take them over."""
+    has_exit_code: ClassVar[bool] = False
+    """True if the status of an attempt is the exit code of a process."""
 
     def destination(self) -> str | None:
         """Return the name under which this target's timeouts are counted, such as its host, or None to count none."""
@@ -159,7 +163,7 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
         doc(
             "After an HTTP 202, time out if the target sends no heartbeat for this many seconds. Off by default.",
             "Heartbeat timeout (s)",
-            ge=5,
+            ge=5,  # With less, attempts could time out during a leader election.
             le=DAY_S,
         ),
     ] = None
@@ -177,6 +181,7 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
 
     code = 2
     survives_restart = True
+    has_exit_code = True
 
     image: Annotated[str, doc("Container image to run, with a tag or digest.", "Image", min_length=1, max_length=512)]
     command: Annotated[
@@ -244,6 +249,7 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
 
     code = 3
     survives_restart = True
+    has_exit_code = True
 
     argv: Annotated[
         tuple[str, ...],
@@ -299,6 +305,8 @@ class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
 
     code = 4
     survives_restart = True
+    is_remote = True
+    has_exit_code = True
 
     namespace: Annotated[
         str, doc("Kubernetes namespace in which to run a Job.", "Namespace", min_length=1, max_length=63)
@@ -363,6 +371,7 @@ TARGET_TYPES: tuple[str, ...] = tuple(
     kind.__struct_config__.tag for kind in sorted(get_args(Target), key=lambda kind: kind.code)
 )
 """The names of the target types, indexed by code."""
+REMOTE_TYPES = frozenset(kind.__struct_config__.tag for kind in get_args(Target) if kind.is_remote)
 
 if TYPE_CHECKING:
     TargetType = str

@@ -15,6 +15,7 @@ from statemachine.access.tokens import is_worker_token
 from statemachine.dead.causes import error_of
 from statemachine.model.limits import NODE_FAILURE_LENGTH_MAX, NODE_FAILURES_KEPT_MAX
 from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
+from statemachine.model.targets import REMOTE_TYPES
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import fan_out_key, parent_id_of
@@ -50,8 +51,8 @@ def has_unfinished_node_runs(transaction: Any, tables: Tables) -> bool:
 def node_matches(ctx: ApplyContext, node: str, team: str, run_on: Mapping[str, str], kind: str) -> bool:
     """Return whether the node, live or not, accepts the team's runs with these tags and this target type."""
     node_state = ctx.node(node)
-    # Any node may take over the attempt of a Kubernetes Job, so it cannot be pinned to one.
-    if node_state is None or not node_state.session.slots or kind == "kubernetes":
+    # Any node may take over a remote attempt, so it cannot be pinned to one.
+    if node_state is None or not node_state.session.slots or kind in REMOTE_TYPES:
         return False
     if isinstance(node_state, WorkerState):
         return pool_matches(ctx, ctx.workers.pools[node_state.session.pool_id], team, run_on, kind)

@@ -6,9 +6,13 @@ from typing import Any
 import pytest
 
 from executor.base.environment import VALUE_CHARS_MAX, VARIABLES_MAX
-from executor.http.validation import BODY_BYTES_MAX, HEADERS_MAX, HEARTBEAT_S_MAX, HEARTBEAT_S_MIN, URL_CHARS_MAX
+from executor.http.validation import BODY_BYTES_MAX, HEADERS_MAX, URL_CHARS_MAX
 from executor.process.validation import ARGUMENTS_MAX
-from executor.registry import check_target
+from executor.registry import REGISTRY, check_target
+from httpapi.formats.decode import build
+from node.interface.errors import Invalid
+from node.policy.validation import admit
+from statemachine.model.job_spec import JobRequest
 
 URL = "https://example.com/hook"
 
@@ -50,7 +54,7 @@ def command(*argv: str, **fields: Any) -> dict[str, Any]:
         command("ls", memory_mb=16, cpu_s=1, open_files=8),
         command("ls", env=None, cwd=None, memory_mb=None),
         command(*["x"] * ARGUMENTS_MAX),
-        http(heartbeat_s=HEARTBEAT_S_MIN),
+        http(heartbeat_s=5),
         http(heartbeat_s=None),
     ],
 )
@@ -61,8 +65,8 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("target", "path", "expected_text"),
     [
-        ({}, "target.type", "must be one of http, container, command, kubernetes, grpc, noop"),
-        ({"type": "ftp"}, "target.type", "must be one of http, container, command, kubernetes, grpc, noop"),
+        ({}, "target.type", f"must be one of {', '.join(REGISTRY)}"),
+        ({"type": "ftp"}, "target.type", f"must be one of {', '.join(REGISTRY)}"),
         ({"type": "http"}, "target.url", "is missing"),
         (http(url=""), "target.url", "is missing"),
         (http(url="example.com/hook"), "target.url", "must start with http:// or https://"),
@@ -84,9 +88,6 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
         (http(url="http://u:p@example.com/", headers={"authorization": "x"}), "target.url", "keep one of them"),
         (http(url="http://127.1/"), "target.url", "write 127.0.0.1"),
         (http(url="http://2130706433/"), "target.url", "write 127.0.0.1"),
-        (http(heartbeat_s=HEARTBEAT_S_MIN - 0.1), "target.heartbeat_s", "must be from 5 to 86400"),
-        (http(heartbeat_s=HEARTBEAT_S_MAX + 1), "target.heartbeat_s", "must be from 5 to 86400"),
-        (http(heartbeat_s=math.nan), "target.heartbeat_s", "must be from 5 to 86400"),
         (http(method="CONNECT"), "target.method", "must be one of GET, HEAD"),
         (http(method="BREW"), "target.method", "must be one of GET, HEAD"),
         (http(body="é" * BODY_BYTES_MAX), "target.body", f"longer than {BODY_BYTES_MAX} bytes"),
@@ -126,10 +127,6 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
         (container(env={"A": "x\0"}), "target.env.A", "NUL"),
         (container(env={"A": "x" * (VALUE_CHARS_MAX + 1)}), "target.env.A", f"longer than {VALUE_CHARS_MAX}"),
         (container(env={f"A{i}": "" for i in range(VARIABLES_MAX + 1)}), "target.env", f"more than {VARIABLES_MAX}"),
-        (container(cpu=0), "target.cpu", "from 0.01 to 1,024 processors"),
-        (container(cpu=math.nan), "target.cpu", "from 0.01"),
-        (container(memory_mb=5), "target.memory_mb", "from 6 to"),
-        (container(pull="sometimes"), "target.pull", "missing, always, never"),
         (container(network="container:db"), "target.network", "none, bridge, host"),
         (container(network=""), "target.network", "none, bridge, host"),
         ({"type": "command"}, "target.argv", "must start with a program"),
@@ -139,10 +136,6 @@ def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
         (command("ls", env={"HORAE_MARK": "x"}), "target.env.HORAE_MARK", "reserved"),
         (command("ls", cwd="srv"), "target.cwd", "absolute path"),
         (command("ls", cwd="/a\0"), "target.cwd", "absolute path"),
-        (command("ls", memory_mb=1), "target.memory_mb", "from 16 to"),
-        (command("ls", cpu_s=10**400), "target.cpu_s", "seconds of processor time"),
-        (command("ls", cpu_s=0), "target.cpu_s", "seconds of processor time"),
-        (command("ls", open_files=3), "target.open_files", "from 8 to 1,000,000 files"),
         (http(headers={f"X-{i}": "1" for i in range(HEADERS_MAX + 1)}), "target.headers", f"more than {HEADERS_MAX}"),
     ],
 )
@@ -150,6 +143,25 @@ def test_target_error_names_the_field_and_the_fix(target: dict[str, Any], path: 
     [(found_path, message)] = check_target(target)
     assert found_path == path
     assert expected_text in message
+
+
+@pytest.mark.parametrize(
+    ("target", "field", "value"),
+    [
+        *((http(), "heartbeat_s", value) for value in (4.9, 86_401, math.nan)),
+        *((container(), "cpu", value) for value in (0, math.nan)),
+        (container(), "memory_mb", 5),
+        (container(), "pull", "sometimes"),
+        (command("ls"), "memory_mb", 1),
+        *((command("ls"), "cpu_s", value) for value in (0, 10**400)),
+        (command("ls"), "open_files", 3),
+    ],
+)
+def test_value_outside_the_declared_limits_is_rejected(target: dict[str, Any], field: str, value: Any) -> None:
+    body = {"name": "a", "team": "t", "schedule": "@every 5s", "target": target | {field: value}}
+    with pytest.raises(Invalid) as rejected:
+        admit(build(body, JobRequest), job_id="j", now_ms=0)
+    assert [error.path for error in rejected.value.errors] == [f"target.{field}"]
 
 
 def test_all_target_errors_are_reported_at_once() -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
+from executor.registry import REGISTRY
 from httpapi.formats.problem import problem
 from node.interface.errors import OutcomeUnknown, Overloaded, Unavailable
 from node.interface.jobs import JobCreated
@@ -60,9 +61,9 @@ BAD_FIELDS = [
     ({"misfire_policy": "catchup"}, "misfire_policy", '"catch_up"'),
     ({"dst_gap": "before"}, "dst_gap", "after, skip"),
     ({"target": None}, "target", "object"),
-    ({"target": {}}, "target.type", "http, container, command, kubernetes, grpc, noop"),
-    ({"target": {"type": "ftp"}}, "target.type", "http, container, command, kubernetes, grpc, noop"),
-    ({"target": {"type": 1}}, "target.type", "http, container, command, kubernetes, grpc, noop"),
+    ({"target": {}}, "target.type", ", ".join(REGISTRY)),
+    ({"target": {"type": "ftp"}}, "target.type", ", ".join(REGISTRY)),
+    ({"target": {"type": 1}}, "target.type", ", ".join(REGISTRY)),
     ({"target": {"type": "container"}}, "target.image", "required"),
     ({"target": {"type": "container", "image": "Report"}}, "target.image", "lower"),
     ({"target": {"type": "container", "image": "x", "pull": "sometimes"}}, "target.pull", ""),

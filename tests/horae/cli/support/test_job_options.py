@@ -9,9 +9,14 @@ from typing import Any
 import click
 import pytest
 
+from executor.registry import REGISTRY
 from horae.cli.support.job_options import JobCommand, build_request
 from httpapi.formats.decode import build
 from statemachine.model.job_spec import JobRequest
+
+ONE_TARGET = "exactly one of --url " + "".join(
+    rf".*(--[\w-]+ \({kind}\)|--{kind})" for kind in REGISTRY if kind != "http"
+)
 
 
 def request(flags: str) -> dict[str, Any]:
@@ -115,9 +120,9 @@ def test_secrets_are_read_from_files(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("flags", "mentioned"),
     [
-        ("", "exactly one of --url .*--namespace .kubernetes., --grpc, --noop"),
-        ("--url http://a --image a", "exactly one of --url .*--namespace .kubernetes., --grpc, --noop"),
-        ("--noop --command ls", "exactly one of --url .*--namespace .kubernetes., --grpc, --noop"),
+        ("", ONE_TARGET),
+        ("--url http://a --image a", ONE_TARGET),
+        ("--noop --command ls", ONE_TARGET),
         ("--url http://a --env A=b", "^--env .*--image.*--command"),
         ("--command ls --network none", "^--network .*--image"),
         ("--image a --cwd /srv", "^--cwd .*--command"),
