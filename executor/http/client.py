@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections import OrderedDict
 from collections.abc import Callable
 from functools import cached_property, partial
 
@@ -14,7 +15,6 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.http.connection import Connection, ProxyConnection, RequestFailed, Response
 from executor.http.dialer import Dialer, authority, connecting
 from executor.http.egress import EgressRules
-from executor.http.keepalive import KeepaliveLimits
 from executor.http.resolver import Resolver
 from executor.http.tls import TlsContexts
 from executor.http.urls import Endpoint
@@ -24,6 +24,16 @@ EXPIRE_EVERY_S = 0.25
 
 Pool = tuple[str, Endpoint]
 """A team, and a server with its TLS settings. Another team's connections may be left broken or authenticated."""
+KEEPALIVE_S = 0.25
+"""Well below any server's idle timeout."""
+PROVEN_KEEPALIVE_S = 1.5
+"""The limit after a successful probe. It keeps connections open between the bursts of consecutive seconds."""
+PROBE_S = 3.0
+"""Time for which the server must keep an idle connection open."""
+PROBE_CONNECTIONS_MIN = 16
+"""Idle connections to a server at which it is probed. A probe would block a server that handles one at a time."""
+RESULT_KEPT_S = 600.0
+RESULTS_MAX = 1024
 
 
 class HttpClient:
@@ -170,3 +180,46 @@ class HttpClient:
             return await self._tls.get(CURRENT_TEAM.get(), endpoint.tls, endpoint.verify_tls)
         except ValueError as error:
             raise RequestFailed(f"invalid target: {error}") from None
+
+
+class KeepaliveLimits:
+    """How long an idle connection of each pool may be reused. One probe runs at a time.
+
+    An attempt fails if the server closes a connection just as it is reused, and servers do not announce their idle
+    timeout. The limit is therefore very short, until a busy server has kept an idle connection much longer.
+    """
+
+    def __init__(self) -> None:
+        self._results: OrderedDict[Pool, tuple[float, float]] = OrderedDict()
+        """The limit and the time at which it expires, by pool."""
+        self._probe: tuple[Connection, asyncio.TimerHandle] | None = None
+
+    def limit_s(self, pool: Pool, now_s: float) -> float:
+        result = self._results.get(pool)
+        return result[0] if result is not None and now_s < result[1] else KEEPALIVE_S
+
+    def needs_probe(self, pool: Pool, idle_count: int, now_s: float) -> bool:
+        is_known = pool in self._results and now_s < self._results[pool][1]
+        return self._probe is None and idle_count >= PROBE_CONNECTIONS_MIN and not is_known
+
+    def probe(self, pool: Pool, connection: Connection) -> None:
+        """Take over an idle connection, and close it after PROBE_S unless the server has."""
+        self._probe = connection, asyncio.get_running_loop().call_later(PROBE_S, self._end_probe, pool, connection)
+
+    def forget(self, pool: Pool) -> None:
+        """Return to the short limit, because a request failed and the server may have changed."""
+        self._results.pop(pool, None)
+
+    def close(self) -> None:
+        if self._probe is not None:
+            (connection, timer), self._probe = self._probe, None
+            timer.cancel()
+            connection.close()
+
+    def _end_probe(self, pool: Pool, connection: Connection) -> None:
+        limit_s = PROVEN_KEEPALIVE_S if connection.is_open else KEEPALIVE_S
+        self.close()
+        self._results[pool] = limit_s, asyncio.get_running_loop().time() + RESULT_KEPT_S
+        self._results.move_to_end(pool)
+        if len(self._results) > RESULTS_MAX:
+            self._results.popitem(last=False)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -17,7 +18,6 @@ from yarl import URL
 from executor.base.interface import Assignment
 from executor.base.secret_refs import BODY_IS_SECRET
 from executor.http.signing import signature_headers, signing_key
-from executor.http.success_codes import parse_success_codes
 from executor.http.tls import TlsSettings, tls_settings
 from executor.http.urls import Endpoint, endpoint_of, parse_url, split_credentials
 
@@ -42,6 +42,13 @@ NO_ARGS = b"null"
 
 _TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+SUCCESS_CODES_CHARS_MAX = 200
+STATUS_MIN, STATUS_MAX = 100, 599
+
+_CLASS = re.compile(r"([1-5])xx", re.IGNORECASE)
+_CODE = re.compile(r"\d{3}")
+_RANGE = re.compile(r"(\d{3})\s*-\s*(\d{3})")
+_FORMS = "write codes (200), ranges (200-299) or classes (2xx), separated by commas"
 
 
 class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -224,3 +231,32 @@ def _headers(own: Mapping[str, Any], content_type: str | None) -> CIMultiDict[st
             raise ValueError(f"header {name!r} {problem}")
         headers[name] = value
     return headers
+
+
+@lru_cache(maxsize=1024)
+def parse_success_codes(text: str) -> frozenset[int]:
+    """Return the statuses in a list such as `2xx` or `200-299,304`. Raises ValueError with a suggestion."""
+    if len(text) > SUCCESS_CODES_CHARS_MAX:
+        raise ValueError(f"is longer than {SUCCESS_CODES_CHARS_MAX} characters")
+    if not text.strip():
+        raise ValueError(f"is empty; {_FORMS}")
+    return frozenset(code for item in text.split(",") for code in _parse_codes(item.strip()))
+
+
+def _parse_codes(item: str) -> range:
+    if match := _CLASS.fullmatch(item):
+        first = int(match[1]) * 100
+        return range(first, first + 100)
+    if _CODE.fullmatch(item):
+        return _status_range(int(item), int(item), item)
+    if match := _RANGE.fullmatch(item):
+        return _status_range(int(match[1]), int(match[2]), item)
+    raise ValueError(f"{item!r} is not a status, range or class; {_FORMS}")
+
+
+def _status_range(first: int, last: int, item: str) -> range:
+    if not STATUS_MIN <= first <= STATUS_MAX or not STATUS_MIN <= last <= STATUS_MAX:
+        raise ValueError(f"{item!r} is outside {STATUS_MIN}-{STATUS_MAX}")
+    if first > last:
+        raise ValueError(f"{item!r} is backwards; write {last}-{first}")
+    return range(first, last + 1)

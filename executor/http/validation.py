@@ -10,9 +10,8 @@ from typing import Any
 from executor.base.secret_refs import FieldError
 from executor.http.auth.aws import check_aws
 from executor.http.auth.oauth2 import check_oauth2
-from executor.http.request import METHODS, header_error
+from executor.http.request import METHODS, header_error, parse_success_codes
 from executor.http.signing import HEADER_PREFIX, signing_key
-from executor.http.success_codes import parse_success_codes
 from executor.http.tls import check_tls, tls_settings
 from executor.http.urls import parse_url, split_credentials, url_error
 

@@ -16,10 +16,9 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
 from executor.process.allow_list import Allowed
 from executor.process.child_process import NO_OUTPUT, Child, Spawned, spawn
-from executor.process.container_errors import signal_name
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
 from executor.process.reaper import ForkServer, Launch, cannot_start
-from executor.process.runner import Origin, Progress
+from executor.process.runner import Origin, Progress, signal_name
 from executor.process.users import User, is_allowed
 from executor.process.validation import check_command
 

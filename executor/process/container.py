@@ -11,20 +11,21 @@ import contextlib
 import math
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 
+from executor.base.environment import mask_values
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, Unavailable
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM, write_paced
 from executor.base.text import one_line
 from executor.process.allow_list import Allowed
-from executor.process.container_errors import failure, outcome_of
 from executor.process.container_plan import ContainerPlan, plan_container
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, FrameDecoder, InvalidFrame
 from executor.process.images import Images
 from executor.process.mounts import Mounts
-from executor.process.runner import CannotRun, Origin, Progress
+from executor.process.runner import CannotRun, Origin, Progress, signal_name
 
 CONTAINERS_MAX = 128
 """Concurrent containers per node."""
@@ -33,6 +34,8 @@ LAST_OUTPUT_S = 2.0
 RECONNECT_DELAY_S = 0.5
 RECONNECT_TRIES = 20
 """Tries to reconnect to a restarting Docker Engine. With its live-restore option, the container keeps running."""
+_RUNTIME_NOISE = ("unable to start container process: ", "OCI runtime create failed: ")
+"""Prefixes that the engine puts before the reason why a program cannot start."""
 
 
 class ContainerRunner:
@@ -53,13 +56,13 @@ class ContainerRunner:
         except ValueError as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
         if plan.uses_host_network and not self._allow_host_network:
-            return failure(plan, "the host network is disabled on this node; start it with --allow-host-network")
+            return _failure(plan, "the host network is disabled on this node; start it with --allow-host-network")
         try:
             image_id = await self._images.ensure(plan, progress)
             code = await self._run_container(plan, image_id, output, progress)
-            return outcome_of(plan, code, await self._engine.state(plan.name))
+            return _outcome_of(plan, code, await self._engine.state(plan.name))
         except (CannotRun, DockerError, DockerUnavailable, OSError) as error:
-            return failure(plan, str(error))
+            return _failure(plan, str(error))
         finally:
             progress.has_exited = True
             with contextlib.suppress(DockerError, DockerUnavailable):  # it is then removed as an orphan
@@ -131,3 +134,26 @@ async def _copy(stream: aiohttp.StreamReader, output: OutputSink) -> None:
         output.write(f"[{error}: the rest of the output is missing]\n".encode())
     except (aiohttp.ClientError, OSError):
         output.write(b"[the connection to the engine was lost: the rest of the output is missing]\n")
+
+
+def _outcome_of(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> Outcome:
+    """Return the outcome of a container that exited by itself."""
+    if code == 0:
+        return Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
+    return Outcome(kind=OutcomeKind.FAILED, status=code, detail=_describe_code(plan, code, state))
+
+
+def _failure(plan: ContainerPlan, message: str) -> Outcome:
+    """Return a failed outcome for an engine error, with the job's environment values masked."""
+    for noise in _RUNTIME_NOISE:
+        message = message.rpartition(noise)[2]
+    text = mask_values(message.removesuffix(": unknown"), plan.given)
+    return Outcome(kind=OutcomeKind.FAILED, detail=one_line(text))
+
+
+def _describe_code(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> str:
+    if state.get("OOMKilled"):
+        limit = "the node's memory" if plan.memory_mb is None else f"memory_mb ({plan.memory_mb})"
+        return f"killed: it needed more than {limit}"
+    name = signal_name(code)
+    return f"exit code {code}" + (f" ({name})" if name else "")

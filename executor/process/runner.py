@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -65,3 +66,11 @@ class Runner(Protocol):
     async def close(self) -> None:
         """Release threads and connections."""
         ...
+
+
+def signal_name(code: int) -> str | None:
+    """Return the name of the signal that an exit code above 128 usually means, or None."""
+    try:
+        return signal.Signals(code - 128).name if code > 128 else None
+    except ValueError:
+        return None

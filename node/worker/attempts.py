@@ -40,10 +40,9 @@ from executor.registry import describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
 from node.worker.assignment import ClaimedAttempt
-from node.worker.backlog import Backlog
+from node.worker.backlog import Backlog, Slots
 from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.outcomes import INTERNAL_ERROR
-from node.worker.slots import Slots
 from node.worker.target_secrets import SecretMissing, SecretResolver
 from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptSpan, AttemptTracer

@@ -36,7 +36,7 @@ NO_RESPONSE = Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed
 
 @pytest.fixture(autouse=True)
 def long_keepalive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.http.keepalive.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
 
 
 @contextlib.asynccontextmanager
@@ -147,7 +147,7 @@ async def test_an_idle_connection_is_dropped_if_the_server_sends_or_closes(
         assert await run(http, assignment(url, method="GET")) == SUCCEEDED
 
 
-@pytest.mark.parametrize("limit", ["executor.http.keepalive.KEEPALIVE_S", "executor.http.executor.CONNECTIONS_MAX"])
+@pytest.mark.parametrize("limit", ["executor.http.client.KEEPALIVE_S", "executor.http.executor.CONNECTIONS_MAX"])
 async def test_idle_connections_are_limited_in_time_and_number(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(limit, 0.01 if "KEEPALIVE" in limit else 1)
     http, is_closed = HttpExecutor(), asyncio.Event()

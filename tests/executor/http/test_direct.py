@@ -36,7 +36,7 @@ class Target:
 
 @pytest.fixture(autouse=True)
 def long_keepalive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.http.keepalive.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
 
 
 @contextlib.asynccontextmanager

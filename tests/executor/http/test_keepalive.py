@@ -6,8 +6,8 @@ from collections.abc import Callable
 import pytest
 
 from executor.http import client, keepalive
+from executor.http.client import KeepaliveLimits
 from executor.http.executor import HttpExecutor
-from executor.http.keepalive import KeepaliveLimits
 from tests.support.executor.servers import assignment, run, serving_raw
 
 

@@ -228,7 +228,7 @@ async def test_invalid_target_fails_without_raising(http: HttpExecutor, target: 
 
 
 async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.http.keepalive.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
     peers = []
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -246,7 +246,7 @@ async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: p
 async def test_a_last_attempt_never_gets_a_stale_connection(
     http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, is_last: bool, kind: OutcomeKind
 ) -> None:
-    monkeypatch.setattr("executor.http.keepalive.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
 
     async def close_when_reused(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")

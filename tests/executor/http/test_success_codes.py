@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from executor.http.success_codes import SUCCESS_CODES_CHARS_MAX, parse_success_codes
+from executor.http.request import SUCCESS_CODES_CHARS_MAX, parse_success_codes
 
 
 @pytest.mark.parametrize(

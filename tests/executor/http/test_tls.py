@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from executor.base.interface import OutcomeKind
 from executor.http import tls
+from executor.http.client import KeepaliveLimits
 from executor.http.executor import HttpExecutor
-from executor.http.keepalive import KeepaliveLimits
 from executor.registry import check_target
 from tests.support.certificates import Authority
 from tests.support.executor.mutual_tls import MutualTlsServer, mutual_tls_server

@@ -295,7 +295,7 @@ async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harne
 async def test_a_call_without_a_task_is_reported_killed_and_awaited_like_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("executor.http.keepalive.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
     sink, clock, http = RecordingSink(), Clock(), HttpExecutor()
     attempts = Attempts(
         slots=1,

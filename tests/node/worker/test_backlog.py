@@ -9,8 +9,7 @@ import pytest
 from msgspec.structs import replace as replaced
 
 from node.worker.assignment import ClaimedAttempt
-from node.worker.backlog import Backlog
-from node.worker.slots import Slots
+from node.worker.backlog import Backlog, Slots
 from statemachine.model.targets import ContainerTarget
 from tests.support.node.worker import claimed
 
