@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from random import Random
+from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
 from node.alerts.sender import AlertSender
@@ -48,9 +49,11 @@ from node.session.clock_skew import ClockSkews, CorrectedClock
 from node.telemetry.metrics import Metrics
 from node.telemetry.state_gauges import read_state_gauges
 from node.worker.target_secrets import TargetSecrets
-from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
 from node.base.clock import Clock
@@ -34,7 +35,6 @@ from node.worker.assignment import MemberCallbacks
 from node.worker.orphans import Reaper
 from node.worker.target_secrets import TargetSecrets
 from node.worker.timers import ClaimKey
-from node.worker.tracing import AttemptTracer
 from node.worker.worker import Worker
 from raftlog.base.errors import LogError
 from raftlog.base.interface import EVERY_NODE, Log, LogStatus
@@ -58,6 +58,9 @@ from statemachine.protocol.events import (
 )
 from statemachine.reader import StateReader
 from statemachine.store.keys import kind_of_lane
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
 
 PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5

@@ -186,12 +186,19 @@ def _blaming(setting: str, kind: type[Exception]) -> Iterator[None]:
         raise kind(f"{setting}: {error}") from None
 
 
-def open_tracer(settings: ExecutionSettings, node: str) -> AttemptTracer | None:
-    """Create the tracer, if configured. Raises ConfigError."""
-    from node.worker import tracing  # The Raft process imports this module too, and needs none of the worker loop.
-
-    endpoint = settings.otel_endpoint
-    return None if endpoint is None else tracing.open_tracer(endpoint, node=node, version=version("horae"))
+def open_tracer(endpoint: str | None, node: str) -> AttemptTracer | None:
+    """Return a tracer for the OTLP receiver at `endpoint`, if any, without connecting yet. Raises ConfigError."""
+    if endpoint is None:
+        return None
+    try:
+        from node.worker import tracing
+    except ModuleNotFoundError as missing:
+        if not str(missing.name).startswith("opentelemetry"):
+            raise
+        raise ConfigError(
+            "otel-endpoint: requires the 'otel' extra; in the Horae checkout, run: pip install '.[otel]'"
+        ) from None
+    return tracing.tracer_of(tracing.sender_to(endpoint), node=node, version=version("horae"))
 
 
 def host_id(data_dir: Path) -> str:

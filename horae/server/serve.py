@@ -22,6 +22,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import uvloop
 from aiohttp import web
@@ -68,13 +69,15 @@ from node.service.backups.stores import open_backup_store
 from node.service.core.base import Identity
 from node.telemetry.log_format import set_up_logging
 from node.telemetry.metrics import rebuilding_metrics
-from node.worker.tracing import AttemptTracer
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogError, LogHalted
 from raftlog.ipc.client import LogClient
 from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
 from raftlog.storage.crash_handler import on_database_crash
 from statemachine.reader import StateReader
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
 
 LOGS_NAME = "logs"
 API_CLOSE_S = 2.0
@@ -109,7 +112,7 @@ def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = 
     keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     set_up_logging(node=settings.node_id, level=settings.log_level, log_format=settings.log_format)
-    tracer = open_tracer(settings, settings.node_id)
+    tracer = open_tracer(settings.otel_endpoint, settings.node_id)
     gc.set_threshold(*GC_THRESHOLDS)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

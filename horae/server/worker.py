@@ -15,6 +15,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import uvloop
 
@@ -35,8 +36,10 @@ from node.base.clock import SystemClock
 from node.base.config import ConfigError
 from node.base.worker_protocol import JoinRejected
 from node.telemetry.log_format import set_up_logging
-from node.worker.tracing import AttemptTracer
 from raftlog.transport.tls_files import TlsFilesError, client_context
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
 
 EXIT_REJECTED = 78
 """Exit code after the cluster has rejected the worker for good: EX_CONFIG, because a restart cannot help."""
@@ -52,7 +55,7 @@ def run_worker(settings: WorkerSettings) -> int:
     settings.validate()
     node, token, tls = settings.choose_node_id(), settings.read_token(), tls_context(settings)
     set_up_logging(node=node, level=settings.log_level, log_format=settings.log_format)
-    tracer = open_tracer(settings, node)
+    tracer = open_tracer(settings.otel_endpoint, node)
     gc.set_threshold(*GC_THRESHOLDS)
     code = 0
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
 from node.agent.claims import Claims
@@ -18,9 +19,11 @@ from node.base.worker_protocol import Drain, GatewayMessage, TakeBack, Update, W
 from node.telemetry.metrics import AttemptMetrics
 from node.worker.orphans import Reaper
 from node.worker.timers import ClaimKey
-from node.worker.tracing import AttemptTracer
 from node.worker.worker import Worker
 from statemachine.dispatch.dispatcher import claim_event
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
 
 logger = logging.getLogger(__name__)
 

@@ -18,7 +18,7 @@ import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
 from functools import cached_property, partial
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -45,12 +45,14 @@ from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.outcomes import INTERNAL_ERROR
 from node.worker.target_secrets import SecretMissing, SecretResolver
 from node.worker.timers import ClaimKey
-from node.worker.tracing import AttemptSpan, AttemptTracer
 from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.commands import AbandonCause
 from statemachine.protocol.events import RunClaimed
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptSpan, AttemptTracer
 
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that

@@ -36,6 +36,7 @@ class Success(msgspec.Struct, gc=False):
     log: BufferedLog
 
     def build(self) -> Finish:
+        """Return the report. It must not raise, nor contain text from a target, which could fail to encode."""
         try:
             log_bytes = self.log.close()
         except Exception as error:
@@ -53,7 +54,7 @@ class Success(msgspec.Struct, gc=False):
         )
 
 
-def finish_of(
+def report_of(
     attempt: ClaimedAttempt,
     outcome: Outcome,
     *,
@@ -61,8 +62,26 @@ def finish_of(
     finished_ms: int,
     log_bytes: int | None,
     random: Callable[[], float],
-) -> Finish:
-    """Build the Finish command. It proposes a retry time; the state machine decides whether to retry."""
+) -> Finish | Detach:
+    """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish.
+
+    A Detach has the remaining timeout, and the backoff to apply if the target never reports. A Finish proposes a retry
+    time; the state machine decides whether to retry.
+    """
+    job = attempt.definition.job
+    if outcome.kind is OutcomeKind.ACCEPTED:
+        timeout_ms = round(job.timeout_s * 1000)
+        heartbeat_s = attempt.definition.target.get("heartbeat_s")
+        return Detach(
+            now_ms=finished_ms,
+            run_id=attempt.claim.run_id,
+            token=attempt.claim.token,
+            started_ms=started_ms,
+            left_ms=max(timeout_ms - max(finished_ms - started_ms, 0), 0),
+            heartbeat_ms=timeout_ms if heartbeat_s is None else round(heartbeat_s * 1000),
+            backoff_ms=round(backoff_s(job, attempt.claim.retries + 1, random) * 1000),
+            log_bytes=log_bytes,
+        )
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
     return Finish(
         now_ms=finished_ms,
@@ -74,7 +93,7 @@ def finish_of(
         started_ms=started_ms,
         finished_ms=max(finished_ms, started_ms),
         retry_at_ms=retry_at_ms(
-            attempt.definition.job,
+            job,
             attempt.claim.retries + 1,
             now_ms=finished_ms,
             retry_after_s=outcome.retry_after_s,
@@ -97,43 +116,4 @@ def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:
         started_ms=now_ms,
         finished_ms=now_ms,
         retry_at_ms=now_ms + INTERNAL_ERROR_RETRY_MS,
-    )
-
-
-def report_of(
-    attempt: ClaimedAttempt,
-    outcome: Outcome,
-    *,
-    started_ms: int,
-    finished_ms: int,
-    log_bytes: int | None,
-    random: Callable[[], float],
-) -> Finish | Detach:
-    """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish."""
-    report = detach_of if outcome.kind is OutcomeKind.ACCEPTED else finish_of
-    return report(attempt, outcome, started_ms=started_ms, finished_ms=finished_ms, log_bytes=log_bytes, random=random)
-
-
-def detach_of(
-    attempt: ClaimedAttempt,
-    outcome: Outcome,
-    *,
-    started_ms: int,
-    finished_ms: int,
-    log_bytes: int | None,
-    random: Callable[[], float],
-) -> Detach:
-    """Build the Detach command, with the remaining timeout and the backoff to apply if the target never reports."""
-    job = attempt.definition.job
-    timeout_ms = round(job.timeout_s * 1000)
-    heartbeat_s = attempt.definition.target.get("heartbeat_s")
-    return Detach(
-        now_ms=finished_ms,
-        run_id=attempt.claim.run_id,
-        token=attempt.claim.token,
-        started_ms=started_ms,
-        left_ms=max(timeout_ms - max(finished_ms - started_ms, 0), 0),
-        heartbeat_ms=timeout_ms if heartbeat_s is None else round(heartbeat_s * 1000),
-        backoff_ms=round(backoff_s(job, attempt.claim.retries + 1, random) * 1000),
-        log_bytes=log_bytes,
     )

@@ -13,10 +13,10 @@ import contextlib
 import logging
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Sequence
-from typing import Protocol
 
 import msgspec
 
+from node.worker.outcomes import Success
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.model.fair_share import within_share
@@ -43,17 +43,9 @@ OnResponse = Callable[[Report, AnyReply], None]
 _Item = tuple[Report, bytes, OnResponse]
 
 
-class HeldResult(Protocol):
-    """A result whose report is built only when it is proposed."""
-
-    def build(self) -> Report:
-        """Return the report. Must not raise, and must not contain text from a target, which could fail to encode."""
-        ...
-
-
 class _Held(msgspec.Struct, gc=False):
     since_s: float
-    result: HeldResult
+    result: Success
     on_response: OnResponse
 
     def item(self) -> _Item:
@@ -101,7 +93,7 @@ class Reporter:
         teams.append(team)
         task.add_done_callback(lambda _: teams.remove(team))
 
-    def hold(self, result: HeldResult, on_response: OnResponse, team: str, now_s: float) -> None:
+    def hold(self, result: Success, on_response: OnResponse, team: str, now_s: float) -> None:
         """Like `report`, but keep the result until `release` or `wait_idle` queues it."""
         if team not in self._held:
             self._held[team] = deque()

@@ -12,7 +12,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from node.base.clock import Clock
@@ -54,7 +54,6 @@ from node.worker.timers import (
     Superseded,
     TimerEvent,
 )
-from node.worker.tracing import AttemptTracer
 from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX
@@ -62,6 +61,9 @@ from statemachine.model.records import Job, Session, SkipReason
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane
+
+if TYPE_CHECKING:
+    from node.worker.tracing import AttemptTracer
 
 DRAIN_ACK_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the cluster to acknowledge the drain."""

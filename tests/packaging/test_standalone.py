@@ -223,9 +223,7 @@ def test_the_bundled_grpc_can_serve_the_api_and_call_it(binary: Binary) -> None:
 
 
 def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
-    binary.horae(
-        "-c", "import obstore.store, node.worker.otel_traces as traces; traces.sender_to('http://127.0.0.1:1')"
-    )
+    binary.horae("-c", "import obstore.store, node.worker.tracing as traces; traces.sender_to('http://127.0.0.1:1')")
     binary.horae("-c", "import executor.kubernetes.executor")
     send = (
         "import asyncio; from node.alerts.message import Message; from node.alerts.sender import AlertSender\n"

@@ -9,6 +9,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
@@ -21,13 +22,13 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 import node.worker
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
+from horae.server.execution import open_tracer
 from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
-from node.worker import otel_traces
+from node.worker import tracing
 from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
-from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
-from node.worker.tracing import AttemptSpan, open_tracer
+from node.worker.tracing import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, AttemptSpan, trace_id_of
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
@@ -92,7 +93,7 @@ async def test_each_attempt_exports_a_span_and_propagates_it_to_the_target(
     collector: Collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "api-key=abc")
-    tracer = open_tracer(collector.url, node="n1", version="9.9")
+    tracer = open_tracer(collector.url, node="n1")
     async with open_node(tmp_path, tracer=tracer) as live:
         task = asyncio.create_task(live.node.runtime.run())
         good = await ran(live, "good", RunState.SUCCEEDED, target=HttpTarget(url=f"{collector.url}work"))
@@ -104,7 +105,7 @@ async def test_each_attempt_exports_a_span_and_propagates_it_to_the_target(
 
     assert collector.keys == ["abc"]
     resource = values_of(collector.requests[0].resource_spans[0].resource.attributes)
-    named = {"service.name": "horae", "service.version": "9.9", "service.instance.id": "n1"}
+    named = {"service.name": "horae", "service.version": version("horae"), "service.instance.id": "n1"}
     assert named.items() <= resource.items()
     spans = {values_of(span.attributes)["horae.run.id"]: span for span in collector.spans()}
     assert set(spans) == {good.run_id, bad.run_id, noop.run_id}
@@ -143,10 +144,10 @@ async def test_target_gets_no_traceparent_without_tracing(collector: Collector, 
 async def test_collector_outage_delays_neither_runs_nor_shutdown(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(otel_traces, "SEND_EVERY_S", 0.01)
-    monkeypatch.setattr(otel_traces, "CLOSE_S", 0.2)
+    monkeypatch.setattr(tracing, "SEND_EVERY_S", 0.01)
+    monkeypatch.setattr(tracing, "CLOSE_S", 0.2)
     threads = set(threading.enumerate())
-    tracer = open_tracer(CLOSED_ENDPOINT, node="n1", version="0")
+    tracer = open_tracer(CLOSED_ENDPOINT, node="n1")
     async with open_node(tmp_path, tracer=tracer) as live:
         task = asyncio.create_task(live.node.runtime.run())
         for number in range(5):
@@ -173,11 +174,11 @@ def test_opentelemetry_is_not_imported_without_tracing() -> None:
 
 
 def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "node.worker.otel_traces")
-    monkeypatch.delattr(node.worker, "otel_traces")
+    monkeypatch.delitem(sys.modules, "node.worker.tracing")
+    monkeypatch.delattr(node.worker, "tracing")
     monkeypatch.setitem(sys.modules, "opentelemetry.context", None)  # type: ignore[arg-type]
     with pytest.raises(ConfigError, match=r"otel-endpoint:.*pip install '.\[otel\]'"):
-        open_tracer(CLOSED_ENDPOINT, node="n1", version="0")
+        open_tracer(CLOSED_ENDPOINT, node="n1")
 
 
 @pytest.mark.parametrize(
@@ -202,11 +203,11 @@ def test_sdk_log_records_are_redacted_and_rate_limited(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "s3cret")
-    open_tracer(CLOSED_ENDPOINT, node="n1", version="0").close()
+    open_tracer(CLOSED_ENDPOINT, node="n1").close()
     assert "s3cret" not in caplog.text
     assert "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE" in caplog.text
     assert HEADERS_LOGGER in {record.name for record in caplog.records}
-    passes = otel_traces._RateLimitFilter().filter
+    passes = tracing._RateLimitFilter().filter
     records = [logging.makeLogRecord({"created": 1e9 + after_s}) for after_s in (0, 1, LOG_EVERY_S - 1, LOG_EVERY_S)]
     assert [passes(record) for record in records] == [True, False, False, True]
 
