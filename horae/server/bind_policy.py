@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Sequence
 from contextlib import suppress
 
-from executor.http.egress import EgressRules, parse_networks
 from node.base.config import ConfigError, is_loopback, split_address
 
 AUTH_MODES = ("tokens", "none")
@@ -25,16 +23,12 @@ API_ROOTS = ("v1", "ui", "docs", "openapi.json", *PROBES)
 """The first segments of the API's own paths. A path prefix that starts with one would be ambiguous."""
 
 
-class ListenerError(Exception):
-    """A network setting is invalid or unsafe. The message suggests a fix."""
-
-
 def open_probes(text: str) -> tuple[str, ...]:
-    """Parse a comma-separated, possibly empty list of probe names. Raises ListenerError."""
+    """Parse a comma-separated, possibly empty list of probe names. Raises ConfigError."""
     names = tuple(name.strip() for name in text.split(",") if name.strip())
     for name in names:
         if name not in PROBES:
-            raise ListenerError(f"open {name!r}: must be a comma-separated list of {', '.join(PROBES)}")
+            raise ConfigError(f"open {name!r}: must be a comma-separated list of {', '.join(PROBES)}")
     return names
 
 
@@ -43,17 +37,18 @@ def requires_tokens(auth: str | None, host: str) -> bool:
     return not is_loopback(host) if auth is None else auth == "tokens"
 
 
-def check_http(address: str, host: str, *, auth: str | None, has_tls: bool, insecure: bool, name: str = "http") -> None:
-    """Raise ListenerError if a non-loopback API lacks tokens or TLS. `name` is the setting of the address."""
+def check_http(name: str, address: str, *, auth: str | None, has_tls: bool, insecure: bool) -> None:
+    """Raise ConfigError if a non-loopback API lacks tokens or TLS. `name` is the setting of the address."""
+    host, _ = split_address(name, address)
     if is_loopback(host) or insecure:
         return
     if not requires_tokens(auth, host):
-        raise ListenerError(
+        raise ConfigError(
             f"auth none: anyone who can reach {name} {address} would have full access; remove --auth none, or pass "
             "--insecure to accept the risk"
         )
     if not has_tls:
-        raise ListenerError(
+        raise ConfigError(
             f"{name} {address}: not a loopback address, and tokens would be sent unencrypted; set --tls-cert and "
             "--tls-key, listen on 127.0.0.1 behind a TLS proxy, or pass --insecure to accept the risk"
         )
@@ -99,29 +94,10 @@ def check_public_url(url: str, *, auth: str | None, insecure: bool) -> None:
         )
 
 
-def check_raft(address: str, host: str, *, has_tls: bool, insecure: bool) -> None:
-    """Raise ListenerError if a non-loopback Raft listener lacks TLS."""
-    if not (is_loopback(host) or has_tls or insecure):
-        raise ListenerError(
+def check_raft(address: str, *, has_tls: bool, insecure: bool) -> None:
+    """Raise ConfigError if a non-loopback Raft listener lacks TLS."""
+    if not (is_loopback(split_address("raft", address)[0]) or has_tls or insecure):
+        raise ConfigError(
             f"raft {address}: not a loopback address, and Raft traffic would be authenticated but not encrypted; set "
             "--raft-tls-cert, --raft-tls-key and --raft-tls-ca, or pass --insecure if the network is trusted"
         )
-
-
-def egress_rules(allow: str, deny: str, allow_link_local: bool, hosts: Sequence[str]) -> EgressRules:
-    """Build the egress rules. Raises ListenerError for an invalid network.
-
-    Jobs may call loopback only if all `hosts` (this API and every member) are on loopback.
-    """
-    networks = {}
-    for name, text in (("allow_egress", allow), ("deny_egress", deny)):
-        try:
-            networks[name] = parse_networks(text)
-        except ValueError as error:
-            raise ListenerError(f"{name}: {error}") from None
-    return EgressRules(
-        allow_link_local=allow_link_local,
-        allow_loopback=all(map(is_loopback, hosts)),
-        allow=networks["allow_egress"],
-        deny=networks["deny_egress"],
-    )

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import socket
 from collections.abc import AsyncIterator, Iterator, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from hashlib import blake2b
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -17,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
 from executor.base.owner import Owner
-from executor.http.egress import EgressRules
-from executor.http.proxy import Proxy, parse_proxy
+from executor.http.egress import EgressRules, parse_networks
+from executor.http.proxy import parse_proxy
 from executor.process.allow_list import Allowed, parse_mounts, parse_users
 from executor.process.mounts import check_mounts
 from executor.process.users import check_switching
@@ -32,6 +33,7 @@ from node.base.config import (
     check_otel_endpoint,
     split_address,
 )
+from node.telemetry.log_format import set_up_logging
 
 if TYPE_CHECKING:
     from node.worker.tracing import AttemptTracer
@@ -118,11 +120,11 @@ class ExecutionSettings:
             _check_kubernetes(self.kubeconfig)
 
     def allowed_users(self) -> tuple[Allowed, ...]:
-        with _blaming("allow-users", ConfigError):
+        with blaming("allow-users", ConfigError):
             return parse_users(self.allow_users)
 
     def allowed_mounts(self) -> tuple[Allowed, ...]:
-        with _blaming("allow-mounts", ConfigError):
+        with blaming("allow-mounts", ConfigError):
             return parse_mounts(self.allow_mounts)
 
     def private_paths(self) -> list[Path]:
@@ -130,12 +132,21 @@ class ExecutionSettings:
         values = (getattr(self, item.name) for item in fields(self) if item.name.endswith(PRIVATE_SETTINGS))
         return [Path(value) for value in values if isinstance(value, str | Path) and Path(value).exists()]
 
-    def outbound_proxy(self) -> Proxy | None:
-        """Return the proxy for targets and notifications, if there is one. Raises ConfigError."""
+    def _egress_rules(self, *, allow_loopback: bool) -> EgressRules:
+        """Return the rules and the proxy for targets and notifications. Raises ConfigError."""
+        with blaming("allow_egress", ConfigError):
+            allow = parse_networks(self.allow_egress)
+        with blaming("deny_egress", ConfigError):
+            deny = parse_networks(self.deny_egress)
+        rules = EgressRules(
+            allow_link_local=self.allow_link_local, allow_loopback=allow_loopback, allow=allow, deny=deny
+        )
         if not self.proxy:
-            return None
+            return rules
         try:
-            return parse_proxy(self.proxy, self.no_proxy, resolves_names=self.proxy_resolves_names)
+            return replace(
+                rules, proxy=parse_proxy(self.proxy, self.no_proxy, resolves_names=self.proxy_resolves_names)
+            )
         except ValueError as error:
             raise ConfigError(str(error)) from None
 
@@ -153,9 +164,9 @@ async def open_executors(
         owner = Owner.of(data_dir, node) if data_dir is not None and settings.runs_processes else None
     except OSError as error:
         raise StartError(f"cannot use {error.filename or data_dir}: {error.strerror}") from None
-    with _blaming("allow-users", StartError):
+    with blaming("allow-users", StartError):
         check_switching(settings.allowed_users(), settings.private_paths())
-    with _blaming("allow-mounts", StartError):
+    with blaming("allow-mounts", StartError):
         sockets = [Path(socket_path(settings.docker_socket))] if settings.docker_socket else []
         check_mounts(settings.allowed_mounts(), settings.private_paths() + sockets)
     executors = build_executors(
@@ -178,12 +189,19 @@ async def open_executors(
 
 
 @contextlib.contextmanager
-def _blaming(setting: str, kind: type[Exception]) -> Iterator[None]:
+def blaming(setting: str, kind: type[Exception]) -> Iterator[None]:
     """Convert a ValueError to `kind`, with the name of the setting."""
     try:
         yield
     except ValueError as error:
         raise kind(f"{setting}: {error}") from None
+
+
+def set_up_process(settings: ExecutionSettings, node: str) -> AttemptTracer | None:
+    """Configure logging and the garbage collector, and return the tracer, if any. Raises ConfigError."""
+    set_up_logging(node=node, level=settings.log_level, log_format=settings.log_format)
+    gc.set_threshold(*GC_THRESHOLDS)
+    return open_tracer(settings.otel_endpoint, node)
 
 
 def open_tracer(endpoint: str | None, node: str) -> AttemptTracer | None:

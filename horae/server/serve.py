@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import logging
 import os
 import random
@@ -33,13 +32,12 @@ from executor.http.dialer import Dialer
 from executor.http.webhook import WebhookSender
 from horae.server.bind_policy import open_probes
 from horae.server.execution import (
-    GC_THRESHOLDS,
     StartError,
     bind_http,
     host_id,
     on_unhandled_exception,
     open_executors,
-    open_tracer,
+    set_up_process,
 )
 from horae.server.local_workers import LocalWorkers
 from horae.server.raft_process import check_halted, command_line, start_raft_process
@@ -67,7 +65,6 @@ from node.runlogs.store import RunLogs
 from node.service.backups.scheduled import BackupSchedule
 from node.service.backups.stores import open_backup_store
 from node.service.core.base import Identity
-from node.telemetry.log_format import set_up_logging
 from node.telemetry.metrics import rebuilding_metrics
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogError, LogHalted
@@ -111,9 +108,7 @@ def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = 
     _backup_schedule(settings)
     keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
-    set_up_logging(node=settings.node_id, level=settings.log_level, log_format=settings.log_format)
-    tracer = open_tracer(settings.otel_endpoint, settings.node_id)
-    gc.set_threshold(*GC_THRESHOLDS)
+    tracer = set_up_process(settings, settings.node_id)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(_serve(settings, keys, tracer, tls, on_listening))
@@ -147,9 +142,8 @@ async def _serve(
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop_requested.set)
     async with AsyncExitStack() as stack:
-        listening = stack.enter_context(
-            bind_http(settings.http, "the API", BACKLOG)
-        )  # first, to report a conflict early
+        # The port is bound first, to report a conflict early.
+        listening = stack.enter_context(bind_http(settings.http, "the API", BACKLOG))
         stack.enter_context(damage.watching())
         if damage.pending is not None:
             await _rebuild(settings, damage, listening, tls, notifier, stop_requested)

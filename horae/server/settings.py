@@ -13,17 +13,15 @@ from executor.grpc import library as grpc_library
 from executor.http.egress import EgressRules, parse_networks
 from horae.server.bind_policy import (
     PROBES_OPEN_DEFAULT,
-    ListenerError,
     check_advertised,
     check_http,
     check_public_url,
     check_raft,
-    egress_rules,
     is_wildcard,
     open_probes,
     requires_tokens,
 )
-from horae.server.execution import ExecutionSettings
+from horae.server.execution import ExecutionSettings, blaming
 from httpapi.framework.proxy import LOOPBACK, ReverseProxy
 from node.alerts.sender import check_smtp_url
 from node.base.config import (
@@ -151,10 +149,8 @@ class ServeSettings(ExecutionSettings):
     def reverse_proxy(self) -> ReverseProxy:
         """Return the reverse proxy settings. Raises ConfigError."""
         text = self.trusted_proxies
-        try:
+        with blaming("trusted-proxies", ConfigError):
             trusted = parse_networks((LOOPBACK if self.public_url else "") if text is None else text)
-        except ValueError as error:
-            raise ConfigError(f"trusted-proxies: {error}") from None
         return ReverseProxy(public_url=self.node_config().public_url, trusted=trusted)
 
     def _api_hosts(self) -> list[str]:
@@ -183,7 +179,9 @@ class ServeSettings(ExecutionSettings):
         check_s3_store(self.backup_store if in_s3 else None, self.backup_store_endpoint, "backup-store")
         if not all(map(NODE_ID.match, self.local_worker_ids)):
             raise ConfigError("local-workers: the node ID is too long to append -wNUMBER; use a shorter one")
-        self._check_smtp()
+        if self.smtp_url is not None:
+            with blaming("smtp-url", ConfigError):
+                check_smtp_url(self.smtp_url)
         self._check_tls()
         self._check_listeners()
         self._check_membership()
@@ -215,11 +213,11 @@ class ServeSettings(ExecutionSettings):
         return requires_tokens(self.auth, next((host for host in self._api_hosts() if not is_loopback(host)), "::1"))
 
     def egress_rules(self) -> EgressRules:
+        """Return the rules, which let jobs call loopback only if this API and every member are on loopback."""
         # The peers count too: a node that listens on loopback still runs jobs submitted on other machines.
         addresses = {f"peers {node}": address for node, address in self.peers.items()} | {"raft": self.raft}
         hosts = [split_address(name, address)[0] for name, address in addresses.items()]
-        rules = egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts + self._api_hosts())
-        return replace(rules, proxy=self.outbound_proxy())
+        return self._egress_rules(allow_loopback=all(map(is_loopback, hosts + self._api_hosts())))
 
     def _check_addresses(self) -> None:
         """Check the addresses that are given to other nodes and to clients."""
@@ -234,36 +232,15 @@ class ServeSettings(ExecutionSettings):
 
     def _check_listeners(self) -> None:
         self.reverse_proxy()
-        host, _ = split_address("http", self.http)
-        try:
-            open_probes(self.open)
-            self.egress_rules()
-            check_http(self.http, host, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure)
-            if self.advertise_http is not None:
-                advertised, _ = split_address("advertise-http", self.advertise_http)
-                check_http(
-                    self.advertise_http, advertised, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure
-                )
-            self._check_grpc()
-            raft_host, _ = split_address("raft", self.raft)
-            check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
-        except ListenerError as error:
-            raise ConfigError(str(error)) from None
-
-    def _check_smtp(self) -> None:
-        try:
-            if self.smtp_url is not None:
-                check_smtp_url(self.smtp_url)
-        except ValueError as error:
-            raise ConfigError(f"smtp-url: {error}") from None
-
-    def _check_grpc(self) -> None:
-        if (address := self.grpc_listen) is None:
-            return
-        host, _ = split_address("grpc-listen", address)
-        check_http(address, host, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure, name="grpc-listen")
-        if not grpc_library.is_installed():
+        open_probes(self.open)
+        self.egress_rules()
+        apis = {"http": self.http, "advertise-http": self.advertise_http, "grpc-listen": self.grpc_listen}
+        for name, address in apis.items():
+            if address is not None:
+                check_http(name, address, auth=self.auth, has_tls=self.has_tls, insecure=self.insecure)
+        if self.grpc_listen is not None and not grpc_library.is_installed():
             raise ConfigError(f"grpc-listen: {grpc_library.INSTALL_HINT}")
+        check_raft(self.raft, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
 
     def _check_tls(self) -> None:
         if (self.tls_cert is None) != (self.tls_key is None):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import os
 import random
@@ -20,13 +19,12 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from horae.server.execution import (
-    GC_THRESHOLDS,
     StartError,
     bind_http,
     host_id,
     on_unhandled_exception,
     open_executors,
-    open_tracer,
+    set_up_process,
 )
 from horae.server.sd_notify import Notifier
 from horae.server.worker_settings import WorkerSettings
@@ -35,7 +33,6 @@ from node.agent.agent import Agent
 from node.base.clock import SystemClock
 from node.base.config import ConfigError
 from node.base.worker_protocol import JoinRejected
-from node.telemetry.log_format import set_up_logging
 from raftlog.transport.tls_files import TlsFilesError, client_context
 
 if TYPE_CHECKING:
@@ -54,9 +51,7 @@ def run_worker(settings: WorkerSettings) -> int:
     """
     settings.validate()
     node, token, tls = settings.choose_node_id(), settings.read_token(), tls_context(settings)
-    set_up_logging(node=node, level=settings.log_level, log_format=settings.log_format)
-    tracer = open_tracer(settings.otel_endpoint, node)
-    gc.set_threshold(*GC_THRESHOLDS)
+    tracer = set_up_process(settings, node)
     code = 0
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

@@ -6,12 +6,12 @@ import re
 import secrets
 import socket
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from executor.http.egress import EgressRules
-from horae.server.bind_policy import PUBLIC_URL, ListenerError, egress_rules
+from horae.server.bind_policy import PUBLIC_URL
 from horae.server.execution import ExecutionSettings, host_id
 from node.base.access_keys import parse_token
 from node.base.config import ConfigError, is_loopback, split_address
@@ -48,11 +48,7 @@ class WorkerSettings(ExecutionSettings):
 
     def egress_rules(self) -> EgressRules:
         """Return the rules, which deny loopback unless it is allowed explicitly: jobs can come from any machine."""
-        try:
-            rules = egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, ())
-        except ListenerError as error:
-            raise ConfigError(str(error)) from None
-        return replace(rules, allow_loopback=self.allow_loopback, proxy=self.outbound_proxy())
+        return self._egress_rules(allow_loopback=self.allow_loopback)
 
     def read_token(self) -> str:
         """Return the token in `token_file`. Raises ConfigError."""
