@@ -60,7 +60,6 @@ REGISTRY = {
 
 def build_executors(
     *,
-    allow_link_local: bool = False,
     rules: EgressRules | None = None,
     aws_identity_teams: Collection[str] = (),
     allow_commands: bool = False,
@@ -77,11 +76,11 @@ def build_executors(
     Executors open nothing until their first use, and must be closed at shutdown. Commands and containers need `owner`.
     """
     executors: dict[str, Executor] = {
-        "http": HttpExecutor(allow_link_local=allow_link_local, rules=rules, aws_identity_teams=aws_identity_teams),
+        "http": HttpExecutor(rules=rules, aws_identity_teams=aws_identity_teams),
         "noop": NoopExecutor(),
     }
     if grpc_library.is_installed():
-        executors["grpc"] = GrpcExecutor(rules or EgressRules(allow_link_local=allow_link_local))
+        executors["grpc"] = GrpcExecutor(rules or EgressRules())
     if allow_commands:
         assert owner is not None
         executors["command"] = SupervisedExecutor(Settings(owner=owner, users=users))

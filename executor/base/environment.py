@@ -39,15 +39,6 @@ def variable_error(name: str, value: Any) -> str | None:
     return f"is longer than {VALUE_CHARS_MAX} characters" if len(value) > VALUE_CHARS_MAX else None
 
 
-def attempt_environment(assignment: Assignment, given: Mapping[str, Any]) -> dict[str, str]:
-    """Return the job's variables plus the HORAE_* variables. Raises ValueError for an invalid variable."""
-    for name, value in given.items():
-        problem = variable_error(name, value)
-        if problem is not None:
-            raise ValueError(f"env.{name} {problem}")
-    return {**given, **attempt_variables(assignment)}
-
-
 def mask_values(text: str, given: Mapping[str, str]) -> str:
     """Mask the values of a job's variables in `text`, because Docker errors may repeat them.
 

@@ -10,6 +10,8 @@ from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
+from executor.base.text import one_line
+
 
 class OutcomeKind(StrEnum):
     SUCCEEDED = "succeeded"
@@ -87,6 +89,11 @@ class Outcome:
     """The delay that the target requested before a retry. The retry policy caps it."""
     finished_ms: int | None = field(default=None, compare=False)
     """When a DurableExecutor's attempt ended: its `started_ms` plus the elapsed time. None means now."""
+
+    @classmethod
+    def failure(cls, detail: str) -> Outcome:
+        """Return a failure without a status. `detail` is reduced to one printable line."""
+        return cls(kind=OutcomeKind.FAILED, detail=one_line(detail))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

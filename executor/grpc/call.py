@@ -57,10 +57,10 @@ async def call(assignment: Assignment, output: OutputSink, dialer: Dialer, conve
         except TimeoutError:
             return Outcome(kind=OutcomeKind.TIMED_OUT, detail=f"no response within {assignment.timeout_s:g} s")
         except _Failed as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(tunnel.error or str(error)))
+            return Outcome.failure(tunnel.error or str(error))
         except grpc.aio.AioRpcError as error:
             if tunnel.error is not None:
-                return Outcome(kind=OutcomeKind.FAILED, detail=one_line(tunnel.error))
+                return Outcome.failure(tunnel.error)
             return await _failed(error, output)
         return await _succeeded(messages, response, output)
 

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.pacing import CURRENT_TEAM
-from executor.base.text import one_line
 from executor.grpc import library
 from executor.grpc.conversion import Converters
 from executor.grpc.validation import check_grpc
@@ -33,11 +32,11 @@ class GrpcExecutor:
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         # The values of secrets were not known when the job was validated.
         for path, message in check_grpc(assignment.target, self._rules.allow_link_local):
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {path} {message}"))
+            return Outcome.failure(f"invalid target: {path} {message}")
         try:
             await self._tls.get(CURRENT_TEAM.get(), tls_settings(assignment.target), True)  # gRPC would not say why
         except ValueError as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
+            return Outcome.failure(f"invalid target: {error}")
         try:
             self._call = self._call or await asyncio.to_thread(_import_call)
             return await self._call(assignment, output, self._dialer, self._converters)

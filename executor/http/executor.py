@@ -40,12 +40,11 @@ class HttpExecutor:
     def __init__(
         self,
         *,
-        allow_link_local: bool = False,
         resolver: Resolver | None = None,
         rules: EgressRules | None = None,
         aws_identity_teams: Collection[str] = (),
     ) -> None:
-        self._rules = rules or EgressRules(allow_link_local=allow_link_local)
+        self._rules = rules or EgressRules()
         self._client = HttpClient(self._rules, resolver, CONNECTIONS_MAX)
         self._tokens = TokenCache(self._client)
         self._aws = AwsIdentities(aws_identity_teams)
@@ -66,7 +65,7 @@ class HttpExecutor:
         try:
             attempt = _Attempt(assignment, output, self._client.loop)
         except (ValueError, KeyError) as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
+            return Outcome.failure(f"invalid target: {error}")
         async with self._slots:
             task = attempt.future = asyncio.current_task(self._client.loop)
             assert task is not None

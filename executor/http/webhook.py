@@ -22,14 +22,9 @@ class WebhookSender:
     """Sends webhooks on its own connections. It can be created outside an event loop, but must be used in only one."""
 
     def __init__(
-        self,
-        *,
-        allow_link_local: bool = False,
-        timeout_s: float = TIMEOUT_S,
-        resolver: Resolver | None = None,
-        rules: EgressRules | None = None,
+        self, *, timeout_s: float = TIMEOUT_S, resolver: Resolver | None = None, rules: EgressRules | None = None
     ) -> None:
-        self._client = HttpClient(rules or EgressRules(allow_link_local=allow_link_local), resolver, CONNECTIONS_MAX)
+        self._client = HttpClient(rules or EgressRules(), resolver, CONNECTIONS_MAX)
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._timeout_s = timeout_s
 

@@ -135,7 +135,7 @@ class JobAttempt:
         except Rejected as error:
             # An earlier request, from this node or the previous one, may have created the Job meanwhile.
             if error.status != 409 and not (could_exist and await self._get_job()):
-                return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"Kubernetes rejected the Job: {error}"))
+                return Outcome.failure(f"Kubernetes rejected the Job: {error}")
         return None
 
     async def _supervise(self, job: Json, pods: list[Json]) -> Outcome | None:
@@ -163,7 +163,7 @@ class JobAttempt:
             return None
         if not obstacle.is_permanent and self._now() - since_s < self._limits.start_error_s:
             return None
-        return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"the pod cannot start: {obstacle}"))
+        return Outcome.failure(f"the pod cannot start: {obstacle}")
 
     def _missing(self) -> Outcome:
         if self._was_seen:

@@ -101,7 +101,7 @@ def job_outcome(job: Json, failure: Failure | None, obstacle: Obstacle | None) -
         detail = f"{reason}: the Job was active for more than {job['spec'].get('activeDeadlineSeconds')} s"
         return Outcome(kind=OutcomeKind.TIMED_OUT, detail=with_cause(detail, failure, obstacle))
     if failure is None:
-        return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"{reason}: {conditions['Failed'].get('message', '')}"))
+        return Outcome.failure(f"{reason}: {conditions['Failed'].get('message', '')}")
     return Outcome(kind=OutcomeKind.FAILED, status=failure.exit_code, detail=one_line(f"{reason}: {failure.detail}"))
 
 

@@ -13,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM
-from executor.base.text import one_line
 from executor.process.allow_list import Allowed
 from executor.process.child_process import NO_OUTPUT, Child, Spawned, spawn
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
@@ -44,7 +43,7 @@ class CommandRunner:
 
     async def run(self, assignment: Assignment, output: OutputSink, progress: Progress) -> Outcome:
         if (error := self._error_in(assignment)) is not None:
-            return _failed(error)
+            return Outcome.failure(error)
 
         def on_exit(code: int) -> None:
             progress.delay_hint = (
@@ -57,7 +56,7 @@ class CommandRunner:
         try:
             child = Child(await self._spawn(assignment), output, allow_daemons=allow_daemons)
         except OSError as failure:
-            return _failed(cannot_start(failure))
+            return Outcome.failure(cannot_start(failure))
         child.on_exit = on_exit
         progress.started(lambda _: child.terminate())
         try:
@@ -66,7 +65,7 @@ class CommandRunner:
             if child.code is None and not await self._kill_rest(child, assignment):
                 output.write(STILL_RUNNING)
         if child.error is not None or child.code is None:
-            return _failed(child.error or "killed because its reaper process was killed")
+            return Outcome.failure(child.error or "killed because its reaper process was killed")
         return _outcome(child.code)
 
     async def kill(self, matches: Callable[[Origin], bool]) -> int:
@@ -124,10 +123,6 @@ class CommandRunner:
             return found[MARK].startswith(prefix) and matches(Origin(found[MARK].removeprefix(prefix), *attempt))
 
         return is_match
-
-
-def _failed(detail: str) -> Outcome:
-    return Outcome(kind=OutcomeKind.FAILED, detail=one_line(detail))
 
 
 def _outcome(code: int) -> Outcome:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from executor.base.environment import attempt_environment
+from executor.base.environment import attempt_variables
 from executor.base.interface import Assignment
 from executor.process.linux import clear_ambient_capabilities, memory_file
 from executor.process.process_marks import MARK
@@ -38,7 +38,7 @@ def execute(assignment: Assignment, mark: str) -> None:
             user = User.named(name)
             user.become()
     defaults = {"PATH": PATH, "HOME": user.home, "LOGNAME": user.name, "USER": user.name, "SHELL": SHELL}
-    environment = defaults | attempt_environment(assignment, target.get("env") or {})
+    environment = defaults | (target.get("env") or {}) | attempt_variables(assignment)
     if not target.get("allow_daemons"):  # a marked daemon would be killed as an orphan
         environment[MARK] = mark
     _change_directory(target.get("cwd"), environment["HOME"])

@@ -19,7 +19,6 @@ from executor.base.environment import mask_values
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, Unavailable
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM, write_paced
-from executor.base.text import one_line
 from executor.process.allow_list import Allowed
 from executor.process.container_plan import ContainerPlan, plan_container
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, FrameDecoder, InvalidFrame
@@ -54,7 +53,7 @@ class ContainerRunner:
         try:
             plan = plan_container(assignment, self._owner)
         except ValueError as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
+            return Outcome.failure(f"invalid target: {error}")
         if plan.uses_host_network and not self._allow_host_network:
             return _failure(plan, "the host network is disabled on this node; start it with --allow-host-network")
         try:
@@ -148,7 +147,7 @@ def _failure(plan: ContainerPlan, message: str) -> Outcome:
     for noise in _RUNTIME_NOISE:
         message = message.rpartition(noise)[2]
     text = mask_values(message.removesuffix(": unknown"), plan.given)
-    return Outcome(kind=OutcomeKind.FAILED, detail=one_line(text))
+    return Outcome.failure(text)
 
 
 def _describe_code(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> str:

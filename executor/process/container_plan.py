@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from executor.base.environment import attempt_environment
+from executor.base.environment import attempt_variables
 from executor.base.interface import Assignment
 from executor.base.owner import Owner
 from executor.process.validation import Mount, check_container, parse_mount
@@ -39,7 +39,7 @@ def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
     for path, message in check_container(target):
         raise ValueError(f"{path} {message}")
     given = target.get("env") or {}
-    environment = attempt_environment(assignment, given)
+    environment = given | attempt_variables(assignment)
     return ContainerPlan(
         # A cluster that was restored from another's backup has the same run ids and tokens.
         name=f"horae-{assignment.run_id}-{assignment.fence_token}-{owner.instance}",

@@ -15,7 +15,6 @@ from pathlib import Path
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, SurvivingAttempt, Unavailable
 from executor.base.owner import ID_BYTES
 from executor.base.pacing import CURRENT_TEAM, write_paced
-from executor.base.text import one_line
 from executor.process.runner import Origin
 from executor.supervisor.connection import Connection
 from executor.supervisor.lease import CHECK_S, boot_time_s, kill_margin_s
@@ -62,9 +61,9 @@ class SupervisedExecutor:
             connection = self._supervisor()
             connection.send(Start(assignment, CURRENT_TEAM.get()))
         except Unavailable as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
+            return Outcome.failure(str(error))
         except ValueError as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"invalid target: {error}"))
+            return Outcome.failure(f"invalid target: {error}")
         self._remember(key_of(assignment), connection)
         return await self._follow(connection, assignment, output)
 

@@ -35,7 +35,6 @@ from executor.base.interface import (
     RemoteExecutor,
 )
 from executor.base.pacing import CURRENT_TEAM
-from executor.base.text import one_line
 from executor.registry import describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
@@ -449,7 +448,7 @@ class Attempts:
         try:
             resolved = self._secrets.resolve(attempt.team, attempt.definition.target)
         except (SecretMissing, ValueError) as error:
-            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
+            return Outcome.failure(str(error))
         executor, assignment = self._executors[attempt.kind], replace(assignment, target=resolved.target)
         if self.is_durable(attempt):  # It masks its own output, because the secrets may change before an attach.
             outcome = await executor.run(replace(assignment, secret_values=resolved.values), output)

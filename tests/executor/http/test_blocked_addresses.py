@@ -3,6 +3,7 @@
 import pytest
 
 from executor.base.interface import OutcomeKind
+from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, serving
 
@@ -44,7 +45,7 @@ async def test_egress_check_uses_the_current_dns_result() -> None:
 
 async def test_a_node_may_allow_link_local() -> None:
     # The kernel rejects this address because it has no zone, so no packet is sent and the error is not Horae's.
-    http = HttpExecutor(resolver=FakeResolver("fe80::1"), allow_link_local=True)
+    http = HttpExecutor(resolver=FakeResolver("fe80::1"), rules=EgressRules(allow_link_local=True))
     outcome = await run(http, assignment("http://neighbour.example/"))
     await http.close()
     assert outcome.kind == OutcomeKind.FAILED

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from executor.http import client, keepalive
+from executor.http import client
 from executor.http.client import KeepaliveLimits
 from executor.http.executor import HttpExecutor
 from tests.support.executor.servers import assignment, run, serving_raw
@@ -23,7 +23,7 @@ def end_probe(monkeypatch: pytest.MonkeyPatch) -> "asyncio.Queue[Callable[[], No
 
     monkeypatch.setattr(KeepaliveLimits, "probe", recording)
     for name, value in {"KEEPALIVE_S": 0, "PROVEN_KEEPALIVE_S": 60, "PROBE_S": 60, "PROBE_CONNECTIONS_MIN": 2}.items():
-        monkeypatch.setattr(keepalive, name, value)
+        monkeypatch.setattr(client, name, value)
     monkeypatch.setattr(client, "EXPIRE_EVERY_S", 0.01)
     return probes
 

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.registry import REGISTRY
 from node.base.clock import rfc3339
-from node.worker import slots, worker
+from node.worker import worker
 from node.worker.assignment import MemberCallbacks
 from node.worker.reporter import BURST_HOLD_S
 from statemachine.model.job_spec import JobRequest
@@ -53,7 +54,7 @@ def cluster(
     monkeypatch.setattr(Target, "run", succeed)
     monkeypatch.setattr(Target, "prepare", prepare, raising=False)
     monkeypatch.setattr(worker, "BURST_CLAIMS_MIN", 2)
-    monkeypatch.setattr(slots, "_EXECUTOR_LIMITS", {"http": 1})
+    monkeypatch.setitem(REGISTRY, "http", REGISTRY["http"]._replace(slots_max=1))
     with closing(MemoryCluster(tmp_path)) as started:
         started.run(2)
         yield started
