@@ -160,7 +160,7 @@ def test_target_error_names_the_field_and_the_fix(target: dict[str, Any], path: 
 def test_value_outside_the_declared_limits_is_rejected(target: dict[str, Any], field: str, value: Any) -> None:
     body = {"name": "a", "team": "t", "schedule": "@every 5s", "target": target | {field: value}}
     with pytest.raises(Invalid) as rejected:
-        admit(build(body, JobRequest), job_id="j", now_ms=0)
+        admit(build(JobRequest, body), job_id="j", now_ms=0)
     assert [error.path for error in rejected.value.errors] == [f"target.{field}"]
 
 

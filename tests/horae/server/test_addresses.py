@@ -41,7 +41,7 @@ def test_advertised_addresses(changes: dict[str, Any], http: str, raft: str) -> 
         (WILDCARDS | {"node_id": "n2"}, "peers"),
         ({"advertise_http": "0:8101"}, "advertise-http"),
         ({"advertise_http": "http://n1:8101"}, "advertise-http"),
-        ({"advertise_http": "n1:8101"}, "http n1:8101"),
+        ({"advertise_http": "n1:8101"}, "advertise-http n1:8101"),
         ({"advertise_raft": "[0::0]:7101"}, "advertise-raft"),
         ({"advertise_raft": "n1:7101"}, "advertise-raft"),
         ({"own": "n1:7101"}, "raft"),
