@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from chaos.history.events import Claimed, Completed, Detached, FinalState, Finished, History, Operation, Violation
-from chaos.history.queries import is_recorded, latest_state, redriven_runs
+from chaos.history.queries import acknowledged, claims_of, is_recorded, latest_state, redriven_runs
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
 LEASE_EXPIRY_S = 15.0
@@ -20,7 +20,7 @@ CLOCK_SKEW_S = 15.0
 
 def calls_have_claims(history: History) -> Iterator[Violation]:
     """Check that every target call has a claim, and that every claim has at most one call."""
-    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+    claims = claims_of(history)
     called: set[tuple[str, int]] = set()
     for call in history.calls:
         key = (call.run_id, call.token)
@@ -139,7 +139,7 @@ def completions_are_durable(history: History) -> Iterator[Violation]:
     Only the most advanced replica is examined, because the others may be an entry behind when the test ends.
     """
     state = latest_state(history)
-    for operation in _acknowledged(history, "complete"):
+    for operation in acknowledged(history, "complete"):
         problem = _completion_problem(state, operation, history.wall_ms(operation.ended_s))
         if problem is not None:
             message = (
@@ -201,7 +201,7 @@ def _silent_attempt_problem(history: History, run: Run, token: int, number: int 
 
 def heartbeats_extend_leases(history: History) -> Iterator[Violation]:
     """Check that an attempt does not time out before the lease expiry that a heartbeat returned."""
-    for heartbeat in _acknowledged(history, "heartbeat"):
+    for heartbeat in acknowledged(history, "heartbeat"):
         for state in history.states:
             run = state.runs.get(heartbeat.subject or "")
             if run is None or run.token != heartbeat.token or not run.attempts or heartbeat.until_ms is None:
@@ -212,7 +212,3 @@ def heartbeats_extend_leases(history: History) -> Iterator[Violation]:
                 early_ms = heartbeat.until_ms - last.finished_ms
                 message = f"{state.node}: run {run.run_id} timed out {early_ms} ms before its lease expired"
                 yield Violation("at-least-once", message)
-
-
-def _acknowledged(history: History, kind: str) -> Iterator[Operation]:
-    return (op for op in history.operations if op.kind == kind and op.result == "ok")

@@ -1,12 +1,21 @@
-"""Checkers for the end of a test: final state, recovery after healing, and termination."""
+"""Checkers for the end of a test: final state, recovery after healing, termination and resource leaks."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from chaos.history.events import FinalState, History, Operation, SessionEnded, SessionOpened, Violation
+from chaos.history.events import (
+    PROCESS_NAMES,
+    FinalState,
+    History,
+    Operation,
+    Sample,
+    SessionEnded,
+    SessionOpened,
+    Violation,
+)
 from chaos.history.queries import latest_state, redriven_runs
 from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
@@ -36,6 +45,15 @@ CALL_S_MAX = 10.0
 """Upper bound on the attempt timeouts of the default workload."""
 SESSION_EXPIRED_S = 30.0
 """Downtime after which a node's session must have ended, even across leader changes."""
+RELEASE_S = 15.0
+"""Time after healing for the resources used by a backlog to be released."""
+WARM_UP_S = 5.0
+"""Start-up period that the resource usage baseline excludes, because a new process uses fewer resources."""
+EXTRA_DESCRIPTORS_MAX = 24
+"""Extra file descriptors tolerated, for client connections that happen to be open."""
+EXTRA_THREADS_MAX = 8
+EXTRA_RSS_BYTES_MAX = 128 * 1024 * 1024
+DISK_BYTES_MAX = 2 * 1024 * 1024 * 1024
 
 
 def no_errors(history: History) -> Iterator[Violation]:
@@ -197,3 +215,55 @@ def every_call_ends(history: History) -> Iterator[Violation]:
         if open_s > limit_s and key not in ended and not history.went_down(call.node, call.at_s, history.end_s):
             message = f"{call.node}: the call of run {call.run_id} has been open for {open_s:.0f} s"
             yield Violation("termination", message)
+
+
+def no_resource_leaks(history: History) -> Iterator[Violation]:
+    """Check that after healing, each process uses about as many resources as before the first fault."""
+    for process in ("node", "log"):
+        samples = [sample for sample in history.samples if sample.process == process]
+        before, after = _before(history, samples), _after(history, samples)
+        if not before:
+            continue
+        for node in sorted({sample.node for sample in after}):
+            own = [sample for sample in after if sample.node == node]
+            yield from _leaks(f"the {PROCESS_NAMES[process]} process of {node}", before, own)
+
+
+def comparable_samples(history: History) -> int:
+    """Count the resource samples taken after healing, or return 0 if none was taken before the faults."""
+    return len(_after(history, history.samples)) if _before(history, history.samples) else 0
+
+
+def _before(history: History, samples: Sequence[Sample]) -> Sequence[Sample]:
+    first_fault_s = min((fault.at_s for fault in history.faults), default=history.healed_s)
+    return [sample for sample in samples if WARM_UP_S <= sample.at_s <= first_fault_s]
+
+
+def _after(history: History, samples: Sequence[Sample]) -> Sequence[Sample]:
+    return [sample for sample in samples if sample.at_s >= history.healed_s + RELEASE_S]
+
+
+def _leaks(process: str, before: Sequence[Sample], after: Sequence[Sample]) -> Iterator[Violation]:
+    """Compare the minimum after healing with the maximum before the faults, so that a peak is not taken for a leak."""
+    for resource, extra_max in (
+        ("descriptors", EXTRA_DESCRIPTORS_MAX),
+        ("threads", EXTRA_THREADS_MAX),
+        ("rss_bytes", EXTRA_RSS_BYTES_MAX),
+    ):
+        most = max(getattr(sample, resource) for sample in before)
+        least = min(getattr(sample, resource) for sample in after)
+        if least > most + extra_max:
+            yield Violation("no-leaks", f"{process} uses {least} {resource}, up from at most {most}")
+    disk_bytes = min(sample.disk_bytes for sample in after)
+    if disk_bytes > DISK_BYTES_MAX:
+        yield Violation("no-leaks", f"{process} uses {disk_bytes} bytes of disk")
+
+
+def indexes_match_records(history: History) -> Iterator[Violation]:
+    """Check that the indexes by health and label, and the counts of the dead list, agree with a scan of the records."""
+    for state in history.states:
+        for query, (indexed, scanned) in state.index_answers.items():
+            if indexed != scanned:
+                yield Violation(
+                    "indexes", f"{state.node}: the index answers {query} with {indexed}, a scan with {scanned}"
+                )

@@ -1,15 +1,78 @@
-"""Checkers for attempt leases: a started attempt survives routine events, and is dead before it is redelivered."""
+"""Checkers for sessions and attempt leases: an attempt survives routine events, and is dead before redelivery."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-from chaos.checkers.cluster import KILL_NOTICE_S, RESUME_KILL_S
-from chaos.history.events import Claimed, Completed, Detached, Finished, History, LeaseExpired, Violation
-from chaos.history.queries import latest_state, leased_claims, redriven_runs
+from chaos.checkers.attempts import RUN_TIMEOUT
+from chaos.history.events import (
+    Claimed,
+    Completed,
+    Detached,
+    Finished,
+    History,
+    LeaseExpired,
+    SessionEnded,
+    TargetCall,
+    Violation,
+)
+from chaos.history.queries import claims_of, latest_state, leased_claims, redriven_runs
 from statemachine.model.records import RunState
 
-RUN_TIMEOUT = "run_timeout"
+KILL_NOTICE_S = 0.1
+"""Time for a target to notice that its caller killed the attempt."""
+RESUME_KILL_S = 1.0
+"""Time for a suspended node to kill its attempts after it resumes."""
+
+
+def ended_sessions_start_nothing(history: History) -> Iterator[Violation]:
+    """Check that no target is called under a session after any replica has applied the end of that session."""
+    session_ends = _session_ends(history)
+    claims = claims_of(history)
+    for call in history.calls:
+        claim = claims.get((call.run_id, call.token))
+        ended_s = None if claim is None else session_ends.get((claim.node, claim.session))
+        if claim is None or ended_s is None or call.at_s <= ended_s:
+            continue
+        if not history.is_preempted_start(call.node, call.at_s, claim.release_ms):
+            message = f"started run {call.run_id} at {call.at_s:.3f}, after its session ended at {ended_s:.3f}"
+            yield Violation("lease-safety", f"{call.node} {message}")
+
+
+def ended_sessions_kill_attempts(history: History) -> Iterator[Violation]:
+    """Check that a node has killed its attempts by the time its session ends, or on resuming if it was suspended.
+
+    Requests that a killed node had already sent are exempt. `lost_leases_kill_attempts` checks the attempts that have
+    their own lease.
+    """
+    session_ends, claims, leased = _session_ends(history), claims_of(history), leased_claims(history)
+
+    def deadline_s(call: TargetCall) -> float | None:
+        claim = claims.get((call.run_id, call.token))
+        ended_s = None if claim is None else session_ends.get((claim.node, claim.session))
+        return None if ended_s is None or call.at_s > ended_s or (call.run_id, call.token) in leased else ended_s
+
+    return _late_kills(history, deadline_s, "session")
+
+
+def _late_kills(history: History, deadline_of: Callable[[TargetCall], float | None], what: str) -> Iterator[Violation]:
+    """Report the calls that ran past the end of their `what`. A call is exempt if `deadline_of` returns None."""
+    ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
+    for call in history.calls:
+        if (deadline_s := deadline_of(call)) is None:
+            continue
+        ended_s = ends.get((call.run_id, call.token, call.node), history.end_s)
+        # A supervisor enforces an attempt's own lease even while the node is down.
+        resumed_s = None if call.supervised and what == "lease" else history.outage_end_s(call.node, deadline_s)
+        limit_s = deadline_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
+        if ended_s > limit_s and (call.supervised or not history.went_down(call.node, call.at_s, ended_s)):
+            message = f"{call.node} ran {call.run_id} until {ended_s:.3f}, but its {what} ended at {deadline_s:.3f}"
+            yield Violation("lease-safety", message)
+
+
+def _session_ends(history: History) -> dict[tuple[str, int], float]:
+    """Map (node, incarnation) to the time at which the session ended."""
+    return {(entry.node, entry.incarnation): entry.at_s for entry in history.truth if isinstance(entry, SessionEnded)}
 
 
 def lost_leases_kill_attempts(history: History) -> Iterator[Violation]:
@@ -17,18 +80,9 @@ def lost_leases_kill_attempts(history: History) -> Iterator[Violation]:
 
     An HTTP call is exempt if its node was killed, or until its suspended node resumes. Commands never are.
     """
-    given_up, leased = _given_up(history), leased_claims(history)
-    ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
-    for call in history.calls:
-        deadline_s = given_up.get((call.run_id, call.token))
-        if deadline_s is None or (call.run_id, call.token) not in leased:
-            continue
-        ended_s = ends.get((call.run_id, call.token, call.node), history.end_s)
-        resumed_s = None if call.supervised else history.outage_end_s(call.node, deadline_s)
-        limit_s = deadline_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
-        if ended_s > limit_s and (call.supervised or not history.went_down(call.node, call.at_s, ended_s)):
-            message = f"{call.node} ran {call.run_id} until {ended_s:.3f}, but its lease ended at {deadline_s:.3f}"
-            yield Violation("lease-safety", message)
+    leased = leased_claims(history)
+    deadlines_s = {claim: at_s for claim, at_s in _given_up(history).items() if claim in leased}
+    return _late_kills(history, lambda call: deadlines_s.get((call.run_id, call.token)), "lease")
 
 
 def _given_up(history: History) -> dict[tuple[str, int], float]:

@@ -1,16 +1,18 @@
-"""Checkers for the effects of client operations: cancel, pause, resume, update, delete and redrive."""
+"""Checkers for the effects of client operations: cancel, pause, resume, update, delete, redrive and dismiss."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from chaos.checkers.cluster import KILL_NOTICE_S, RESUME_KILL_S
 from chaos.checkers.convergence import SETTLED_S
+from chaos.checkers.leases import KILL_NOTICE_S, RESUME_KILL_S
 from chaos.history.events import (
     OBSERVATION_LAG_S,
+    Archived,
     Claimed,
     Completed,
+    FinalState,
     Finished,
     History,
     Operation,
@@ -18,7 +20,7 @@ from chaos.history.events import (
     TargetCall,
     Violation,
 )
-from chaos.history.queries import first_deliveries, latest_state
+from chaos.history.queries import acknowledged, claims_of, first_deliveries, latest_state
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
@@ -28,7 +30,7 @@ IN_FLIGHT_S = 1.0
 
 def cancels_are_durable(history: History) -> Iterator[Violation]:
     """Check that a run whose cancellation was acknowledged ends cancelled on every node, whatever its result."""
-    for cancel in _acknowledged(history):
+    for cancel in acknowledged(history, "cancel"):
         for state in history.states:
             run = state.runs.get(cancel.subject or "")
             if run is None or run.state is not RunState.CANCELLED:
@@ -50,7 +52,7 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
     completed = {
         (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed) and entry.code == "ok"
     }
-    for cancel in _acknowledged(history):
+    for cancel in acknowledged(history, "cancel"):
         if not cancel.effective:
             continue
         for call in effects[cancel.subject or ""]:
@@ -67,10 +69,6 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
                 yield Violation("effective-changes", message)
 
 
-def _acknowledged(history: History) -> Iterator[Operation]:
-    return (op for op in history.operations if op.kind == "cancel" and op.result == "ok")
-
-
 def _kill_deadline_s(history: History, cancel: Operation, call: TargetCall) -> float:
     resumed_s = history.outage_end_s(call.node, cancel.ended_s)
     return cancel.ended_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
@@ -83,7 +81,7 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
     applies if the node was suspended between its lease check and its call.
     """
     runs = latest_state(history).runs
-    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+    claims = claims_of(history)
     for change, call in _first_deliveries_after(history):
         claim = claims.get((call.run_id, call.token))
         use_run = claim is None or history.is_preempted_start(call.node, call.at_s, claim.release_ms)
@@ -268,3 +266,45 @@ def _is_about(entry: Redriven, operation: Operation, runs: Mapping[str, Run]) ->
     if operation.kind == "redrive":
         return entry.run_id == operation.subject
     return entry.run_id in runs and runs[entry.run_id].job_id == operation.subject
+
+
+def dismissals_are_durable(history: History) -> Iterator[Violation]:
+    """Check that a run whose dismissal was acknowledged is not in the dead list, unless it has been redriven since."""
+    redriven_s = {entry.run_id: entry.at_s for entry in history.truth if isinstance(entry, Redriven)}
+    # A bulk dismissal keeps an archived run that shares a slice with a later one.
+    archived = {entry.run.run_id for entry in history.truth if isinstance(entry, Archived)}
+    for operation in _dismissals(history, "ok"):
+        for state in history.states:
+            for run in _dead_runs(state, is_listed=True):
+                if operation.kind == "dismiss":
+                    is_exempt = redriven_s.get(run.run_id, 0.0) >= operation.invoked_s
+                else:
+                    is_exempt = run.run_id in archived
+                if _selects(operation, run) and not is_exempt:
+                    message = f"{state.node}: run {run.run_id} is listed, but was dismissed at {operation.ended_s:.3f}"
+                    yield Violation("durability", message)
+
+
+def no_unrequested_dismissals(history: History) -> Iterator[Violation]:
+    """Check that a dead run is in the dead list, unless a request may have dismissed it or it may have expired."""
+    requests = _dismissals(history, "ok", "info")
+    for state in history.states:
+        for run in _dead_runs(state, is_listed=False):
+            job = state.jobs.get(run.job_id)
+            may_expire = job is not None and (job.keep_runs, job.keep_days) != (None, None)
+            if not may_expire and not any(_selects(one, run) for one in requests):
+                yield Violation("indexes", f"{state.node}: dead run {run.run_id} is not listed, but was not dismissed")
+
+
+def _dead_runs(state: FinalState, *, is_listed: bool) -> list[Run]:
+    return [run for run in state.runs.values() if state.dead_list.get(run.run_id) is is_listed]
+
+
+def _dismissals(history: History, *results: str) -> list[Operation]:
+    return [one for one in history.operations if one.kind in ("dismiss", "dismiss_dead") and one.result in results]
+
+
+def _selects(operation: Operation, run: Run) -> bool:
+    if operation.as_of is None:
+        return operation.subject == run.run_id
+    return operation.subject == run.job_id and (run.death is None or run.death.stamp <= operation.as_of)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
-from chaos.history.queries import first_deliveries, jobs_with_constant, latest_state
+from chaos.history.queries import claims_of, first_deliveries, jobs_with_constant, latest_state
 from chaos.history.slots import SlotUsage
 from statemachine.model.records import FINAL_STATES, SkipReason
 
@@ -78,7 +78,7 @@ def no_early_starts(history: History) -> Iterator[Violation]:
     Periods in which a wrong clock may set the cluster time are exempt.
     """
     exempt = untrusted_clock_windows(history)
-    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+    claims = claims_of(history)
     for call in history.calls:
         claim = claims.get((call.run_id, call.token))
         early_ms = 0 if claim is None else claim.release_ms - history.wall_ms(call.at_s)
@@ -182,7 +182,7 @@ def start_delays(history: History) -> Iterator[tuple[float, float]]:
 
 
 def _first_starts(history: History) -> Iterator[tuple[str, float, float]]:
-    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+    claims = claims_of(history)
     hostile = set(latest_state(history).hostile_jobs)
     for call in first_deliveries(history):
         claim = claims.get((call.run_id, call.token))

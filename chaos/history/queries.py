@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from chaos.history.events import Claimed, FinalState, History, Redriven, Started, TargetCall
+from collections.abc import Iterator
+
+from chaos.history.events import Claimed, FinalState, History, Operation, Redriven, Started, TargetCall
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, Run
 
@@ -17,6 +19,16 @@ def latest_state(history: History) -> FinalState:
 def redriven_runs(history: History) -> set[str]:
     """Return the IDs of the redriven runs. Their final records do not show their state before the redrive."""
     return {entry.run_id for entry in history.truth if isinstance(entry, Redriven)}
+
+
+def claims_of(history: History) -> dict[tuple[str, int], Claimed]:
+    """Map (run ID, token) to the claim."""
+    return {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+
+
+def acknowledged(history: History, kind: str) -> Iterator[Operation]:
+    """Yield the operations of this kind that succeeded."""
+    return (op for op in history.operations if op.kind == kind and op.result == "ok")
 
 
 def leased_claims(history: History) -> set[tuple[str, int]]:

@@ -6,7 +6,6 @@ import bisect
 import sys
 from pathlib import Path
 
-from chaos.recording.replica_state import StateSource
 from raftlog.process import database_path
 from raftlog.storage.log_reader import LoggedEntry, LogMissing, LogReader
 from statemachine.reader import StateMissing, StateReader
@@ -54,7 +53,7 @@ class Replica:
         shared.applied(log.commit_index, at_s)
         shared.recoveries.append(log.commit_index)
 
-    def state(self) -> StateSource | None:
+    def state(self) -> StateReader | None:
         """Return a reader for the node's state, or None if it has no state yet."""
         return self._state if self._open() else None
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
-from typing import Protocol
 
 from chaos.history.events import HOSTILE_TEAM, FinalState
 from chaos.recording.archived import archived_runs, missing_files
@@ -20,12 +18,6 @@ JOBS_MAX = 10_000
 RUNS_PER_PAGE = 1000
 
 Answers = dict[str, tuple[Sequence[str], Sequence[str]]]
-
-
-class StateSource(Protocol):
-    """The part of statemachine.reader.StateReader that the harness uses."""
-
-    def read_view(self) -> AbstractContextManager[ReadView]: ...
 
 
 def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapping[str, ArchiveFolder]) -> FinalState:

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
-from chaos.workload.calendars import CALENDARS, ZONES
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget, NoopTarget, Target
 
@@ -23,6 +22,10 @@ FAILURES_MAX = (1, 2, 3)
 STARTS_IN_S, ENDS_IN_S = (1.0, 10.0), (4.0, 25.0)
 MISSED_AFTER_S = 2.0
 """Misfire grace period of catch-up jobs. It is short enough for an election to cause a misfire."""
+CALENDARS = ("closed-0", "closed-1")
+"""Calendar names, shared by all clients."""
+ZONES = ("UTC", "Atlantic/Cape_Verde")
+"""Time zones. In one of them, midnight falls 30 s after the start of each simulation."""
 
 
 class PolicyJobGenerator:

@@ -4,20 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import deque
 from collections.abc import Callable, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+from zoneinfo import ZoneInfo
 
-from chaos.history.events import Operation
-from chaos.workload.backfills import Backfills
-from chaos.workload.calendars import CALENDARS, Calendars
-from chaos.workload.client_state import ClientState, CreatedJob
+from chaos.history.events import BackfillRange, Operation
+from chaos.history.tick_oracle import period_ms_of
 from chaos.workload.jobs import LIMITED_TEAM, JobGenerator
-from chaos.workload.redrives import Redrives
-from chaos.workload.requests import Requests, Send, as_json
+from chaos.workload.policies import CALENDARS, ZONES
+from chaos.workload.requests import Call, Requests, Send, as_json
+from node.interface.dead_runs import DeadFilter
 from node.interface.jobs import JobPage, ResumeFrom
 from node.interface.paging import LIST_LIMIT_MAX, Consistency
+from node.service.calendars import CalendarRequest
 from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.records import FINAL_STATES, RunState
+from statemachine.model.targets import HttpTarget
+
+CREATED_KEPT = 20
+"""Number of recent creates whose idempotency keys are kept."""
 
 LIFTS_MAX = 5
 """Maximum number of tries to remove the team's quota when a client stops."""
@@ -34,6 +42,26 @@ LISTS = 0.5
 """Fraction of a read-only client's requests that are lists."""
 RUNS_READ_MAX = 5
 """Number of its most recent manual runs that a client reads."""
+CANCELLED_AT_ONCE = 0.3
+"""Fraction of backfills that are cancelled immediately. Most would finish before a later cancellation."""
+BACKFILL_OVERLAPS: tuple[OverlapPolicy | None, ...] = (None, None, "allow", "skip", "queue_all", "replace")
+TICKS_MAX, LASTING_TICKS_MAX = 8, 2
+MANY, MANY_TICKS = 0.15, 90
+"""Fraction of noop jobs' backfills that are large, and their tick count, which exceeds the outstanding run limit."""
+BACKFILL_AGE_S = (1.5, 20.0)
+"""Bounds on how long ago a backfill's range ended. Some ranges overlap the job's lifetime."""
+SINGLE_DISMISSALS = 0.5
+DAY_EXCLUDED = 0.5
+"""Probability that a day is excluded."""
+CALENDAR_DAYS = range(-1, 3)
+
+
+class CreatedJob(NamedTuple):
+    """An acknowledged create."""
+
+    definition: JobRequest
+    key: str
+    job_id: str
 
 
 class Client:
@@ -56,11 +84,15 @@ class Client:
         self._dice = rng
         self._generator = JobGenerator(name, rng, epoch_ms, commands=commands)
         self.stopping = False
-        self._state = ClientState()
+        self._jobs: list[str] = []
+        """IDs of the jobs that it has not deleted, oldest first."""
+        self._runs: list[str] = []
+        """IDs of the manual runs that it started."""
+        self._backfills: list[str] = []
+        """IDs of the backfills that it started and has not cancelled."""
+        self._created: deque[CreatedJob] = deque(maxlen=CREATED_KEPT)
         self._requests = Requests(name, nodes, send, now, rng)
-        self._backfills = Backfills(self._requests, self._state, epoch_ms)
-        self._redrives = Redrives(self._requests, self._state)
-        self._calendars = Calendars(self._requests, epoch_ms)
+        self._epoch_ms = epoch_ms
 
     @property
     def operations(self) -> list[Operation]:
@@ -77,13 +109,13 @@ class Client:
             definition=definition,
         )
         if created is not None:
-            self._state.jobs.append(created.job_id)
-            self._state.created.append(CreatedJob(definition, key, created.job_id))
+            self._jobs.append(created.job_id)
+            self._created.append(CreatedJob(definition, key, created.job_id))
 
     async def reuse_key(self) -> None:
         """Reuse a key with the same request, which must return the same job, or with another, which must fail."""
-        if self._state.created:
-            definition, key, job_id = self._dice.choice(self._state.created)
+        if self._created:
+            definition, key, job_id = self._dice.choice(self._created)
             misused = self._dice.random() < MISUSED
             requested = self._generator.other(definition) if misused else definition
             call = lambda scheduler: scheduler.jobs.create(requested, idempotency_key=key)  # noqa: E731
@@ -100,13 +132,13 @@ class Client:
         )
 
     async def delete(self) -> None:
-        if self._state.jobs:
-            job_id = self._state.jobs.pop(self._dice.randrange(len(self._state.jobs)))
+        if self._jobs:
+            job_id = self._jobs.pop(self._dice.randrange(len(self._jobs)))
             await self._requests.repeat("delete", lambda scheduler: scheduler.jobs.delete(job_id), subject=job_id)
 
     async def pause(self) -> None:
-        if self._state.jobs:
-            await self._pause(self._dice.choice(self._state.jobs))
+        if self._jobs:
+            await self._pause(self._dice.choice(self._jobs))
 
     async def _pause(self, job_id: str) -> None:
         key = self._requests.key()
@@ -118,20 +150,20 @@ class Client:
 
         The runs that the node held then wait behind the quota while the pause takes effect.
         """
-        jobs = [item.job_id for item in self._state.created if item.definition.team == LIMITED_TEAM]
+        jobs = [item.job_id for item in self._created if item.definition.team == LIMITED_TEAM]
         if jobs:
             await self.set_quota(TeamRequest(max_concurrent=1))
             await self._pause(self._dice.choice(jobs))
 
     async def resume(self) -> None:
-        if self._state.jobs:
-            job_id, key, since = self._dice.choice(self._state.jobs), self._requests.key(), self._dice.choice(SINCE)
+        if self._jobs:
+            job_id, key, since = self._dice.choice(self._jobs), self._requests.key(), self._dice.choice(SINCE)
             call = lambda scheduler: scheduler.jobs.resume(job_id, since=since, idempotency_key=key)  # noqa: E731
             await self._requests.repeat("resume", call, subject=job_id)
 
     async def update(self) -> None:
         """Update one of the client's jobs without moving its ticks."""
-        known = [(definition, job_id) for definition, _, job_id in self._state.created if job_id in self._state.jobs]
+        known = [(definition, job_id) for definition, _, job_id in self._created if job_id in self._jobs]
         if known:
             definition, job_id = self._dice.choice(known)
             changed = self._generator.changed(definition)
@@ -139,21 +171,21 @@ class Client:
             await self._requests.repeat("update", call, subject=job_id, definition=changed)
 
     async def run_now(self) -> None:
-        if self._state.jobs:
-            job_id, key = self._dice.choice(self._state.jobs), self._requests.key()
+        if self._jobs:
+            job_id, key = self._dice.choice(self._jobs), self._requests.key()
             args, policy = self._requests.maybe_args(), self._dice.choice(OVERLAPS)
             call = lambda scheduler: scheduler.jobs.run_now(  # noqa: E731
                 job_id, args=args, overlap_policy=policy, idempotency_key=key
             )
             run = await self._requests.repeat("run_now", call, job_id=job_id, args=as_json(args), overlap_policy=policy)
             if run is not None:
-                self._state.runs.append(run.run_id)
+                self._runs.append(run.run_id)
 
     async def cancel(self) -> None:
         """Cancel an unfinished run of one of the client's jobs."""
-        if not self._state.jobs:
+        if not self._jobs:
             return
-        job_id = self._dice.choice(self._state.jobs)
+        job_id = self._dice.choice(self._jobs)
         page = await self._requests.repeat(
             "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=UNFINISHED)
         )
@@ -163,8 +195,8 @@ class Client:
             await self._requests.repeat("cancel", call, subject=run_id)
 
     async def read(self) -> None:
-        if self._state.jobs:
-            job_id, local = self._dice.choice(self._state.jobs), self._dice.random() < LOCAL_READS
+        if self._jobs:
+            job_id, local = self._dice.choice(self._jobs), self._dice.random() < LOCAL_READS
             consistency = CONSISTENCY[local]
             await self._requests.repeat(
                 "read",
@@ -174,8 +206,8 @@ class Client:
             )
 
     async def read_run(self) -> None:
-        if self._state.runs:
-            run_id = self._dice.choice(self._state.runs[-RUNS_READ_MAX:])
+        if self._runs:
+            run_id = self._dice.choice(self._runs[-RUNS_READ_MAX:])
             await self._requests.repeat("read_run", lambda scheduler: scheduler.runs.get(run_id), subject=run_id)
 
     async def list_jobs(self) -> JobPage | None:
@@ -187,10 +219,118 @@ class Client:
         )
         return page
 
+    async def plan_backfill(self) -> None:
+        """Request a dry run."""
+        requested = self._backfill_range()
+        if requested is not None:
+            job_id, from_ms, to_ms = requested.job_id, requested.from_ms, requested.to_ms
+            call = lambda scheduler: scheduler.backfills.plan(job_id, from_ms=from_ms, to_ms=to_ms)  # noqa: E731
+            await self._requests.repeat("plan", call, backfill_range=requested)
+
+    async def start_backfill(self) -> None:
+        requested = self._backfill_range()
+        if requested is None:
+            return
+        key, policy = self._requests.key(), self._dice.choice(BACKFILL_OVERLAPS)
+        args = self._requests.maybe_args()
+        started = await self._requests.repeat(
+            "backfill",
+            lambda scheduler: scheduler.backfills.start(
+                requested.job_id,
+                from_ms=requested.from_ms,
+                to_ms=requested.to_ms,
+                args=args,
+                overlap_policy=policy,
+                idempotency_key=key,
+            ),
+            backfill_range=requested,
+            job_id=requested.job_id,
+            args=as_json(args),
+            overlap_policy=policy,
+        )
+        if started is not None:
+            self._backfills.append(started.backfill.backfill_id)
+            if self._dice.random() < CANCELLED_AT_ONCE:
+                await self._cancel_backfill(self._backfills.pop())
+
+    async def cancel_backfill(self) -> None:
+        if self._backfills:
+            await self._cancel_backfill(self._backfills.pop(self._dice.randrange(len(self._backfills))))
+
+    async def _cancel_backfill(self, backfill_id: str) -> None:
+        call = lambda scheduler: scheduler.backfills.cancel(backfill_id, reason="chaos")  # noqa: E731
+        await self._requests.repeat("cancel_backfill", call, subject=backfill_id)
+
+    def _backfill_range(self) -> BackfillRange | None:
+        """Choose a recent range of ticks of one of the client's jobs, or return None if it has no jobs."""
+        known = [(definition, job_id) for definition, _, job_id in self._created if job_id in self._jobs]
+        if not known:
+            return None
+        definition, job_id = self._dice.choice(known)
+        schedule = [definition.schedule] if isinstance(definition.schedule, str) else definition.schedule or []
+        period_ms = period_ms_of(schedule) or 60_000
+        to_ms = self._epoch_ms + round(1000 * (self._requests.now() - self._dice.uniform(*BACKFILL_AGE_S)))
+        return BackfillRange(job_id=job_id, from_ms=to_ms - self._backfill_ticks(definition) * period_ms, to_ms=to_ms)
+
+    def _backfill_ticks(self, definition: JobRequest) -> int:
+        """Choose the number of ticks to backfill: the faster the target, the more."""
+        if isinstance(definition.target, HttpTarget):
+            return self._dice.randint(1, TICKS_MAX if definition.target.url.endswith("/quick") else LASTING_TICKS_MAX)
+        many = definition.overlap_policy == "allow" and self._dice.random() < MANY
+        return MANY_TICKS if many else self._dice.randint(1, TICKS_MAX)
+
+    async def redrive_run(self) -> None:
+        if not self._jobs:
+            return
+        job_id = self._dice.choice(self._jobs)
+        page = await self._requests.repeat(
+            "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=(RunState.DEAD,))
+        )
+        if page is not None and page.items:
+            run_id = self._dice.choice(page.items).run_id
+            await self._requests.repeat("redrive", lambda scheduler: scheduler.runs.redrive(run_id), subject=run_id)
+
+    async def redrive_job(self) -> None:
+        if self._jobs:
+            job_id = self._dice.choice(self._jobs)
+            call = lambda scheduler: scheduler.runs.redrive_dead(job_id=job_id)  # noqa: E731
+            await self._requests.repeat("redrive_dead", call, subject=job_id)
+
+    async def dismiss(self) -> None:
+        """Dismiss the latest run of a group, or all dead runs of its job."""
+        groups = await self._requests.repeat("list_dead", lambda scheduler: scheduler.dead_runs.groups(DeadFilter()))
+        own = [] if groups is None else [group for group in groups.page.items if group.job_id in self._jobs]
+        if not own:
+            return
+        group, as_of = self._dice.choice(own), groups.as_of
+        if group.run_id is not None and self._dice.random() < SINGLE_DISMISSALS:
+            call: Call = lambda scheduler: scheduler.dead_runs.dismiss(group.run_id)  # noqa: E731
+            await self._requests.repeat("dismiss", call, subject=group.run_id)
+        else:
+            call = lambda scheduler: scheduler.dead_runs.dismiss_many(DeadFilter(job_id=group.job_id), as_of=as_of)  # noqa: E731
+            await self._requests.repeat("dismiss_dead", call, subject=group.job_id, as_of=as_of)
+
+    async def set_any_calendar(self) -> None:
+        await self.set_calendar(self._dice.choice(CALENDARS))
+
+    async def set_calendar(self, name: str) -> None:
+        definition = self._calendar()
+        await self._requests.repeat(
+            "calendar", lambda scheduler: scheduler.calendars.put(name, definition), subject=name
+        )
+
+    def _calendar(self) -> CalendarRequest:
+        tz = self._dice.choice([None, *ZONES])
+        now_s = self._epoch_ms / 1000 + self._requests.now()
+        now = datetime.fromtimestamp(now_s, UTC).astimezone(ZoneInfo(tz or "UTC"))
+        excluded = [number for number in CALENDAR_DAYS if self._dice.random() < DAY_EXCLUDED]
+        days = [(now + timedelta(days=number)).date().isoformat() for number in excluded]
+        return CalendarRequest(days=[*days, "2030-05-01/2030-05-03"], tz=tz)
+
     async def work(self, every_s: float, jobs: int) -> None:
         """Create the calendars and `jobs` jobs, then send a random mix of requests until stopped."""
         for name in CALENDARS:
-            await self._calendars.set(name)
+            await self.set_calendar(name)
         await self.create(self.steady_job())
         for _ in range(jobs):
             if not self.stopping:
@@ -200,15 +340,9 @@ class Client:
             *(self.read, self.read, self.read_run, self.list_jobs),
             *(self.reuse_key, self.create_invalid, self.set_quota, self.cancel, self.cancel),
             *(self.pause, self.resume, self.resume, self.update),
-            *(self._backfills.plan, self._backfills.start, self._backfills.start, self._backfills.cancel),
-            *(
-                self._redrives.redrive_run,
-                self._redrives.redrive_run,
-                self._redrives.redrive_job,
-                self._redrives.dismiss,
-                self._redrives.dismiss,
-                self._calendars.set_any,
-            ),
+            *(self.plan_backfill, self.start_backfill, self.start_backfill, self.cancel_backfill),
+            *(self.redrive_run, self.redrive_run, self.redrive_job, self.dismiss, self.dismiss),
+            self.set_any_calendar,
         ]
         while not self.stopping:
             await self._dice.choice(actions)()
@@ -230,7 +364,7 @@ class Client:
             if self._dice.random() < LISTS:
                 page = await self.list_jobs()
                 if page is not None:
-                    self._state.jobs = [view.job.job_id for view in page.items]
+                    self._jobs = [view.job.job_id for view in page.items]
             else:
                 await self.read()
             await asyncio.sleep(self._dice.expovariate(1 / every_s))

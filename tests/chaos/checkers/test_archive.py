@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.archive import archived_runs_are_kept, files_are_durable, members_have_all_files
+from chaos.checkers.retention import archived_runs_are_kept, files_are_durable, members_have_all_files
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Archived, FileListed, History
 from statemachine.model.records import Run, RunState

@@ -7,16 +7,14 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.cluster import (
-    comparable_samples,
+from chaos.checkers.convergence import comparable_samples, no_resource_leaks
+from chaos.checkers.dispatch import (
     dead_nodes_hold_no_claims,
-    ended_sessions_kill_attempts,
-    ended_sessions_start_nothing,
-    no_resource_leaks,
     revoked_tokens_get_nothing,
     runs_match_node_tags,
     workers_only_execute,
 )
+from chaos.checkers.leases import ended_sessions_kill_attempts, ended_sessions_start_nothing
 from chaos.checkers.verdict import Checker
 from chaos.history.events import BucketsAssigned, Fault, History, Outage, Sample, SessionOpened, TokenChanged, VoteSent
 from chaos.sim.cluster import tags_of

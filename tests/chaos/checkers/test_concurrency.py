@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.concurrency import (
+from chaos.checkers.dispatch import (
     calls_do_not_overlap,
     catch_up_drops_no_ticks,
     catch_up_runs_in_order,

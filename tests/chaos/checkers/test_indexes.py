@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.indexes import dismissals_are_durable, indexes_match_records, no_unrequested_dismissals
+from chaos.checkers.convergence import indexes_match_records
+from chaos.checkers.operations import dismissals_are_durable, no_unrequested_dismissals
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Archived, History, Operation, Redriven, Truth
 from statemachine.model.records import Death, RunState

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.job_end import (
+from chaos.checkers.ticks import (
     completed_jobs_auto_delete,
     failing_jobs_auto_pause,
     max_runs_counts_executions,

@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.cluster import ended_sessions_kill_attempts
-from chaos.checkers.leases import commands_survive, lost_leases_kill_attempts
+from chaos.checkers.leases import commands_survive, ended_sessions_kill_attempts, lost_leases_kill_attempts
 from chaos.history.events import Finished, History, LeaseExpired, Outage, SessionEnded, Started
 from statemachine.model.records import RunState
 from tests.support.chaos.histories import GOOD, claimed, run, state, target_call, target_call_end

@@ -14,10 +14,9 @@ import pytest
 
 from chaos.history.tick_oracle import ticks_of
 from chaos.sim.plan import EPOCHS_MS
-from chaos.workload.calendars import ZONES, Calendars
 from chaos.workload.jobs import CRON_SCHEDULES, INVALID_CHANGES, JobGenerator
-from chaos.workload.policies import PolicyJobGenerator
-from chaos.workload.requests import Requests
+from chaos.workload.policies import ZONES, PolicyJobGenerator
+from chaos.workload.workload import Client
 from node.interface.errors import Invalid
 from node.policy.validation import admit
 from node.service.calendars import CalendarRequest, calendar_of
@@ -70,9 +69,9 @@ def test_calendars_are_valid_and_midnight_follows_each_epoch() -> None:
         async def keep(node: str, call: Any, recorded: list[CalendarRequest] = recorded) -> Any:
             return await call(SimpleNamespace(calendars=FakeCalendars(recorded)))
 
-        requests = Requests("c0", ("n1",), keep, lambda: 20.0, rng)
+        client = Client("c0", ("n1",), keep, lambda: 20.0, rng, epoch_ms)
         for _ in range(20):
-            asyncio.run(Calendars(requests, epoch_ms).set_any())
+            asyncio.run(client.set_any_calendar())
         assert all(calendar_of("c", definition).spans for definition in recorded)
         assert any(_ends_soon(epoch_ms, zone) for zone in ZONES)
 

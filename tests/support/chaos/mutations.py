@@ -10,8 +10,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from chaos.checkers.concurrency import exclusive_jobs
 from chaos.checkers.convergence import REQUEST_S_MAX
+from chaos.checkers.dispatch import exclusive_jobs
 from chaos.checkers.notifications import DELIVERY_S
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import (

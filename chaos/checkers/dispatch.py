@@ -1,15 +1,17 @@
-"""Checkers for overlap policies, concurrency limits, quotas and the ordering of catch-up runs."""
+"""Checkers for dispatch: overlap policies, concurrency limits, quotas, the order of catch-up runs, and placement."""
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
-from chaos.checkers.cluster import KILL_NOTICE_S
+from chaos.checkers.leases import KILL_NOTICE_S
 from chaos.history.events import (
     RESUME_GRACE_S,
     Adopted,
+    BucketsAssigned,
     Claimed,
     Completed,
     Detached,
@@ -23,6 +25,7 @@ from chaos.history.events import (
     SessionOpened,
     Started,
     TargetCall,
+    TokenChanged,
     Truth,
     Violation,
     Withdrawn,
@@ -34,6 +37,9 @@ REASONS = frozenset(reason.value for reason in SkipReason)
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 _LEASED = -1
 """Replaces the session of a claim that has an attempt lease."""
+
+REASSIGN_S = 13.0
+"""Time to reassign a dead node's claims: the other nodes' restart, and the full lease (10 s in all workloads)."""
 
 
 def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
@@ -327,3 +333,55 @@ def _catching_up(jobs: Mapping[str, Job]) -> set[str]:
         for job in jobs.values()
         if job.misfire_policy == "catch_up" and job.misfire_window_s is None and job.version == 1
     }
+
+
+def runs_match_node_tags(history: History) -> Iterator[Violation]:
+    """Check that a run with `run_on` tags is dispatched to and executed by matching nodes only."""
+    wanted = {run.run_id: run.run_on for state in history.states for run in state.runs.values() if run.run_on}
+    dispatched = [(entry.run_id, entry.node, "dispatched to") for entry in history.truth if isinstance(entry, Claimed)]
+    called = [(call.run_id, call.node, "executed by") for call in history.calls]
+    for run_id, node, verb in (*dispatched, *called):
+        tags = history.tags.get(node, {})
+        lacking = [name for name, value in wanted.get(run_id, {}).items() if tags.get(name) != value]
+        if lacking:
+            yield Violation("placement", f"run {run_id} was {verb} {node}, which lacks tags {lacking}")
+
+
+def workers_only_execute(history: History) -> Iterator[Violation]:
+    """Check that a worker never owns a bucket, votes or requests votes."""
+    for entry in history.truth:
+        if isinstance(entry, BucketsAssigned) and entry.node in history.workers:
+            message = f"worker {entry.node} was assigned {entry.count} buckets at index {entry.index}"
+            yield Violation("placement", message)
+    for vote in history.votes:
+        if vote.node in history.workers:
+            yield Violation("placement", f"worker {vote.node} sent {vote.message_type} at {vote.at_s:.3f}")
+
+
+def revoked_tokens_get_nothing(history: History) -> Iterator[Violation]:
+    """Check that a worker opens no session and gets no claim after its token was revoked."""
+    revoked_at: dict[str | None, float] = {}
+    token_of: dict[str, str | None] = {}
+    for entry in history.truth:
+        if isinstance(entry, TokenChanged):
+            revoked_at[entry.token_id] = math.inf if entry.exists else entry.index
+        elif isinstance(entry, SessionOpened | Claimed):
+            if isinstance(entry, SessionOpened):
+                token_of[entry.node] = entry.token_id
+            if entry.index > revoked_at.get(token_of.get(entry.node), math.inf):
+                what = f"got run {entry.run_id}" if isinstance(entry, Claimed) else "opened a session"
+                yield Violation("placement", f"{entry.node} {what} at index {entry.index} with a revoked token")
+
+
+def dead_nodes_hold_no_claims(history: History) -> Iterator[Violation]:
+    """Check that the claims of a node that stays down are reassigned or finished."""
+    for outage in history.outages:
+        deadline_s = max(outage.from_s, history.healed_s) + REASSIGN_S
+        if outage.kind != "down" or deadline_s > min(outage.until_s, history.end_s):
+            continue
+        down_s = history.end_s - outage.from_s
+        for state in history.states:
+            for run in state.runs.values():
+                if run.node == outage.node and run.state in HELD and run.lease is None:
+                    message = f"{state.node}: run {run.run_id} is held by {run.node}, down for {down_s:.0f} s"
+                    yield Violation("placement", message)
