@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call
-from horae.cli.support.connection import server_option
+from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.options import selector_option
-from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, output_option, progress, sanitize, show, wants_table
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress, sanitize, show
 
 if TYPE_CHECKING:
     from horae.cli.apply.execute import ApplyResult
@@ -39,8 +38,7 @@ COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
 @click.option("--prune", is_flag=True, help="Delete jobs that match --team and --label but are not in the manifests.")
 @selector_option
 @click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation.")
-@server_option
-@output_option
+@client_options
 def apply(
     server: str,
     output: str | None,
@@ -153,10 +151,7 @@ def _prune(
         )
         return False
 
-    async def find(client: Client) -> list[Mapping[str, Any]]:
-        return await jobs_to_prune(client, documents, team=team, own_team=team, labels=labels)
-
-    jobs = call(server, find)
+    jobs = call(server, lambda client: jobs_to_prune(client, documents, team=team, labels=labels))
     if is_dry_run:
         outcomes += [pruned(job) for job in jobs]
         return True
@@ -180,11 +175,8 @@ def _report(
     counts |= {name: sum(item.result == name for item in outcomes) for name in ("pruned", "refused")}
     counts["refused"] += len(read_errors)
     counts["not_tried"] = total - sum(item.document is not None for item in outcomes)
-    if wants_table(output):
-        click.echo("\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
-    else:
-        result = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
-        show(result, output, str)
+    result = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
+    show(result, output, lambda _: "\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
     for message in messages:
         click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
 

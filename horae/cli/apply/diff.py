@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
 from typing import Any
@@ -11,7 +11,7 @@ import click
 import msgspec
 
 from executor.http.signing import SECRET_MASK
-from horae.cli.support.output import CELL_LENGTH_MAX, cell, sanitize
+from horae.cli.support.output import CELL_LENGTH_MAX, Json, cell, sanitize
 from horae.cli.support.times import with_durations
 from httpapi.formats.decode import build
 from httpapi.formats.job_definition import job_definition
@@ -20,8 +20,6 @@ from node.interface.errors import FieldError, Invalid
 from node.policy.plans import spec_of
 from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
-
-Json = Mapping[str, Any]
 
 SERVER_FIELDS = frozenset(
     {

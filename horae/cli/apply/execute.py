@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import datetime
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from horae.cli.apply.diff import Change, DesiredJob, build_patch, diff_job, job_key, read_desired
+from horae.cli.support.api import for_each
 from horae.cli.support.manifests import Document
-from httpapi.client.client import Client, ClientError, NoQuorum, Refused
+from httpapi.client.client import Client, NoQuorum, Refused
 from node.interface.errors import FieldError, Invalid
 
 Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
@@ -45,7 +45,7 @@ class ApplyResult:
 class Applier:
     """A runner that creates or updates the jobs of many manifest documents concurrently.
 
-    `outcomes` collects results by document index. `failure` is the error that aborted the remaining documents.
+    `outcomes` collects results by document index.
     """
 
     client: Client
@@ -56,20 +56,12 @@ class Applier:
     on_progress: Callable[[], None] = lambda: None
     """Called after each document."""
     outcomes: dict[int, ApplyResult] = field(default_factory=dict)
-    failure: ClientError | None = None
 
     async def run(self) -> None:
         """Apply all documents, continuing past rejected ones. Raises ClientError if the cluster is unavailable."""
-        numbers = iter(range(len(self.documents)))
         earlier = _find_duplicates(self.documents, self.team)
-        await asyncio.gather(*(self._worker(numbers, earlier) for _ in range(CONCURRENT_REQUESTS)))
-        if self.failure is not None:
-            raise self.failure
 
-    async def _worker(self, numbers: Iterator[int], earlier: Mapping[int, Document]) -> None:
-        for number in numbers:
-            if self.failure is not None:
-                return
+        async def apply(number: int) -> None:
             document = self.documents[number]
             try:
                 if number in earlier:
@@ -78,15 +70,13 @@ class Applier:
                 self.outcomes[number] = await self._apply(document)
             except Invalid as rejected:
                 self.outcomes[number] = _rejected(document, self.team, rejected.errors)
+            except NoQuorum:
+                raise
             except Refused as rejected:
-                if isinstance(rejected, NoQuorum):
-                    self.failure = rejected
-                    return
                 self.outcomes[number] = _rejected(document, self.team, errors_of(rejected))
-            except ClientError as failure:
-                self.failure = failure
-                return
             self.on_progress()
+
+        await for_each(range(len(self.documents)), apply, at_once=CONCURRENT_REQUESTS)
 
     async def _apply(self, document: Document) -> ApplyResult:
         read_desired(document.body, team=self.team, now_ms=0)
@@ -172,10 +162,10 @@ def _check_source(desired: DesiredJob, current: Mapping[str, Any] | None) -> Non
 
 
 async def jobs_to_prune(
-    client: Client, documents: Sequence[Document], *, team: str | None, own_team: str | None, labels: Sequence[str]
+    client: Client, documents: Sequence[Document], *, team: str | None, labels: Sequence[str]
 ) -> list[Mapping[str, Any]]:
     """Return the jobs of `team` (None for all teams) that have all `labels` and appear in no document."""
-    kept = {job_key(document.body, own_team) for document in documents}
+    kept = {job_key(document.body, team) for document in documents}
     return [job async for job in client.all_jobs(team=team, label=labels) if (job["team"], job["name"]) not in kept]
 
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from horae.cli.cluster.offline import store_errors
-from horae.cli.support.api import CommandFailed, call
-from horae.cli.support.connection import server_option
+from horae.cli.support.api import CommandFailed, call, client_options
+from horae.cli.support.connection import read_secret_file
 from horae.cli.support.output import Json, fields, format_time, output_option, plural, sanitize, show
 
 if TYPE_CHECKING:
@@ -36,8 +36,7 @@ no_history_option = click.option("--no-history", is_flag=True, help="Leave out t
     "--data-dir", type=click.Path(path_type=Path), help="Read a stopped node's data directory instead of the cluster."
 )
 @no_history_option
-@server_option
-@output_option
+@client_options
 def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, output: str | None) -> None:
     """Write a consistent backup of the cluster to FILE.
 
@@ -189,12 +188,7 @@ def verify_backup(
 
 
 def _check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
-    from node.base.keyring import KeyringError, read_keyring
-
-    try:
-        present = read_keyring(cluster_secret_file).encryption_key.fingerprints
-    except KeyringError as error:
-        raise click.UsageError(str(error)) from None
+    present = read_secret_file(cluster_secret_file).encryption_key.fingerprints
     if missing := [key for key in needed if key not in present]:
         raise CommandFailed(
             f"The backup is valid, but its secrets need encryption key {sanitize(', '.join(missing))}, which is not in "
@@ -294,8 +288,7 @@ def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]
 
 @click.command("forget-history")
 @click.option("-y", "--yes", is_flag=True, help="Remove the lost files. Without this, they are only listed.")
-@server_option
-@output_option
+@client_options
 def forget_history(yes: bool, server: str, output: str | None) -> None:
     """Give up the history files of which no copy is left.
 

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import click
 
+from horae.cli.support.api import client_options
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import DURATION, setting
-from horae.cli.support.output import Json, output_option, sanitize, show, table
+from horae.cli.support.output import Json, sanitize, show, table
 
 
 @click.group()
@@ -22,8 +23,7 @@ def keys() -> None:
 
 
 @keys.command()
-@server_option
-@output_option
+@client_options
 def status(server: str, output: str | None) -> None:
     """Show the fingerprints of each node's keys, and the keys that stored secrets need.
 

@@ -6,11 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call
+from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.completers import complete_nodes
-from horae.cli.support.connection import server_option
 from horae.cli.support.options import POSITIVE_DURATION
-from horae.cli.support.output import Json, output_option, plural, sanitize, show, table
+from horae.cli.support.output import Json, plural, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 if TYPE_CHECKING:
@@ -21,8 +20,7 @@ POLL_S = 0.25
 
 @click.command()
 @click.argument("node", required=False, shell_complete=complete_nodes)
-@server_option
-@output_option
+@client_options
 def transfer(node: str | None, server: str, output: str | None) -> None:
     """Transfer leadership to another node.
 
@@ -42,8 +40,7 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
 @click.command()
 @click.argument("node")
 @click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the new member (its --raft setting).")
-@server_option
-@output_option
+@client_options
 def add(node: str, server: str, output: str | None, raft: str) -> None:
     """Add a voting member to the cluster.
 
@@ -59,8 +56,7 @@ def add(node: str, server: str, output: str | None, raft: str) -> None:
 
 @click.command()
 @click.argument("node", shell_complete=complete_nodes)
-@server_option
-@output_option
+@client_options
 def remove(node: str, server: str, output: str | None) -> None:
     """Remove a voting member from the cluster.
 
@@ -88,8 +84,7 @@ def _members(response: Json) -> str:
     help="Stop the remaining attempts after this time, such as 90s or 1h, and redeliver them. [default: never]",
 )
 @click.option("--undo", is_flag=True, help="Stop draining the node.")
-@server_option
-@output_option
+@client_options
 def drain(node: str, server: str, output: str | None, wait: bool, deadline_s: float | None, undo: bool) -> None:
     """Drain a node for maintenance.
 
@@ -116,8 +111,7 @@ def drain(node: str, server: str, output: str | None, wait: bool, deadline_s: fl
 
 @click.command()
 @click.argument("node")
-@server_option
-@output_option
+@client_options
 def purge(node: str, server: str, output: str | None) -> None:
     """Release the runs of a node whose machine is off.
 
@@ -187,8 +181,7 @@ def _drain_state(node: Json) -> str:
 @click.command()
 @click.option("--prefix", help="Show only the workers whose node ID starts with this text.")
 @page_options()
-@server_option
-@output_option
+@client_options
 def workers(server: str, output: str | None, prefix: str | None, **paging: Any) -> None:
     """List the workers.
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import click
 
-from horae.cli.support.api import CommandFailed, call
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, format_time, output_option, plural, sanitize, show, table
+from horae.cli.support.api import CommandFailed, call, client_options
+from horae.cli.support.output import Json, format_time, plural, sanitize, show, table
 
 
 @click.command()
 @click.option("--reason", help="Reason for the pause, shown to all users.")
-@server_option
-@output_option
+@client_options
 def pause(server: str, output: str | None, reason: str | None) -> None:
     """Pause all jobs in the cluster.
 
@@ -37,8 +35,7 @@ def pause(server: str, output: str | None, reason: str | None) -> None:
     "--skip-missed", is_flag=True, help="Record the missed ticks as skipped, regardless of each job's misfire policy."
 )
 @click.option("--limit", type=click.IntRange(1), help="Maximum number of jobs that --dry-run lists.  [default: 50]")
-@server_option
-@output_option
+@client_options
 def resume(server: str, output: str | None, dry_run: bool, skip_missed: bool, limit: int | None) -> None:
     """Resume a paused or restored cluster.
 

@@ -26,11 +26,11 @@ from msgspec.structs import replace
 
 from horae.cli.cluster.directory import update_secret_copies, write_private
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
-from horae.cli.support.connection import current_token
+from horae.cli.support.connection import current_token, read_secret_file
 from horae.cli.support.output import Json, sanitize
 from node.base.access_keys import CLUSTER, CLUSTER_TOKEN_S, cluster_token, completion_key, parse_token
 from node.base.clock import SystemClock
-from node.base.keyring import KEY_BYTES, Keyring, KeyringError, Keys, RetiredCompletionKey, fingerprint, read_keyring
+from node.base.keyring import KEY_BYTES, Keyring, Keys, RetiredCompletionKey, fingerprint
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
 KINDS = ("cluster_secret", "encryption_key")
@@ -78,11 +78,7 @@ class Rotation:
     def run(self, kinds: Collection[str]) -> None:
         """Finish any rotation in progress, and rotate the `kinds` that it did not cover. Raises CommandFailed."""
         with _locked(self.file.resolve().parent):
-            try:
-                keyring = read_keyring(self.file)
-            except KeyringError as error:
-                raise click.UsageError(str(error)) from None
-            self._run(keyring, kinds)
+            self._run(read_secret_file(self.file), kinds)
 
     def _run(self, keyring: Keyring, kinds: Collection[str]) -> None:
         view = self._status(keyring)

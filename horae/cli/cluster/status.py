@@ -12,9 +12,8 @@ import click
 from horae.cli.cluster.nodes import describe_held_runs, describe_workers
 from horae.cli.cluster.offline import mib
 from horae.cli.cluster.pause import describe_pause
-from horae.cli.support.api import ClusterUnavailable, call
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show, table
+from horae.cli.support.api import ClusterUnavailable, call, client_options
+from horae.cli.support.output import Json, fields, format_time, sanitize, show, table
 from horae.cli.support.watch import show_or_watch, watch_option
 from statemachine.model.cluster_version import format_range
 
@@ -29,8 +28,7 @@ if TYPE_CHECKING:
     help="Do not confirm the status with a majority. It may be out of date, but there is no wait for a quorum.",
 )
 @watch_option
-@server_option
-@output_option
+@client_options
 def status(server: str, output: str | None, local: bool, watch: bool) -> None:
     """Show the cluster's nodes, leader, Raft term and last applied log index.
 
@@ -42,17 +40,19 @@ def status(server: str, output: str | None, local: bool, watch: bool) -> None:
       horae cluster status --local -o json
       horae cluster status --watch
     """
-    from httpapi.client.client import NoQuorum
-
-    async def work(client: Client) -> Json:
-        if not local:
-            with suppress(NoQuorum):
-                return await client.cluster(consistency="linearizable")
-        return await client.cluster(consistency="local")
-
-    view = show_or_watch(server, work, output, _cluster, watch=watch)
+    view = show_or_watch(server, lambda client: _read_status(client, local=local), output, _cluster, watch=watch)
     if view is not None and not view["quorum"]:
         raise ClusterUnavailable(f"{describe_lost_quorum(view)}.\nRun `horae doctor` to find the cause.")
+
+
+async def _read_status(client: Client, *, local: bool = False) -> Json:
+    """Return the cluster's status, or what the contacted node knows if there is no quorum."""
+    from httpapi.client.client import NoQuorum
+
+    if not local:
+        with suppress(NoQuorum):
+            return await client.cluster(consistency="linearizable")
+    return await client.cluster(consistency="local")
 
 
 def describe_lost_quorum(view: Json) -> str:
@@ -153,8 +153,7 @@ def alarm() -> None:
 
 
 @alarm.command("list")
-@server_option
-@output_option
+@client_options
 def list_alarms(server: str, output: str | None) -> None:
     """List the corruption alarms.
 
@@ -164,21 +163,13 @@ def list_alarms(server: str, output: str | None) -> None:
     Example:
       horae cluster alarm list
     """
-    from httpapi.client.client import NoQuorum
-
-    async def work(client: Client) -> Json:
-        with suppress(NoQuorum):
-            return await client.cluster()
-        return await client.cluster(consistency="local")
-
-    alarms = call(server, work)["alarms"]
+    alarms = call(server, _read_status)["alarms"]
     show({"alarms": alarms}, output, lambda _: describe_alarms(alarms) or "no alarms")
 
 
 @alarm.command()
 @click.argument("node")
-@server_option
-@output_option
+@client_options
 def clear(server: str, output: str | None, node: str) -> None:
     """Clear the corruption alarm of NODE.
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
+from horae.cli.support.api import client_options
 from horae.cli.support.completers import complete_teams
-from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME
-from horae.cli.support.output import Json, output_option, table
+from horae.cli.support.output import Json, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option
 
@@ -30,8 +30,7 @@ from horae.cli.support.watch import show_or_watch, watch_option
 @click.option("--until", "--to", "until", type=TIME, help="Show entries before this time.")
 @page_options()
 @watch_option
-@server_option
-@output_option
+@client_options
 def audit(
     server: str, output: str | None, limit: int, cursor: str | None, every: bool, watch: bool, **filters: str | None
 ) -> None:

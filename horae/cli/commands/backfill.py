@@ -6,12 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, find_job
-from horae.cli.support.completers import complete_jobs
-from horae.cli.support.connection import server_option
+from horae.cli.support.api import CommandFailed, call, client_options, find_job
 from horae.cli.support.job_options import parse_json
-from horae.cli.support.options import TIME, team_option
-from horae.cli.support.output import Json, cell, format_time, output_option, progress, show, table
+from horae.cli.support.options import TIME, job_argument, team_option
+from horae.cli.support.output import Json, cell, format_time, progress, show, table
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option
 
@@ -22,7 +20,7 @@ WAIT_EVERY_S = 1.0
 
 
 @click.command("backfill")
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @click.option(
     "--from", "--since", "from_", type=TIME, required=True, help="Start of the range (inclusive), such as 2d (ago)."
 )
@@ -49,8 +47,7 @@ WAIT_EVERY_S = 1.0
 )
 @click.option("--wait", is_flag=True, help="Wait for all runs to finish. Exits with 1 if the backfill is cancelled.")
 @team_option
-@server_option
-@output_option
+@client_options
 def backfill_job(
     server: str,
     output: str | None,
@@ -113,15 +110,12 @@ async def _wait_for_backfill(client: Client, started: Json, total: int) -> Json:
 
 
 async def _get_backfill(client: Client, started: Json) -> Json:
-    cursor: str | None = None
-    while True:
-        page = await client.backfills(started["job_id"], cursor=cursor)
-        found: list[Json] = [item for item in page["items"] if item["backfill_id"] == started["backfill_id"]]
-        if found:
-            return found[0]
-        cursor = page["next_cursor"]
-        if cursor is None:
-            raise CommandFailed(f"Backfill {started['backfill_id']} no longer exists.")
+    from httpapi.client.client import items_of
+
+    async for item in items_of(lambda cursor: client.backfills(started["job_id"], cursor=cursor)):
+        if item["backfill_id"] == started["backfill_id"]:
+            return item
+    raise CommandFailed(f"Backfill {started['backfill_id']} no longer exists.")
 
 
 async def pause() -> None:
@@ -143,12 +137,11 @@ def backfill() -> None:
 
 
 @backfill.command("list")
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @page_options(has_all=False)
 @team_option
 @watch_option
-@server_option
-@output_option
+@client_options
 def list_backfills(
     server: str, output: str | None, team: str | None, job: str, limit: int, cursor: str | None, watch: bool
 ) -> None:
@@ -170,8 +163,7 @@ def list_backfills(
 @backfill.command()
 @click.argument("backfill_id", metavar="ID")
 @click.option("--reason", help="Reason for cancelling the backfill.")
-@server_option
-@output_option
+@client_options
 def cancel(server: str, output: str | None, backfill_id: str, reason: str | None) -> None:
     """Cancel a backfill and its unfinished runs.
 

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from horae.cli.support.api import call
+from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_calendars
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, output_option, show, table
+from horae.cli.support.output import Json, cell, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 
@@ -40,8 +40,7 @@ def calendar() -> None:
     type=click.IntRange(0),
     help="Fail unless the calendar has this version. With 0, fail if it already exists.",
 )
-@server_option
-@output_option
+@client_options
 def set_calendar(
     server: str, output: str | None, name: str, days: tuple[str, ...], tz: str | None, version: int | None
 ) -> None:
@@ -59,8 +58,7 @@ def set_calendar(
 
 @calendar.command("list")
 @page_options()
-@server_option
-@output_option
+@client_options
 def list_calendars(server: str, output: str | None, **paging: Any) -> None:
     """List calendars.
 
@@ -74,8 +72,7 @@ def list_calendars(server: str, output: str | None, **paging: Any) -> None:
 
 @calendar.command("show")
 @click.argument("name", shell_complete=complete_calendars)
-@server_option
-@output_option
+@client_options
 def show_calendar(server: str, output: str | None, name: str) -> None:
     """Show the days of a calendar.
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call
+from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_contexts
-from horae.cli.support.connection import current_servers, server_option
+from horae.cli.support.connection import current_servers
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 
@@ -143,8 +143,7 @@ def _table(response: Json) -> str:
 
 
 @click.command()
-@server_option
-@output_option
+@client_options
 def whoami(server: str, output: str | None) -> None:
     """Show the server, context and token in use.
 

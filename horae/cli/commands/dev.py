@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from horae.cli.support.options import grpc_option, setting, smtp_option, tag_option, target_options
+from horae.cli.support.execution_options import grpc_option, smtp_option, tag_option, target_options
+from horae.cli.support.options import setting
 from horae.server.execution import LOG_LEVELS
 
 HTTP_PORT = 8101

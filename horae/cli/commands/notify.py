@@ -6,11 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call, find_job
+from horae.cli.support.api import call, client_options, find_job
 from horae.cli.support.completers import complete_jobs
-from horae.cli.support.connection import server_option
 from horae.cli.support.options import team_option
-from horae.cli.support.output import Json, output_option, sanitize, show
+from horae.cli.support.output import Json, sanitize, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -30,8 +29,7 @@ def notify() -> None:
 @click.argument("job", metavar="[NAME|ID]", required=False, shell_complete=complete_jobs)
 @click.option("--to", multiple=True, help="E-mail address, Apprise URL or ${secret:NAME} to test. Repeatable.")
 @team_option
-@server_option
-@output_option
+@client_options
 def test(server: str, output: str | None, team: str | None, job: str | None, to: tuple[str, ...]) -> None:
     """Send a test message to the destinations of a job, to a team's defaults, or to --to.
 

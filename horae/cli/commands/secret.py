@@ -7,10 +7,10 @@ from typing import IO, Any
 
 import click
 
-from horae.cli.support.api import call
+from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_secrets
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, output_option, show, table
+from horae.cli.support.output import Json, cell, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 READ_BYTES_MAX = 64 * 1024
@@ -45,8 +45,7 @@ def secret() -> None:
     type=click.IntRange(0),
     help="Fail unless the secret has this version. With 0, fail if it already exists.",
 )
-@server_option
-@output_option
+@client_options
 def set_secret(
     server: str, output: str | None, name: str, team: str | None, file: IO[bytes] | None, version: int | None
 ) -> None:
@@ -73,8 +72,7 @@ def set_secret(
 @secret.command("list")
 @click.option("--team", help="Filter by team.")
 @page_options()
-@server_option
-@output_option
+@client_options
 def list_secrets(server: str, output: str | None, team: str | None, **paging: Any) -> None:
     """List secrets without their values.
 

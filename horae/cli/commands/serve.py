@@ -9,8 +9,8 @@ from typing import Any
 import click
 
 from horae.cli.support.config_file import config_options, print_settings
-from horae.cli.support.execution_options import FILE, execution_options
-from horae.cli.support.options import Duration, NumberRange, grpc_option, setting, smtp_option
+from horae.cli.support.execution_options import FILE, execution_options, grpc_option, smtp_option
+from horae.cli.support.options import Duration, NumberRange, setting
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     BACKUP_INTERVAL_S_DEFAULT,

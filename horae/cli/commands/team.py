@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import call
+from horae.cli.support.api import call, client_options, if_found
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import Duration
-from horae.cli.support.output import Json, cell, fields, output_option, show, table
+from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 if TYPE_CHECKING:
@@ -20,44 +20,23 @@ if TYPE_CHECKING:
 SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types", "namespaces")
 
 
-class Limit(click.ParamType[int | None]):
-    """A non-negative integer, or 'none' for no limit."""
-
-    name = "N|none"
-
-    def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> int | None:
-        if value is None or value == "none":
-            return None
-        if not (str(value).isascii() and str(value).isdigit()):
-            self.fail(f"{value!r} must be a non-negative integer or 'none'", parameter, context)
-        return int(value)
+def _limit(text: str) -> int | None:
+    if text != "none" and not (text.isascii() and text.isdigit()):
+        raise click.BadParameter(f"{text!r} must be a non-negative integer or 'none'")
+    return None if text == "none" else int(text)
 
 
-class Days(click.ParamType[float | None]):
-    """A number of days or a duration, or 'none'."""
-
-    name = "DAYS|none"
-
-    def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> float | None:
-        return None if value is None or value == "none" else Duration(unit="d").convert(value, parameter, context)
+def _days(text: str) -> float | None:
+    return None if text == "none" else Duration(unit="d").convert(text, None, None)
 
 
-class JsonObject(click.ParamType[Any]):
-    """A JSON object, or 'none'."""
-
-    name = "JSON|none"
-
-    def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> Any:
-        return None if value is None or value == "none" else parse_json("--notify", value)
+def _notify(text: str) -> Any:
+    return None if text == "none" else parse_json("--notify", text)
 
 
-class Names(click.ParamType[list[str] | None]):
-    """A comma-separated list of names, or 'default'. The server validates them."""
-
-    name = "NAMES|default"
-
-    def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> list[str] | None:
-        return None if value == "default" else [name.strip() for name in value.split(",") if name.strip()]
+def _names(text: str) -> list[str] | None:
+    """Split a comma-separated list. The server validates the names."""
+    return None if text == "default" else [name.strip() for name in text.split(",") if name.strip()]
 
 
 @click.group()
@@ -73,42 +52,41 @@ def team() -> None:
 @team.command("set")
 @click.argument("team", metavar="TEAM", shell_complete=complete_teams)
 @click.option(
-    "--max-concurrent", type=Limit(), metavar="N|none", help="Maximum concurrent runs, or 'none' for no limit."
+    "--max-concurrent", type=_limit, metavar="N|none", help="Maximum concurrent runs, or 'none' for no limit."
 )
 @click.option(
     "--weight",
     type=click.IntRange(1),
     help="Relative share of capacity when teams compete for it: weight 2 gets twice as much as weight 1.",
 )
-@click.option("--max-jobs", type=Limit(), metavar="N|none", help="Maximum number of jobs, or 'none' for no limit.")
+@click.option("--max-jobs", type=_limit, metavar="N|none", help="Maximum number of jobs, or 'none' for no limit.")
 @click.option(
     "--notify",
-    type=JsonObject(),
+    type=_notify,
     metavar="JSON|none",
     help="Default notification settings for the team's jobs. See docs/notifications.md.",
 )
 @click.option(
-    "--keep-runs", type=Limit(), metavar="N|none", help="Number of runs to keep per job, or 'none' for no limit."
+    "--keep-runs", type=_limit, metavar="N|none", help="Number of runs to keep per job, or 'none' for no limit."
 )
 @click.option(
-    "--keep-days", type=Days(), metavar="DAYS|none", help="Days to keep run history, or 'none' for the cluster default."
+    "--keep-days", type=_days, metavar="DAYS|none", help="Days to keep run history, or 'none' for the cluster default."
 )
 @click.option(
     "--target-types",
-    type=Names(),
+    type=_names,
     metavar="TYPES|default",
     help="Comma-separated target types that the team may use, such as http,container. 'default' allows only "
     "http if the cluster requires tokens, otherwise all types.",
 )
 @click.option(
     "--namespaces",
-    type=Names(),
+    type=_names,
     metavar="NAMES|default",
     help="Comma-separated Kubernetes namespaces that the team may use, or '*' for all. 'default' allows none if the "
     "cluster requires tokens, otherwise all.",
 )
-@server_option
-@output_option
+@client_options
 def set_team(server: str, output: str | None, team: str, **options: Any) -> None:
     """Update a team's settings.
 
@@ -127,7 +105,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
         raise click.UsageError(f"Specify at least one of: {names}.")
 
     async def work(client: Client) -> Json:
-        before = await _settings(client, team)
+        before = await if_found(client.team(team)) or {"version": 0}
         kept = {name: before[name] for name in SETTINGS if name in before}
         return await client.put_team(team, kept | changes, version=before["version"])
 
@@ -136,8 +114,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
 
 @team.command("list")
 @page_options()
-@server_option
-@output_option
+@client_options
 def list_teams(server: str, output: str | None, **paging: Any) -> None:
     """List teams that have settings, jobs or runs in progress.
 
@@ -151,8 +128,7 @@ def list_teams(server: str, output: str | None, **paging: Any) -> None:
 
 @team.command("show")
 @click.argument("team", metavar="TEAM", shell_complete=complete_teams)
-@server_option
-@output_option
+@client_options
 def show_team(server: str, output: str | None, team: str) -> None:
     """Show a team's settings and usage.
 
@@ -183,17 +159,6 @@ def _given_options() -> set[str]:
     context = click.get_current_context()
     source = click.core.ParameterSource.COMMANDLINE
     return {name for name in SETTINGS if context.get_parameter_source(name) is source}
-
-
-async def _settings(client: Client, team: str) -> Json:
-    from httpapi.client.client import Refused
-
-    try:
-        return await client.team(team)
-    except Refused as rejection:
-        if rejection.status != 404:
-            raise
-        return {"version": 0}
 
 
 def _team_table(page: Json) -> str:

@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from horae.cli.support.api import call
-from horae.cli.support.connection import server_option
+from horae.cli.support.api import call, client_options
+from horae.cli.support.connection import read_secret_file, server_option
 from horae.cli.support.options import Duration, parse_tags, setting
-from horae.cli.support.output import Json, cell, fields, output_option, show, table
+from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.clock import SystemClock, rfc3339
 from statemachine.model.records import ROLES
@@ -50,8 +50,7 @@ def token() -> None:
 @click.option(
     "--expires-in", type=Duration(click.IntRange(1, LIFETIME_S_MAX)), help="Lifetime of the token, such as 12h or 90d."
 )
-@server_option
-@output_option
+@client_options
 def create(server: str, output: str | None, name: str, expires_in: int | None, **request: Any) -> None:
     """Create a token and print it.
 
@@ -74,8 +73,7 @@ def create(server: str, output: str | None, name: str, expires_in: int | None, *
 @token.command("list")
 @click.option("--team", help="Filter by team.")
 @page_options()
-@server_option
-@output_option
+@client_options
 def list_tokens(server: str, output: str | None, team: str | None, **paging: Any) -> None:
     """List tokens without their secret values.
 
@@ -119,12 +117,8 @@ def bootstrap(cluster_secret_file: Path) -> None:
       HORAE_TOKEN=$(horae token bootstrap --cluster-secret-file secret) horae token create root --role admin
     """
     from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
-    from node.base.keyring import KeyringError, read_keyring
 
-    try:
-        secret = read_keyring(cluster_secret_file).cluster_secret.primary
-    except KeyringError as error:
-        raise click.UsageError(str(error)) from None
+    secret = read_secret_file(cluster_secret_file).cluster_secret.primary
     click.echo(cluster_token(secret, SystemClock().wall_ms() // 1000 + CLUSTER_TOKEN_S))
 
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.doctor.checks import Facts, Finding, run_checks
-from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed
-from horae.cli.support.connection import current_tls, current_token, server_option
-from horae.cli.support.output import Json, output_option, show, table
+from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options
+from horae.cli.support.connection import current_tls, current_token
+from horae.cli.support.output import Json, show, table
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client, ClientError
@@ -35,8 +35,7 @@ NO_QUORUM_HINT = (
     show_default=True,
     help="Stop looking for jobs that no node can run after about this many jobs.",
 )
-@server_option
-@output_option
+@client_options
 def doctor(server: str, output: str | None, jobs_max: int) -> None:
     """Check the cluster's health and suggest remedies.
 

@@ -12,9 +12,8 @@ import click
 
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
-from horae.cli.support.api import ClusterUnavailable
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, output_option, plural, sanitize
+from horae.cli.support.api import ClusterUnavailable, client_options
+from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, plural, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
 
@@ -37,8 +36,7 @@ CAUSE_LENGTH_MAX = 120
     help="How far back to count results and start delays.",
 )
 @watch_option
-@server_option
-@output_option
+@client_options
 def status(server: str, output: str | None, team: str | None, period: str, watch: bool) -> None:
     """Show what is failing, what is running and the cluster's health.
 

@@ -16,10 +16,10 @@ from typing import Any, get_args
 import msgspec
 
 from horae.cli.apply.diff import MISSING, Change, DesiredJob, merge_patch
+from horae.cli.support.output import Json
 from statemachine.model.job_spec import DEFINITION_FIELDS, JobSpec, Notify
 from statemachine.model.targets import Target
 
-Json = Mapping[str, Any]
 Path = tuple[str, ...]
 
 MERGED_FIELDS = tuple(name for name in DEFINITION_FIELDS if name not in ("name", "team", "source"))

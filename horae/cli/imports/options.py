@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 from horae.cli.imports.entry import DEFAULT_CLUSTER
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import output_option
+from horae.cli.support.api import client_options
+from horae.cli.support.output import combined
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -32,7 +32,7 @@ class ImportOptions:
         return None if self.source == DEFAULT_CLUSTER else self.source
 
 
-_OPTIONS = (
+_options = combined(
     click.option("--source", metavar="NAME", help="Name that identifies the input when you import it again."),
     click.option("--dry-run", is_flag=True, help="Show the jobs, changes and errors without changing anything."),
     click.option(
@@ -44,8 +44,7 @@ _OPTIONS = (
     ),
     click.option("--prune", is_flag=True, help="Delete the jobs whose entries have disappeared from the source."),
     click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation."),
-    server_option,
-    output_option,
+    client_options,
 )
 
 
@@ -57,4 +56,4 @@ def import_options(command: Callable[..., None]) -> Callable[..., None]:
         shared = {field.name: values.pop(field.name) for field in fields(ImportOptions)}
         command(options=ImportOptions(**shared), **values)
 
-    return functools.reduce(lambda wrapped, option: option(wrapped), reversed(_OPTIONS), with_options)
+    return _options(with_options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,12 +13,11 @@ from horae.cli.apply.execute import CONCURRENT_REQUESTS, create_job, errors_of
 from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
+from horae.cli.support.output import Json
 from httpapi.client.client import Client, ClientError, NoQuorum, Refused
 from node.interface.errors import FieldError, Invalid
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
-
-Json = Mapping[str, Any]
 
 SUFFIX_LENGTH = 6
 PRECONDITION_FAILED = 412

@@ -8,9 +8,8 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, output_option, progress, sanitize, wants_table
+from horae.cli.support.api import call, client_options
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, progress, sanitize, wants_table
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -38,8 +37,7 @@ class Chunk:
     "--idempotency-key",
     help="Unique key for this batch. Repeating the command with the same key and file creates no duplicate jobs.",
 )
-@server_option
-@output_option
+@client_options
 def batch(server: str, output: str | None, file: IO[bytes], idempotency_key: str | None) -> None:
     """Create jobs in bulk from an NDJSON file.
 

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.job.selection import Selection, selection_options
-from horae.cli.support.api import CommandFailed, call, find_job
-from horae.cli.support.completers import complete_jobs
+from horae.cli.support.api import CommandFailed, call, client_options, find_job
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import (
     JobCommand,
@@ -20,8 +19,8 @@ from horae.cli.support.job_options import (
     job_flags,
     target_type,
 )
-from horae.cli.support.options import key_option, team_option, version_option
-from horae.cli.support.output import Json, format_next_run, output_option, sanitize, show
+from horae.cli.support.options import job_argument, key_option, team_option, version_option
+from horae.cli.support.output import Json, format_next_run, sanitize, show
 
 if TYPE_CHECKING:
     from horae.cli.job.manifest import Outcome
@@ -35,8 +34,7 @@ _EXCLUSIVE = {"schedule": "run_at", "run_at": "schedule"}
     "-f", "--file", type=click.File("rb"), help="Read the job from a JSON file, or from standard input with -."
 )
 @key_option
-@server_option
-@output_option
+@client_options
 def create(server: str, output: str | None, idempotency_key: str | None, **options: Any) -> None:
     """Create a job from options or from a JSON file.
 
@@ -55,19 +53,12 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
       horae job create -f job.json
     """
     body = build_request(options)
-
-    async def work(client: Client) -> Json:
-        return await client.create_job(body, idempotency_key=idempotency_key)
-
-    show(call(server, work), output, _created)
-
-
-def _created(job: Json) -> str:
-    return f"created job {job['job_id']}, {format_next_run(job)}"
+    created = call(server, lambda client: client.create_job(body, idempotency_key=idempotency_key))
+    show(created, output, lambda job: f"created job {job['job_id']}, {format_next_run(job)}")
 
 
 @click.command(cls=JobUpdateCommand)
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @click.option(
     "--unset",
     multiple=True,
@@ -79,8 +70,7 @@ def _created(job: Json) -> str:
 @click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
 @version_option
 @team_option
-@server_option
-@output_option
+@client_options
 def update(
     server: str,
     output: str | None,
@@ -215,10 +205,9 @@ def _complete_fields(prefix: str) -> list[str]:
 
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @team_option
-@server_option
-@output_option
+@client_options
 def edit(server: str, output: str | None, team: str | None, job: str) -> None:
     """Edit a job as YAML in $VISUAL or $EDITOR.
 

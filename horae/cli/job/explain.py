@@ -10,11 +10,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call, find_job_id
-from horae.cli.support.completers import complete_jobs
-from horae.cli.support.connection import server_option
-from horae.cli.support.options import TIME, team_option
-from horae.cli.support.output import INSTANT, Json, output_option, readable_time, sanitize, show
+from horae.cli.support.api import call, client_options, find_job_id
+from horae.cli.support.options import TIME, job_argument, team_option
+from horae.cli.support.output import INSTANT, Json, readable_time, sanitize, show
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -28,12 +26,11 @@ _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @click.option("--at", type=TIME, help="Explain the tick at this time, or the last one before it.")
 @click.option("--run", "run_id", metavar="RUN_ID", help="Explain this run of the job.")
 @team_option
-@server_option
-@output_option
+@client_options
 def explain(server: str, output: str | None, team: str | None, job: str, at: str | None, run_id: str | None) -> None:
     """Explain why a job is failing, late or not running.
 

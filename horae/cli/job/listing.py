@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from horae.cli.support.api import find_job
-from horae.cli.support.completers import complete_jobs, complete_teams
+from horae.cli.support.api import client_options, find_job
+from horae.cli.support.completers import complete_teams
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import TargetTypeChoice
-from horae.cli.support.options import selector_option, team_option
+from horae.cli.support.options import job_argument, selector_option, team_option
 from horae.cli.support.output import (
     Json,
     cell,
@@ -19,7 +19,6 @@ from horae.cli.support.output import (
     fitted_table,
     format_error,
     format_time,
-    output_option,
     wide_output_option,
 )
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
@@ -85,11 +84,10 @@ def list_jobs(
 
 
 @click.command("show")
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @team_option
 @watch_option
-@server_option
-@output_option
+@client_options
 def show_job(server: str, output: str | None, team: str | None, job: str, watch: bool) -> None:
     """Show a job's health, last error, definition and run statistics.
 

@@ -8,9 +8,8 @@ import click
 
 from horae.cli.run.logs import LogPrinter, has_failed, last_failure, log_options
 from horae.cli.support.api import CommandFailed, call, find_job
-from horae.cli.support.completers import complete_jobs
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import team_option
+from horae.cli.support.options import job_argument, team_option
 from horae.cli.support.output import Json, format_time, sanitize
 from node.base.clock import SystemClock, rfc3339
 from node.base.shell import job_arguments
@@ -24,7 +23,7 @@ ACTIVE_STATES = ("queued", "claimed", "running", "retrying")
 
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @click.option("--failed", is_flag=True, help="Use the latest run that is dead or is being retried after a failure.")
 @log_options
 @team_option

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
 
-from horae.cli.support.api import find_job
+from horae.cli.support.api import find_job, for_each
 from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-CONCURRENT_REQUESTS = 32
-"""Enough concurrent requests to share Raft commits without overloading a node."""
 TOO_MANY_REQUESTS = 429
 RATE_LIMIT_WAIT_S = 1.0
 RATE_LIMIT_TRIES_MAX = 30
@@ -77,27 +75,6 @@ def selection_options(*, team_selects_all: bool = False) -> Callable[[Callable[.
         return with_selection
 
     return decorate
-
-
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
-    """Run `work` for the items concurrently. After an error, let the started ones finish and raise it."""
-    import asyncio
-
-    remaining = iter(items)
-    errors: list[Exception] = []
-
-    async def worker() -> None:
-        for item in remaining:
-            if errors:
-                return
-            try:
-                await work(item)
-            except Exception as error:
-                errors.append(error)
-
-    await asyncio.gather(*(worker() for _ in range(CONCURRENT_REQUESTS)))
-    if errors:
-        raise errors[0]
 
 
 async def within_rate_limit(request: Callable[[], Awaitable[T]]) -> T:

@@ -10,17 +10,22 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.job.selection import Selection, for_each, selection_options, within_rate_limit
-from horae.cli.support.api import UNAUTHORIZED, CommandFailed, call, find_job, format_rejection
-from horae.cli.support.completers import complete_jobs
-from horae.cli.support.connection import server_option
-from horae.cli.support.options import key_option, team_option, version_option
+from horae.cli.job.selection import Selection, selection_options, within_rate_limit
+from horae.cli.support.api import (
+    UNAUTHORIZED,
+    CommandFailed,
+    call,
+    client_options,
+    find_job,
+    for_each,
+    format_rejection,
+)
+from horae.cli.support.options import job_argument, key_option, team_option, version_option
 from horae.cli.support.output import (
     PROGRESS_MIN_ITEMS,
     Json,
     cell,
     format_next_run,
-    output_option,
     plural,
     progress,
     sanitize,
@@ -41,8 +46,7 @@ CONFIRMATION_NAMES_MAX = 20
 @_dry_run_option
 @version_option
 @key_option
-@server_option
-@output_option
+@client_options
 def pause(server: str, output: str | None, selection: Selection, dry_run: bool, **options: Any) -> None:
     """Pause jobs.
 
@@ -77,8 +81,7 @@ def pause(server: str, output: str | None, selection: Selection, dry_run: bool, 
 @_dry_run_option
 @version_option
 @key_option
-@server_option
-@output_option
+@client_options
 def resume(server: str, output: str | None, selection: Selection, dry_run: bool, **options: Any) -> None:
     """Resume paused jobs.
 
@@ -97,10 +100,9 @@ def resume(server: str, output: str | None, selection: Selection, dry_run: bool,
 
 
 @click.command()
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @team_option
-@server_option
-@output_option
+@client_options
 def release(server: str, output: str | None, team: str | None, job: str) -> None:
     """Release a job from quarantine so that it runs again.
 
@@ -126,8 +128,7 @@ def release(server: str, output: str | None, team: str | None, job: str) -> None
 @_dry_run_option
 @click.option("-y", "--yes", is_flag=True, help="Delete several jobs without asking for confirmation.")
 @version_option
-@server_option
-@output_option
+@client_options
 def delete(
     server: str, output: str | None, selection: Selection, dry_run: bool, yes: bool, version: int | None
 ) -> None:

@@ -7,12 +7,10 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.run.state import format_state
-from horae.cli.support.api import call, find_job
-from horae.cli.support.completers import complete_jobs
-from horae.cli.support.connection import server_option
+from horae.cli.support.api import call, client_options, find_job
 from horae.cli.support.job_options import parse_json
-from horae.cli.support.options import POSITIVE_DURATION, key_option, team_option
-from horae.cli.support.output import Json, output_option, show
+from horae.cli.support.options import POSITIVE_DURATION, job_argument, key_option, team_option
+from horae.cli.support.output import Json, show
 from horae.cli.support.times import format_duration
 
 if TYPE_CHECKING:
@@ -25,7 +23,7 @@ EXIT_INTERRUPTED = 130
 
 
 @click.command("run")
-@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@job_argument
 @click.option("--args", help="JSON value that overrides the job's args for this run.")
 @click.option(
     "--overlap-policy", help="Handling of this run if an earlier run is unfinished. [default: the job's overlap policy]"
@@ -36,8 +34,7 @@ EXIT_INTERRUPTED = 130
 )
 @key_option
 @team_option
-@server_option
-@output_option
+@client_options
 def run_job(
     server: str,
     output: str | None,

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, find_job_id
+from horae.cli.support.api import CommandFailed, call, client_options, find_job_id
 from horae.cli.support.completers import complete_dead_runs, complete_jobs
-from horae.cli.support.connection import server_option
 from horae.cli.support.options import optional_job_argument
 from horae.cli.support.output import (
     PROGRESS_MIN_ITEMS,
+    Command,
     Json,
+    combined,
     fields,
     fitted_table,
-    output_option,
     plural,
     progress,
     show,
@@ -28,12 +29,18 @@ from horae.cli.support.watch import show_or_watch, watch_option
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
-
-_cause_option = click.option("--cause", help="With --job, only the runs with this cause, as shown by `horae run dead`.")
-
 INCOMPLETE = (
     "Dead runs from before the upgrade may be missing until they are indexed. If this lasts, see `horae doctor`."
 )
+
+
+def _selection_options(verb: str) -> Callable[[Command], Command]:
+    return combined(
+        click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs),
+        click.option("--job", shell_complete=complete_jobs, help=f"{verb} all dead runs of this job (name or ID)."),
+        click.option("--cause", help="With --job, only the runs with this cause, as shown by `horae run dead`."),
+        click.option("--team", help=f"{verb} all dead runs of this team. With --job, only selects the job's team."),
+    )
 
 
 @click.command()
@@ -41,8 +48,7 @@ INCOMPLETE = (
 @click.option("--team", help="Show only this team's dead runs. With JOB, selects the job's team.")
 @page_options(has_all=False)
 @watch_option
-@server_option
-@output_option
+@client_options
 def dead(
     server: str, output: str | None, watch: bool, job: str | None, team: str | None, limit: int, cursor: str | None
 ) -> None:
@@ -65,13 +71,9 @@ def dead(
 
 
 @click.command()
-@click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
-@click.option("--job", shell_complete=complete_jobs, help="Dismiss all dead runs of this job (name or ID).")
-@_cause_option
-@click.option("--team", help="Dismiss all dead runs of this team. With --job, only selects the job's team.")
+@_selection_options("Dismiss")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@server_option
-@output_option
+@client_options
 def dismiss(
     server: str,
     output: str | None,
@@ -96,14 +98,9 @@ def dismiss(
     if not (run_ids or yes or sys.stdin.isatty()):
         raise click.UsageError("Dismissing needs confirmation, but input is not interactive. Pass --yes.")
 
-    async def by_id(client: Client) -> Json:
-        with progress("dismissing", len(run_ids), min_total=PROGRESS_MIN_ITEMS) as advance:
-            for run_id in run_ids:
-                await client.dismiss_run(run_id)
-                advance()
-        return {"dismissed": len(run_ids)}
-
-    async def by_filter(client: Client) -> Json:
+    async def work(client: Client) -> Json:
+        if run_ids:
+            return {"dismissed": await _one_by_one("dismissing", run_ids, client.dismiss_run)}
         scope = await _scope(client, job, team)
         page = await _selected_groups(client, scope, cause)
         if page["total_runs"] and not yes:
@@ -118,16 +115,12 @@ def dismiss(
                 if (cursor := done["next_cursor"]) is None:
                     return {"dismissed": dismissed}
 
-    show(call(server, by_id if run_ids else by_filter), output, lambda done: f"{done['dismissed']} dismissed")
+    show(call(server, work), output, lambda done: f"{done['dismissed']} dismissed")
 
 
 @click.command()
-@click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
-@click.option("--job", shell_complete=complete_jobs, help="Retry all dead runs of this job (name or ID).")
-@_cause_option
-@click.option("--team", help="Retry all dead runs of this team. With --job, only selects the job's team.")
-@server_option
-@output_option
+@_selection_options("Retry")
+@client_options
 def redrive(
     server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, cause: str | None, team: str | None
 ) -> None:
@@ -147,11 +140,8 @@ def redrive(
 
     async def work(client: Client) -> Json:
         if run_ids:
-            with progress("redriving", len(run_ids), min_total=PROGRESS_MIN_ITEMS) as advance:
-                for run_id in run_ids:
-                    await client.redrive_run(run_id)
-                    advance()
-            return {"redriven": len(run_ids), "refused": 0, "remaining": False}
+            redriven = await _one_by_one("redriving", run_ids, client.redrive_run)
+            return {"redriven": redriven, "refused": 0, "remaining": False}
         scope = await _scope(client, job, team)
         if cause is not None:
             await _selected_groups(client, scope, cause)
@@ -168,6 +158,15 @@ def _check_selection(run_ids: tuple[str, ...], job: str | None, cause: str | Non
         raise click.UsageError("--cause requires --job.")
     if bool(run_ids) == (job is not None or team is not None):
         raise click.UsageError(f"Specify either run IDs or a filter (--job, --team){', but not both' * bool(run_ids)}.")
+
+
+async def _one_by_one(label: str, run_ids: tuple[str, ...], request: Callable[[str], Awaitable[Json]]) -> int:
+    """Send the request for each run, and return their number."""
+    with progress(label, len(run_ids), min_total=PROGRESS_MIN_ITEMS) as advance:
+        for run_id in run_ids:
+            await request(run_id)
+            advance()
+    return len(run_ids)
 
 
 async def _scope(client: Client, job: str | None, team: str | None) -> Json:

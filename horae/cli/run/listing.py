@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import find_job_id
+from horae.cli.support.api import client_options, find_job_id
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, optional_job_argument, selector_option
@@ -19,7 +19,6 @@ from horae.cli.support.output import (
     fitted_table,
     format_error,
     format_time,
-    output_option,
     readable_time,
     table,
     terminal_width,
@@ -169,8 +168,7 @@ def _time_between(start: str | None, end: str | None) -> str | None:
 @click.command("show")
 @click.argument("run_id", shell_complete=complete_runs)
 @watch_option
-@server_option
-@output_option
+@client_options
 def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
     """Show a run and its attempts or, for a job with --all-nodes, its result on each node.
 

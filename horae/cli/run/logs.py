@@ -14,7 +14,7 @@ from horae.cli.run.listing import fetch_node_runs
 from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Command, Json, cell
+from horae.cli.support.output import Json, cell, combined
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -30,17 +30,11 @@ _CONTROL = re.compile(
 )
 _UNFINISHED = re.compile(r"\x1b(\[[0-?]{0,64})?\Z")
 
-
-def log_options(command: Command) -> Command:
-    """Add --attempt, --follow and --tail."""
-    options = (
-        click.option("--attempt", type=click.IntRange(1), help="Attempt number. [default: the latest attempt]"),
-        click.option("-f", "--follow", is_flag=True, help="Stream output, across retries, until the run finishes."),
-        click.option("--tail", type=click.IntRange(0), metavar="N", help="Start with the last N lines of the log."),
-    )
-    for option in reversed(options):
-        command = option(command)
-    return command
+log_options = combined(
+    click.option("--attempt", type=click.IntRange(1), help="Attempt number. [default: the latest attempt]"),
+    click.option("-f", "--follow", is_flag=True, help="Stream output, across retries, until the run finishes."),
+    click.option("--tail", type=click.IntRange(0), metavar="N", help="Start with the last N lines of the log."),
+)
 
 
 @click.command()

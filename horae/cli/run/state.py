@@ -6,10 +6,9 @@ from typing import IO, Any
 
 import click
 
-from horae.cli.support.api import call
+from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_runs
-from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, output_option, sanitize, show
+from horae.cli.support.output import Json, sanitize, show
 
 _run_argument = click.argument("run_id", envvar="HORAE_RUN_ID", shell_complete=complete_runs)
 
@@ -27,8 +26,7 @@ _fence_token_option = click.option(
 @click.command()
 @click.argument("run_id", shell_complete=complete_runs)
 @click.option("--reason", help="Reason for cancelling the run.")
-@server_option
-@output_option
+@client_options
 def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> None:
     """Cancel an unfinished run.
 
@@ -60,8 +58,7 @@ def _cancelled(run: Json) -> str:
 )
 @click.option("--detail", help="One-line message to record with the attempt.")
 @click.option("--log-file", type=click.File("rb"), help="File to store as the attempt's log. Use - for standard input.")
-@server_option
-@output_option
+@client_options
 def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] | None, **report: Any) -> None:
     """Report the result of an asynchronous attempt.
 
@@ -80,8 +77,7 @@ def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] |
 @_run_argument
 @_fence_token_option
 @click.option("--progress", help="Progress message to show with the run.")
-@server_option
-@output_option
+@client_options
 def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, progress: str | None) -> None:
     """Report that an asynchronous attempt is still running.
 

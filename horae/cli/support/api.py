@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from horae.cli.support.connection import DEFAULT_ORIGIN, current_servers, current_tls, current_token
-from horae.cli.support.output import sanitize
+from horae.cli.support.connection import DEFAULT_ORIGIN, current_servers, current_tls, current_token, server_option
+from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
 
 if TYPE_CHECKING:
@@ -19,6 +19,8 @@ T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
+CONCURRENT_REQUESTS = 32
+"""Enough concurrent requests to share Raft commits without overloading a node."""
 SIMILAR_CANDIDATES_MAX, SIMILAR_NAMES_MAX = 200, 3
 RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
 LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
@@ -32,6 +34,10 @@ _FOR_A_JOB = {
     "dismiss": "horae run dismiss --job JOB",
 }
 """The counterparts of the `horae run` commands that take run IDs."""
+
+
+client_options = combined(server_option, output_option)
+"""Adds --server and --output."""
 
 
 class CommandFailed(click.ClickException):
@@ -145,7 +151,7 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
 
     A team can name its job after another team's ID, so an ID takes precedence only over a name in its own team.
     """
-    by_id = await _if_found(client.job(text)) if resembles_ulid(text) else None
+    by_id = await if_found(client.job(text)) if resembles_ulid(text) else None
     found = [job async for job in client.all_jobs(team=team, name=text) if job["name"] == text]
     if by_id is not None and team in (None, by_id["team"]):
         found = [by_id, *(job for job in found if job["team"] != by_id["team"])]
@@ -166,13 +172,14 @@ async def find_job_id(client: Client, text: str, team: str | None) -> str:
     try:
         return str((await find_job(client, text, team))["job_id"])
     except JobNotFound:
-        page = await _if_found(client.runs(text, limit=1)) if resembles_ulid(text) else None
+        page = await if_found(client.runs(text, limit=1)) if resembles_ulid(text) else None
         if page is None or team not in (None, *(run["team"] for run in page["items"])):
             raise
         return text
 
 
-async def _if_found(request: Awaitable[T]) -> T | None:
+async def if_found(request: Awaitable[T]) -> T | None:
+    """Return the response, or None for status 404."""
     from httpapi.client.client import Refused
 
     try:
@@ -194,3 +201,26 @@ async def _similar_names(client: Client, text: str, team: str | None) -> list[st
         names |= {job["name"] for job in page["items"]}
     containing = sorted((name for name in names if text.lower() in name.lower()), key=lambda name: (len(name), name))
     return list(dict.fromkeys([*get_close_matches(text, names, cutoff=0.75), *containing]))[:SIMILAR_NAMES_MAX]
+
+
+async def for_each(
+    items: Iterable[T], work: Callable[[T], Awaitable[None]], *, at_once: int = CONCURRENT_REQUESTS
+) -> None:
+    """Run `work` for the items concurrently. After an error, let the started ones finish and raise it."""
+    import asyncio
+
+    remaining = iter(items)
+    errors: list[Exception] = []
+
+    async def worker() -> None:
+        for item in remaining:
+            if errors:
+                return
+            try:
+                await work(item)
+            except Exception as error:
+                errors.append(error)
+
+    await asyncio.gather(*(worker() for _ in range(at_once)))
+    if errors:
+        raise errors[0]

@@ -14,6 +14,8 @@ from horae.cli.support.contexts import Context, contexts_path, read_contexts
 if TYPE_CHECKING:
     import ssl
 
+    from node.base.keyring import Keyring
+
 DEFAULT_SERVER = "http://127.0.0.1:8101"
 TOKEN_VARIABLE = "HORAE_TOKEN"
 TOKEN_BYTES_MAX = 4096
@@ -110,3 +112,13 @@ def current_tls() -> ssl.SSLContext | None:
     except (OSError, ssl.SSLError) as error:
         reason = error.strerror if not isinstance(error, ssl.SSLError) else "no PEM certificates found"
         raise click.UsageError(f"Cannot load CA file {file}: {reason}") from None
+
+
+def read_secret_file(path: Path) -> Keyring:
+    """Read a cluster secret file. Raises UsageError."""
+    from node.base.keyring import KeyringError, read_keyring
+
+    try:
+        return read_keyring(path)
+    except KeyringError as error:
+        raise click.UsageError(str(error)) from None

@@ -1,4 +1,4 @@
-"""The options for running attempts, which `horae serve` and `horae worker` share."""
+"""The options that `horae serve`, `horae dev` and `horae worker` share."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
-from horae.cli.support.options import Duration, NumberRange, setting, tag_option, target_options
-from horae.cli.support.output import Command
+from horae.cli.support.options import Duration, NumberRange, parse_tags, setting
+from horae.cli.support.output import combined
 from horae.server.execution import CONTAINER_SLOTS_DEFAULT, LOG_FORMATS, LOG_LEVELS
 from node.base.config import (
     AHEAD_DEFAULT,
@@ -20,7 +20,69 @@ from node.base.config import (
 
 FILE = click.Path(dir_okay=False, path_type=Path)
 
-_OPTIONS = (
+target_options = combined(
+    setting(
+        "--docker-socket",
+        help="Enable container targets using this Docker socket, such as unix:///var/run/docker.sock. "
+        "If tokens are required, each team also needs permission (`horae team set --target-types`).",
+    ),
+    setting("--allow-host-network", is_flag=True, help="Allow containers to use the host network."),
+    setting(
+        "--kubernetes",
+        is_flag=True,
+        help="Enable kubernetes targets using this pod's service account. If tokens are required, each team also needs "
+        "permission (`horae team set --target-types --namespaces`).",
+    ),
+    setting(
+        "--kubeconfig",
+        type=click.Path(dir_okay=False, path_type=Path),
+        help="Enable kubernetes targets using the current context of this kubeconfig file.",
+    ),
+    setting(
+        "--allow-mounts",
+        default="",
+        metavar="SOURCE[:ro][@TEAM],…",
+        help="Host paths, including everything below them, and volumes that containers may mount. :ro allows only "
+        "reading, and @TEAM only that team.",
+    ),
+    setting(
+        "--allow-commands",
+        is_flag=True,
+        help="Enable command targets. They run as this node's user, so job authors get all of that user's privileges. "
+        "If tokens are required, each team also needs permission (`horae team set --target-types`).",
+    ),
+    setting(
+        "--allow-users",
+        default="",
+        metavar="USER[@TEAM],…",
+        help="Other users that commands may run as. @TEAM allows only that team, and can also restrict this node's own "
+        "user. Requires root, or CAP_SETUID, CAP_SETGID and CAP_KILL.",
+    ),
+)
+"""The options that enable container, command and kubernetes targets."""
+tag_option = setting(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=lambda context, parameter, texts: parse_tags("--tag", texts),
+    help="Node tag that jobs can select with run_on. Can be repeated.",
+)
+grpc_option = setting(
+    "--grpc-listen",
+    metavar="HOST:PORT",
+    help="Also serve the gRPC API at this address, with the same tokens and TLS certificate. Needs horae[grpc]. "
+    "[default: off]",
+)
+smtp_option = setting(
+    "--smtp-url",
+    metavar="URL",
+    help="Mail server for the e-mail addresses in notify.to, such as "
+    "mailtos://USER:PASSWORD@smtp.example.com:587?from=horae@example.com. Set a password in the environment or the "
+    "configuration file, where other users cannot see it.",
+)
+
+execution_options = combined(
     setting(
         "--allow-link-local",
         is_flag=True,
@@ -108,10 +170,4 @@ _OPTIONS = (
         help="OTLP/HTTP endpoint that receives one trace span per attempt, such as http://collector:4318.",
     ),
 )
-
-
-def execution_options(command: Command) -> Command:
-    """Add an option for each field of ExecutionSettings."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+"""An option for each field of ExecutionSettings."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterable
-from pathlib import Path
 from typing import Any
 
 import click
@@ -93,54 +92,6 @@ def parse_tags(option: str, texts: Iterable[str]) -> dict[str, str]:
     return tags
 
 
-_OPTIONS = (
-    setting(
-        "--docker-socket",
-        help="Enable container targets using this Docker socket, such as unix:///var/run/docker.sock. "
-        "If tokens are required, each team also needs permission (`horae team set --target-types`).",
-    ),
-    setting("--allow-host-network", is_flag=True, help="Allow containers to use the host network."),
-    setting(
-        "--kubernetes",
-        is_flag=True,
-        help="Enable kubernetes targets using this pod's service account. If tokens are required, each team also needs "
-        "permission (`horae team set --target-types --namespaces`).",
-    ),
-    setting(
-        "--kubeconfig",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Enable kubernetes targets using the current context of this kubeconfig file.",
-    ),
-    setting(
-        "--allow-mounts",
-        default="",
-        metavar="SOURCE[:ro][@TEAM],…",
-        help="Host paths, including everything below them, and volumes that containers may mount. :ro allows only "
-        "reading, and @TEAM only that team.",
-    ),
-    setting(
-        "--allow-commands",
-        is_flag=True,
-        help="Enable command targets. They run as this node's user, so job authors get all of that user's privileges. "
-        "If tokens are required, each team also needs permission (`horae team set --target-types`).",
-    ),
-    setting(
-        "--allow-users",
-        default="",
-        metavar="USER[@TEAM],…",
-        help="Other users that commands may run as. @TEAM allows only that team, and can also restrict this node's own "
-        "user. Requires root, or CAP_SETUID, CAP_SETGID and CAP_KILL.",
-    ),
-)
-
-
-def target_options(command: Command) -> Command:
-    """Add the options that enable container, command and kubernetes targets."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
-
-
 def _parse_selector(context: click.Context, parameter: click.Parameter, texts: Iterable[str]) -> tuple[str, ...]:
     terms = []
     for term in (term.strip() for text in texts for term in text.split(",")):
@@ -170,31 +121,9 @@ key_option = click.option(
     "--idempotency-key",
     help="Unique key for this request. Repeating the command with the same key has no further effect.",
 )
+job_argument = click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
 team_option = click.option(
     "--team", shell_complete=complete_teams, help="Team that owns the job, if its name is ambiguous."
-)
-
-
-tag_option = setting(
-    "--tag",
-    "tags",
-    multiple=True,
-    metavar="NAME=VALUE",
-    callback=lambda context, parameter, texts: parse_tags("--tag", texts),
-    help="Node tag that jobs can select with run_on. Can be repeated.",
-)
-grpc_option = setting(
-    "--grpc-listen",
-    metavar="HOST:PORT",
-    help="Also serve the gRPC API at this address, with the same tokens and TLS certificate. Needs horae[grpc]. "
-    "[default: off]",
-)
-smtp_option = setting(
-    "--smtp-url",
-    metavar="URL",
-    help="Mail server for the e-mail addresses in notify.to, such as "
-    "mailtos://USER:PASSWORD@smtp.example.com:587?from=horae@example.com. Set a password in the environment or the "
-    "configuration file, where other users cannot see it.",
 )
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.output import Command, Json
+from horae.cli.support.output import Command, Json, combined
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -19,17 +19,12 @@ LIMIT_MAX = 500
 
 def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callable[[Command], Command]:
     """Add the --limit and --cursor options. With `has_all`, also add --all, which the command receives as `every`."""
-
-    def attach(command: Command) -> Command:
-        if has_all:
-            command = click.option("--all", "every", is_flag=True, help="Fetch all pages.")(command)
-        command = click.option(
-            "--cursor", help="Fetch the next page. Pass the next_cursor value from the previous page."
-        )(command)
-        limits, text = click.IntRange(1, LIMIT_MAX), "Maximum number of items per page."
-        return click.option("--limit", type=limits, default=limit, show_default=True, help=text)(command)
-
-    return attach
+    limits, text = click.IntRange(1, LIMIT_MAX), "Maximum number of items per page."
+    return combined(
+        click.option("--limit", type=limits, default=limit, show_default=True, help=text),
+        click.option("--cursor", help="Fetch the next page. Pass the next_cursor value from the previous page."),
+        *([click.option("--all", "every", is_flag=True, help="Fetch all pages.")] if has_all else []),
+    )
 
 
 def page_fetcher(

@@ -59,12 +59,7 @@ def show_or_watch(
     return None
 
 
-async def poll_forever(
-    client: Client,
-    work: Callable[[Client], Awaitable[Json]],
-    screen: Screen,
-    pause: Callable[[], Awaitable[None]] | None = None,
-) -> None:
+async def poll_forever(client: Client, work: Callable[[Client], Awaitable[Json]], screen: Screen) -> None:
     """Poll until interrupted. Connection and quorum errors are raised on the first poll, or if `screen` gives up."""
     from httpapi.client.client import NoQuorum, Unreachable
 
@@ -76,7 +71,7 @@ async def poll_forever(
         except (NoQuorum, Unreachable) as failure:
             if not has_result or not screen.show_error(str(failure)):
                 raise
-        await (pause or _pause)()
+        await _pause()
 
 
 async def _pause() -> None:

@@ -53,8 +53,9 @@ def responding(*responses: Any) -> Callable[[Any], Any]:
     return work
 
 
-async def no_pause() -> None:
-    """Poll again immediately."""
+@pytest.fixture(autouse=True)
+def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watch, "WATCH_EVERY_S", 0)
 
 
 LOST = Unreachable(["a: gone"], definite=True)
@@ -63,14 +64,14 @@ LOST = Unreachable(["a: gone"], definite=True)
 async def test_polling_continues_after_an_error_if_the_screen_allows() -> None:
     seen = RecordingScreen(continues=True)
     with pytest.raises(StopPolling):
-        await poll_forever(None, responding(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
+        await poll_forever(None, responding(1, LOST, NoQuorum({"detail": "none"}), 2), seen)  # type: ignore[arg-type]
     assert (seen.shown, seen.errors) == ([1, 2], ["a: gone", "none"])
 
 
 async def test_error_is_fatal_on_the_first_poll_or_in_a_pipe() -> None:
     for seen, responses in ((RecordingScreen(continues=True), (LOST,)), (RecordingScreen(continues=False), (1, LOST))):
         with pytest.raises(Unreachable):
-            await poll_forever(None, responding(*responses), seen, no_pause)  # type: ignore[arg-type]
+            await poll_forever(None, responding(*responses), seen)  # type: ignore[arg-type]
 
 
 def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[], object] = lambda: None) -> None:
