@@ -10,7 +10,7 @@ from chaos.checkers.retention import archived_runs_are_kept, files_are_durable, 
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Archived, FileListed, History
 from statemachine.model.records import Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import GOOD, run, state
 
 
@@ -48,7 +48,3 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("archive")

@@ -30,7 +30,6 @@ from tests.support.chaos.cases import (
     InvalidCase,
     ValidCase,
     assert_violation,
-    checkers_in,
     completed,
     detached,
     params,
@@ -332,10 +331,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("attempts")
 
 
 def test_pause_exempts_a_stale_call_only_if_pauses_are_preemptive() -> None:

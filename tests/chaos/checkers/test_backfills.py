@@ -37,7 +37,6 @@ from tests.support.chaos.cases import (
     InvalidCase,
     ValidCase,
     assert_violation,
-    checkers_in,
     manual_history,
     manual_run,
     params,
@@ -428,10 +427,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("backfills")
 
 
 @pytest.mark.parametrize(("deleted", "end_s", "lost"), [(True, 91.0, False), (True, 89.0, True), (False, 91.0, True)])

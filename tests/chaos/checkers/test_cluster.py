@@ -21,7 +21,7 @@ from chaos.sim.cluster import tags_of
 from chaos.sim.faults import LEARNER
 from chaos.sim.plan import Plan
 from statemachine.model.records import Lease, Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params, paused
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params, paused
 from tests.support.chaos.histories import (
     EPOCH_MS,
     GOOD,
@@ -194,10 +194,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("cluster")
 
 
 def test_gpu_tag_is_always_on_a_node_that_stays() -> None:

@@ -30,7 +30,6 @@ from tests.support.chaos.cases import (
     InvalidCase,
     ValidCase,
     assert_violation,
-    checkers_in,
     completed,
     detached,
     manual_history,
@@ -316,10 +315,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("concurrency")
 
 
 @pytest.mark.parametrize(("earlier_ms", "is_caught"), [(0, False), (1, True)])

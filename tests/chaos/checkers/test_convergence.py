@@ -29,7 +29,6 @@ from tests.support.chaos.cases import (
     InvalidCase,
     ValidCase,
     assert_violation,
-    checkers_in,
     params,
     redriven,
 )
@@ -145,10 +144,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("convergence")
 
 
 def test_redriven_run_in_a_long_backoff_is_not_stuck() -> None:

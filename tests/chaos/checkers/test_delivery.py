@@ -11,7 +11,7 @@ from chaos.checkers.delivery import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, dead_run_history, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, dead_run_history, params
 
 ONCE = {"delivery": "at_most_once"}
 
@@ -60,7 +60,3 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("delivery")

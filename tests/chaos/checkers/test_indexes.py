@@ -12,7 +12,7 @@ from chaos.checkers.operations import dismissals_are_durable, no_unrequested_dis
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Archived, History, Operation, Redriven, Truth
 from statemachine.model.records import Death, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, checkers_in, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, params
 from tests.support.chaos.histories import GOOD, JOB, job, run, state
 
 DEAD = run(4, RunState.DEAD, death=Death(stamp=100, cause="timeout"))
@@ -64,7 +64,3 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("indexes")

@@ -8,8 +8,10 @@ from typing import Any
 import pytest
 
 from chaos.checkers.leases import commands_survive, ended_sessions_kill_attempts, lost_leases_kill_attempts
+from chaos.checkers.verdict import Checker
 from chaos.history.events import Finished, History, LeaseExpired, Outage, SessionEnded, Started
 from statemachine.model.records import RunState
+from tests.support.chaos.cases import InvalidCase, assert_violation, params
 from tests.support.chaos.histories import GOOD, claimed, run, state, target_call, target_call_end
 
 RUN_ID = run(2).run_id
@@ -29,6 +31,17 @@ def history(*truth: Any, until_s: float, leased: bool = True, supervised: bool =
         call_ends=[target_call_end(2, at_s=until_s, outcome="killed")],
         **changes,
     )
+
+
+INVALID: list[InvalidCase] = [
+    ("outlasts its lease", lost_leases_kill_attempts, history(EXPIRED, until_s=13.5), "its lease ended at 13"),
+    ("killed without a request", commands_survive, history(until_s=8.0, supervised=True), "killed the command"),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
 
 
 def test_only_an_attempt_with_a_lease_may_outlast_its_session() -> None:

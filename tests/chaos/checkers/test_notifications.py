@@ -12,7 +12,7 @@ from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Notification
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, job, operation, run, state
 
 URL = "http://sink.example/bell"
@@ -231,7 +231,3 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("notifications")

@@ -32,7 +32,6 @@ from tests.support.chaos.cases import (
     ValidCase,
     assert_violation,
     change_op,
-    checkers_in,
     dead_run_history,
     params,
     redrive_op,
@@ -318,10 +317,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("operations")
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,6 @@ from tests.support.chaos.cases import (
     ValidCase,
     assert_violation,
     change_op,
-    checkers_in,
     job_history,
     params,
     redrive_op,
@@ -401,10 +400,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("reads")
 
 
 def test_change_raises_the_version_by_at_most_one() -> None:

@@ -11,7 +11,7 @@ from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, 
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Pruned
 from statemachine.model.records import Run, RunKind, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state
 
 KEEP_TWO = {"keep_runs": 2}
@@ -145,10 +145,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("retention")
 
 
 def test_backfill_run_is_newer_than_the_scheduled_run_of_its_tick() -> None:

@@ -27,7 +27,6 @@ from tests.support.chaos.cases import (
     ValidCase,
     assert_violation,
     at_ms,
-    checkers_in,
     dead_run_history,
     job_history,
     params,
@@ -205,10 +204,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("ticks")
 
 
 def test_days_follow_the_calendar_zone_or_else_the_job_zone() -> None:

@@ -18,7 +18,7 @@ from chaos.checkers.timing import (
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Fault, Fired, History, SessionEnded, SessionOpened
 from statemachine.model.records import Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, checkers_in, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import (
     EPOCH_MS,
     GOOD,
@@ -118,10 +118,6 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_every_checker_has_an_invalid_history() -> None:
-    assert {checker for _, checker, _, _ in INVALID} == checkers_in("timing")
 
 
 def test_lone_wrong_clock_is_exempt_until_three_nodes_have_sessions() -> None:

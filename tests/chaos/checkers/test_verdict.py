@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
 
 from chaos.checkers.verdict import CHECKS, GUARANTEES, check_history, find_violations, has_passed, summary_line
@@ -18,10 +19,11 @@ def status(history: History, guarantee: str) -> str:
     return next(verdict.status for verdict in check_history(history) if verdict.guarantee == guarantee)
 
 
-def test_every_checker_module_has_a_test_module() -> None:
-    """Each test module asserts that all of its checkers have an invalid history."""
-    modules = {check.checker.__module__.rpartition(".")[2] for check in CHECKS}
-    assert all(Path(__file__).with_name(f"test_{module}.py").exists() for module in modules)
+def test_every_checker_has_an_invalid_history() -> None:
+    """Each test module checks that the histories in its INVALID table are caught."""
+    modules = [import_module(f"tests.chaos.checkers.{path.stem}") for path in Path(__file__).parent.glob("test_*.py")]
+    tested = {checker for module in modules for _, checker, _, _ in getattr(module, "INVALID", ())}
+    assert tested == {check.checker for check in CHECKS}
 
 
 def test_every_guarantee_has_a_checker() -> None:

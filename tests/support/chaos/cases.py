@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from chaos.checkers.verdict import CHECKS, GUARANTEES, Checker
+from chaos.checkers.verdict import GUARANTEES, Checker
 from chaos.history.events import (
     Completed,
     Detached,
@@ -53,11 +53,6 @@ def assert_violation(checker: Checker, history: History, expected: str) -> None:
         assert [violation.guarantee for violation in violations] == [expected], violations
     else:
         assert any(expected in str(violation) for violation in violations), violations
-
-
-def checkers_in(module: str) -> set[Checker]:
-    """Return the registered checkers that `chaos.checkers.<module>` defines."""
-    return {check.checker for check in CHECKS if check.checker.__module__ == f"chaos.checkers.{module}"}
 
 
 def change_op(kind: Any, invoked_s: float, ended_s: float, **more: Any) -> Operation:
