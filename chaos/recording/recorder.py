@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from hashlib import blake2b
-from typing import Any, cast
+from typing import Any
 
 from chaos.history.events import (
     Adopted,
@@ -39,7 +39,7 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.recording.archived import ArchiveRecorder
-from raftlog.base.interface import Applied, Applier, Event, Proposal, StateSnapshot
+from raftlog.base.interface import Applied, Event, Proposal
 from statemachine.machine import Machine
 from statemachine.model.records import Job, Run
 from statemachine.protocol import commands as c
@@ -155,51 +155,24 @@ class TruthLog:
         self.truth.extend(self.archive.events(index, self._now(), proposal, applied))
 
 
-class RecordingMachine:
+class RecordingMachine(Machine):
     """A state machine that reports each apply to a TruthLog. It calls `charge` so that applying takes virtual time."""
 
     def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
+        super().__init__(environment, log.record_failure)
         self._node = node
-        self._own = Machine(environment, log.record_failure)
-        self._machine = cast(Applier, self._own)
         self._log = log
         self._charge = charge
 
-    def skip_fencing_tokens(self, transaction: Any) -> None:
-        self._own.skip_fencing_tokens(transaction)
-
-    def versions(self) -> tuple[int, int, int]:
-        return self._machine.versions()
-
-    def applied_index(self, transaction: Any) -> int:
-        return self._machine.applied_index(transaction)
-
-    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
-        return self._machine.unreplayable_index(transaction, after)
-
-    def incarnation_of(self, transaction: Any, node: str) -> int:
-        return self._machine.incarnation_of(transaction, node)
-
-    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
-        self._log.pruned_records.save(self._own, transaction, proposal)
-        self._log.archive.before_apply(self._own, transaction, proposal)
-        applied = self._machine.apply(transaction, index=index, proposal=proposal)
-        self._log.archive.after_apply(self._own, transaction)
+    def apply(self, transaction: Any, *, index: int, proposal: Any) -> Any:
+        """Apply an entry. raftlog and statemachine each have their own Proposal and Applied, with the same fields."""
+        self._log.pruned_records.save(self, transaction, proposal)
+        self._log.archive.before_apply(self, transaction, proposal)
+        applied: Any = super().apply(transaction, index=index, proposal=proposal)
+        self._log.archive.after_apply(self, transaction)
         self._charge()
         self._log.applied(self._node, index, proposal, applied)
         return applied
-
-    def open_snapshot(self) -> StateSnapshot:
-        return self._machine.open_snapshot()
-
-    def receive(self, transaction: Any, chunk: bytes) -> bool:
-        return self._machine.receive(transaction, chunk)
-
-    def install(self, transaction: Any, *, index: int) -> bool:
-        return self._machine.install(transaction, index=index)
-
-    def discard(self, transaction: Any) -> bool:
-        return self._machine.discard(transaction)
 
 
 def _unwrap(content: bytes) -> tuple[c.Command, str | None]:

@@ -11,7 +11,6 @@ import random
 import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
 
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.runlogs.live_log import LiveFiles
@@ -53,8 +52,7 @@ class SimulatedMachine:
 
     def open(self) -> SimulatedDisk:
         """Open the database. Raises an LMDB error if it is corrupt."""
-        map_bytes = PAGE_BYTES if self.disk_fault == FULL_MAP else MAP_BYTES
-        return SimulatedDisk(LmdbDisk(database_path(self.directory), map_bytes=map_bytes, synchronous=False), self)
+        return SimulatedDisk(self)
 
     def wipe(self) -> None:
         """Delete all data. The database must be closed."""
@@ -77,55 +75,39 @@ class SimulatedMachine:
         """Return True if an injected disk fault could have caused an exception in a process that uses this disk."""
         return self.damaged or self.is_map_full or self.disk_fault is not None
 
+    def maybe_fail_commit(self, commit: Callable[[], object], abort: Callable[[], None]) -> None:
+        """Raise OSError if a disk fault is active. A full disk writes nothing; after an I/O error the commit may or may
+        not be durable.
+        """
+        if self.disk_fault in (FULL, ERRORS):
+            if self.disk_fault == ERRORS and self._rng.random() < 0.5:
+                commit()
+            abort()
+            self._trace_event("disk error", self.disk_fault)
+            code = errno.ENOSPC if self.disk_fault == FULL else errno.EIO
+            raise OSError(code, os.strerror(code))
+
     def maybe_fail_log_write(self) -> None:
         """Raise OSError for a write of a run log or history file if a disk fault is active."""
         if self.disk_fault is not None:
             self._trace_event("disk error", "log")
             raise OSError(errno.ENOSPC, "No space left on device")
 
-    def maybe_fail_commit(self, disk: LmdbDisk) -> None:
-        """Raise OSError if a disk fault is active. A full disk writes nothing; after an I/O error the commit may or may
-        not be durable.
-        """
-        if self.disk_fault == FULL:
-            disk.abort()
-            self._trace_event("disk error", FULL)
-            raise OSError(errno.ENOSPC, "No space left on device")
-        if self.disk_fault == ERRORS:
-            if self._rng.random() < 0.5:
-                disk.commit()
-            disk.abort()
-            self._trace_event("disk error", ERRORS)
-            raise OSError(errno.EIO, "Input/output error")
 
+class SimulatedDisk(LmdbDisk):
+    """A database that injects its machine's disk faults."""
 
-class SimulatedDisk:
-    """A raftlog Disk that injects its machine's faults."""
-
-    def __init__(self, disk: LmdbDisk, machine: SimulatedMachine) -> None:
-        self._disk = disk
+    def __init__(self, machine: SimulatedMachine) -> None:
+        is_map_full = machine.disk_fault == FULL_MAP
+        map_bytes = PAGE_BYTES if is_map_full else MAP_BYTES
+        super().__init__(database_path(machine.directory), map_bytes=map_bytes, synchronous=False)
         self._machine = machine
-        machine.is_map_full = machine.disk_fault == FULL_MAP
-        self._used = False
-        """True if the transaction was accessed since the last commit."""
-
-    @property
-    def environment(self) -> Any:
-        return self._disk.environment
-
-    @property
-    def transaction(self) -> Any:
-        self._used = True
-        return self._disk.transaction
-
-    def database(self, name: str) -> Any:
-        return self._disk.database(name)
+        machine.is_map_full = is_map_full
 
     def commit(self) -> bool:
-        used, self._used = self._used, False
-        if used:
-            self._machine.maybe_fail_commit(self._disk)
-        committed = self._disk.commit()
+        if self._transaction is not None:
+            self._machine.maybe_fail_commit(super().commit, self.abort)
+        committed = super().commit()
         narrow = self._machine.disk_fault == FULL_MAP
         if narrow != self._machine.is_map_full and not self._has_readers():
             # Shrinking the map makes LMDB report it full from the next transaction on; it never goes below the used
@@ -138,13 +120,6 @@ class SimulatedDisk:
         """Return True if a read transaction is open. LMDB lists readers as (process, thread, transaction)."""
         _, *readers = self.environment.readers().splitlines()
         return any(not reader.endswith("-") for reader in map(str.strip, readers))
-
-    def abort(self) -> None:
-        self._used = False
-        self._disk.abort()
-
-    def close(self) -> None:
-        self._disk.close()
 
 
 class SimulatedArchiveFolder(ArchiveFolder):
