@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -13,8 +12,9 @@ from horae.cli.apply.execute import CONCURRENT_REQUESTS, create_job, errors_of
 from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
+from horae.cli.support.api import for_each
 from horae.cli.support.output import Json
-from httpapi.client.client import Client, ClientError, NoQuorum, Refused
+from httpapi.client.client import Client, NoQuorum, Refused
 from node.interface.errors import FieldError, Invalid
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
@@ -218,22 +218,16 @@ def _is_same_work(job: Json, desired: DesiredJob) -> bool:
 
 async def _for_each(outcomes: Sequence[Outcome], work: Callable[[Outcome], Awaitable[None]]) -> None:
     """Process the outcomes concurrently. A rejected request affects only its outcome; other errors stop the rest."""
-    pending = list(reversed(outcomes))
 
-    async def worker() -> None:
-        while pending:
-            item = pending.pop()
-            try:
-                await work(item)
-            except (Invalid, ClientError) as error:
-                if isinstance(error, NoQuorum) or not isinstance(error, Invalid | Refused):
-                    pending.clear()
-                    raise
-                item.result, item.errors = "refused", error_lines(error)
+    async def process(item: Outcome) -> None:
+        try:
+            await work(item)
+        except NoQuorum:
+            raise
+        except (Invalid, Refused) as error:
+            item.result, item.errors = "refused", error_lines(error)
 
-    for error in await asyncio.gather(*(worker() for _ in range(CONCURRENT_REQUESTS)), return_exceptions=True):
-        if error is not None:
-            raise error
+    await for_each(outcomes, process, at_once=CONCURRENT_REQUESTS)
 
 
 def error_lines(rejected: Invalid | Refused) -> list[str]:
