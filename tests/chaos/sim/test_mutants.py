@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import builtins
+import dis
 from dataclasses import replace
 
 import pytest
@@ -16,6 +18,9 @@ from tests.support.paths import ROOT
 def test_mutant_applies(name: str) -> None:
     function, code = MUTANTS[name].compile()
     assert code != function.__code__
+    assert code.co_freevars == function.__code__.co_freevars
+    loaded = {one.argval for one in dis.get_instructions(code) if one.opname == "LOAD_GLOBAL"}
+    assert not loaded - function.__globals__.keys() - vars(builtins).keys(), "the edit uses names that no longer exist"
 
 
 @pytest.mark.parametrize(
