@@ -47,7 +47,6 @@ from node.service.teams import Teams
 from node.service.tokens import Tokens
 from node.session.clock_skew import ClockSkews, CorrectedClock
 from node.telemetry.metrics import Metrics
-from node.telemetry.state_gauges import read_state_gauges
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
@@ -96,7 +95,10 @@ def compose(
     clock = CorrectedClock(deps.clock, skews)
     backup_interval_s = None if deps.backups is None else deps.backups.interval_s
     metrics = Metrics(
-        state_gauges=lambda: read_state_gauges(deps.reader, clock.wall_ms, config.keys, backup_interval_s),
+        reader=deps.reader,
+        clock=clock,
+        keys=config.keys,
+        backup_interval_s=backup_interval_s,
         log_status=lambda: deps.log.status,
         running=lambda: runtime.worker.attempts.running_by_kind(),
         waiting=lambda: runtime.worker.attempts.waiting,

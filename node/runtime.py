@@ -29,8 +29,7 @@ from node.session.divergence import watch_replica
 from node.session.key_check import KeyCheck
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
-from node.telemetry.loop_lag import LoopLag
-from node.telemetry.metrics import Metrics
+from node.telemetry.metrics import LoopLag, Metrics
 from node.worker.assignment import MemberCallbacks
 from node.worker.orphans import Reaper
 from node.worker.target_secrets import TargetSecrets

@@ -12,25 +12,25 @@ stops its attempts by then either way.
 The started attempts of an expired session stay with its node until this node has not seen a renewal for their lease.
 A stall does not restart that time, because the holder kills them by its own clock either way.
 
-Stateless workers are checked by the same rules, a slice of them in each step (workers.py).
+Stateless workers are checked by the same rules, a slice of them in each step (`_WorkerSweep`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import math
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
 from node.base.config import ClusterSettings
-from node.leader.rebalance import plan_moves
-from node.leader.workers import WorkerSweep
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import WORKER_RENEWALS_MAX
-from statemachine.model.records import DISCONNECTED, Session
+from statemachine.model.records import DISCONNECTED, BucketOwner, Session
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     AssignBuckets,
+    BucketMove,
     ExpireLeases,
     ExpireSession,
     ForgetWorkers,
@@ -59,6 +59,10 @@ FORGET_OBSERVED_S = 60.0
 """The part of that time that the leader must have measured itself, in case the cluster clock has jumped."""
 
 LeaderCommand = ForgetWorkers | ExpireSession | ExpireLeases | SuspectSession | AssignBuckets
+SWEEP_STEPS = 4
+"""Steps over which the leader reads all workers: a second, so it reads a worker about as often as that renews."""
+SLICE_MIN = 128
+"""A cluster with up to this many workers is read in every step."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -85,6 +89,32 @@ class _LastRenewal:
     seen_s: float
 
 
+class _WorkerSweep:
+    """A cursor that goes round all workers, because there may be too many to read in one step.
+
+    `on_gone` is called for each worker that has been deleted.
+    """
+
+    def __init__(self, on_gone: Callable[[str], None]) -> None:
+        self._on_gone = on_gone
+        self._after = ""
+        self._last_round: set[str] = set()
+        self._this_round: set[str] = set()
+
+    def next_slice(self, view: ReadView) -> Iterator[WorkerSession]:
+        """Yield the next workers. If the caller stops early, the next slice continues after the last one yielded."""
+        limit = max(SLICE_MIN, math.ceil(view.worker_totals().known / SWEEP_STEPS))
+        workers = view.workers(self._after)
+        for worker in islice(workers, limit):
+            self._after = worker.node
+            self._this_round.add(worker.node)
+            yield worker
+        if next(workers, None) is None:
+            for node in self._last_round - self._this_round:
+                self._on_gone(node)
+            self._after, self._last_round, self._this_round = "", self._this_round, set()
+
+
 class Coordinator:
     """Failure detector and bucket balancer. Call `step` while this node is the leader and `step_down` otherwise."""
 
@@ -104,7 +134,7 @@ class Coordinator:
         self._balanced_among: Sequence[str] | None = None
         """The nodes among which the buckets were last found balanced, or None if buckets have moved since."""
         self._balanced_until_s = 0.0
-        self._sweep = WorkerSweep(self._forget)
+        self._sweep = _WorkerSweep(self._forget)
 
     def step_down(self) -> None:
         """Discard all observations, which would be stale when this node becomes the leader again."""
@@ -286,6 +316,44 @@ class Coordinator:
 def _has_member_lease(session: Session) -> bool:
     """Return whether the node stops by `member_lease_s`. Release 0.1.0 and workers rely on the full TTL."""
     return bool(session.raft) and session.version_max >= 2
+
+
+def plan_moves(owners: Sequence[BucketOwner], nodes: Collection[str]) -> tuple[BucketMove, ...]:
+    """Return the moves that assign every bucket to one of `nodes`, with counts that differ by at most one.
+
+    A bucket moves only if its owner is not in `nodes` or exceeds its share. If `nodes` is empty nothing moves, because
+    the current owners may come back.
+    """
+    if not nodes:
+        return ()
+    held = _held(owners, nodes)
+    quotas = _quotas(held, len(owners))
+    unassigned = [bucket for bucket, owner in enumerate(owners) if owner.node not in held]
+    for node, buckets in held.items():
+        unassigned.extend(buckets[quotas[node] :])
+    return tuple(
+        BucketMove(bucket=bucket, expected_epoch=owners[bucket].epoch, node=node)
+        for bucket, node in zip(sorted(unassigned), _vacancies(held, quotas), strict=True)
+    )
+
+
+def _held(owners: Sequence[BucketOwner], nodes: Collection[str]) -> dict[str, list[int]]:
+    held: dict[str, list[int]] = {node: [] for node in sorted(nodes)}
+    for bucket, owner in enumerate(owners):
+        if owner.node in held:
+            held[owner.node].append(bucket)
+    return held
+
+
+def _quotas(held: Mapping[str, Sequence[int]], buckets: int) -> dict[str, int]:
+    """Return each node's share. The remainder goes to the nodes that already own the most, which saves moves."""
+    share, remainder = divmod(buckets, len(held))
+    largest_first = sorted(held, key=lambda node: (-len(held[node]), node))
+    return {node: share + (rank < remainder) for rank, node in enumerate(largest_first)}
+
+
+def _vacancies(held: Mapping[str, Sequence[int]], quotas: Mapping[str, int]) -> list[str]:
+    return [node for node, buckets in held.items() for _ in range(quotas[node] - min(len(buckets), quotas[node]))]
 
 
 def _observe_renewals(last: dict[str, _LastRenewal], now_s: float, sessions: Sequence[Session]) -> None:

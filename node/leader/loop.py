@@ -11,7 +11,6 @@ from node.base.config import NodeConfig
 from node.base.tasks import Tasks, Wakeup
 from node.leader.coordinator import Action, ActionDone, Coordinator, LeaderCommand
 from node.leader.repair import Repairer, RepairFinished
-from node.leader.workers import UPGRADE_WAIT_S, outdated_workers
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.upgrades import newest_versions
@@ -38,6 +37,8 @@ from statemachine.repair.defects import subject_of
 from statemachine.runs.lifecycle import RUN_ID_AT
 
 VERSION_CHECK_EVERY_S = 1.0
+UPGRADE_WAIT_S = 15 * 60
+"""Time for which workers of an older release delay a new cluster version. After that, they are disconnected."""
 
 logger = logging.getLogger(__name__)
 
@@ -110,7 +111,7 @@ class LeaderLoop:
         if version <= view.cluster_version():
             self._raise_by_s = None
             return
-        outdated = outdated_workers(view, version)
+        outdated = [worker.node for worker in view.workers() if worker.live and worker.version_max < version]
         if outdated and self._raise_by_s is None:
             self._raise_by_s = now_s + UPGRADE_WAIT_S
             message = "%d workers, such as %s, do not support cluster version %d; upgrade them within %d minutes"

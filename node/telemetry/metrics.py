@@ -6,71 +6,43 @@ delays and running attempts are measured per node. Jobs are never used as labels
 
 from __future__ import annotations
 
+import asyncio
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from itertools import accumulate
+from itertools import accumulate, islice
 
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
+from node.base.clock import Clock
 from node.base.isolation import error_counts
+from node.base.keyring import KeyStore
 from node.interface.cluster import ArchiveStatus
+from node.policy.pending_reasons import unplaceable
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.health import HEALTHS, Health
-from statemachine.model.records import Alarm, BackupStatus, Counters, KeyReport
-from statemachine.model.workers import WorkerTotals
+from statemachine.model.health import HEALTHS
+from statemachine.model.records import Counters, DiskUsage, KeyReport
+from statemachine.queries.read_view import ReadView
+from statemachine.reader import StateReader
 from statemachine.repair.defects import Defect
 
 REBUILDING = ("horae_rebuilding", "1 while this node rebuilds its database. It then exports no other metric.")
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """Histogram buckets for start delays: fine-grained below the 2 s p99 target, and wide enough for an outage."""
-PRIORITIES = range(10)
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class StateGauges:
-    """Values read from the replicated state for one scrape."""
-
-    counters: Counters
-    cluster_version: int = 0
-    queue_depth: Mapping[int, int] = field(default_factory=dict)
-    """Unclaimed queued runs, by priority."""
-    unplaceable: int = 0
-    """Queued runs for which no live node has the tags or the executor (capped)."""
-    slow_targets: int = 0
-    """Hosts, images and programs that time out often and are limited to a share of the slots."""
-    team_claims: Mapping[str, int] = field(default_factory=dict)
-    """Claimed and running runs, for each team that has settings (capped)."""
-    dead_list: Mapping[str, int] = field(default_factory=dict)
-    """Dead runs that are neither redriven nor dismissed, by team. Empty until an upgrade has indexed them."""
-    attempts_disconnected: int = 0
-    """Started attempts whose node has no session."""
-    workers: WorkerTotals = field(default_factory=WorkerTotals)
-    due_not_queued: int = 0
-    """Past-due ticks that have no run yet (capped)."""
-    jobs_overdue: int = 0
-    """Ticks that still have no run long after they were due, longer than a failover takes."""
-    jobs_by_health: Mapping[Health, int] = field(default_factory=dict)
-    outstanding_runs: int = 0
-    rollup_backlog: int = 0
-    paused: bool = False
-    alarms: Sequence[Alarm] = ()
-    notifications_pending: int = 0
-    backups: BackupStatus = field(default_factory=BackupStatus)
-    backup_interval_s: int | None = None
-    lmdb_file_bytes: int = 0
-    lmdb_live_bytes: int = 0
-    lmdb_map_bytes: int = 0
-    live_nodes: Collection[str] = ()
-    digest_mismatches: int = 0
-    scrubbed_ms: int = 0
-    keys: KeyReport | None = None
-    secrets_without_key: int = 0
+DUE_COUNTED_MAX = 10_000
+"""The count of overdue ticks stops here, which bounds the cost of a scrape."""
+TEAMS_SHOWN_MAX = 200
+"""Teams exported as label values. The API lists all teams."""
+OVERDUE_AFTER_MS = 10_000
+"""A tick that has no run this long after it was due counts as overdue. Longer than a failover takes."""
+LAG_SAMPLE_EVERY_S = 0.05
+LAG_KEEP_S = 15.0
+"""The worst lag is kept for one to two times this long, so a 15 s scrape interval misses no spike."""
 
 
 @dataclass(slots=True)
@@ -79,6 +51,32 @@ class _Delays:
 
     counts: list[int] = field(default_factory=lambda: [0] * (len(START_DELAY_BUCKETS_S) + 1))
     sum_s: float = 0.0
+
+
+class LoopLag:
+    """Monitor of event loop lag, which delays every task. `worst_s` is the maximum over the last 15 to 30 seconds."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._current_s = self._previous_s = 0.0
+        self._rotate_s = monotonic() + LAG_KEEP_S
+
+    @property
+    def worst_s(self) -> float:
+        return max(self._current_s, self._previous_s)
+
+    def observe(self, lag_s: float) -> None:
+        now_s = self._monotonic()
+        if now_s >= self._rotate_s:
+            self._previous_s, self._current_s = self._current_s, 0.0
+            self._rotate_s = now_s + LAG_KEEP_S
+        self._current_s = max(self._current_s, lag_s)
+
+    async def run(self) -> None:
+        while True:
+            slept_from_s = self._monotonic()
+            await asyncio.sleep(LAG_SAMPLE_EVERY_S)
+            self.observe(self._monotonic() - slept_from_s - LAG_SAMPLE_EVERY_S)
 
 
 class AttemptMetrics:
@@ -130,12 +128,15 @@ class AttemptMetrics:
 
 
 class Metrics(AttemptMetrics):
-    """A member's metrics. `state_gauges` returns None until it has data."""
+    """A member's metrics. `backup_interval_s` is None if it takes no scheduled backups."""
 
     def __init__(
         self,
         *,
-        state_gauges: Callable[[], StateGauges | None],
+        reader: StateReader,
+        clock: Clock,
+        keys: KeyStore,
+        backup_interval_s: int | None,
         log_status: Callable[[], LogStatus],
         running: Callable[[], Mapping[str, int]],
         waiting: Callable[[], int],
@@ -147,7 +148,10 @@ class Metrics(AttemptMetrics):
         archive_status: Callable[[], ArchiveStatus] = ArchiveStatus,
     ) -> None:
         super().__init__(running=running, waiting=waiting, executors_up=executors_up)
-        self._state_gauges = state_gauges
+        self._reader = reader
+        self._clock = clock
+        self._keys = keys
+        self._backup_interval_s = backup_interval_s
         self._log_status = log_status
         self._skew_s = skew_s
         self._stale_s = stale_s
@@ -171,18 +175,49 @@ class Metrics(AttemptMetrics):
         yield from _raft(self._log_status())
         yield from _logs(self._run_log_stats())
         yield from _archive(self._archive_status())
-        gauges = self._state_gauges()
-        if gauges is not None:
-            yield from _counters(gauges.counters)
-            yield from _state(gauges)
-            yield from _keys(gauges)
-            alarms = {alarm.node: 1.0 for alarm in current_alarms(gauges.alarms, self._log_status())}
-            text = "1 for each node that has found its database damaged, until the alarm is cleared."
-            yield _labelled(GaugeMetricFamily, "horae_corruption_alarm", text, "damaged_node", alarms)
-            skew_s = self._skew_s(gauges.live_nodes)
-            if skew_s is not None and self._log_status().quorum:
-                text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
-                yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)
+        space = self._reader.space()
+        with self._reader.read_view() as view:
+            counters = view.counters()
+            metrics = [
+                *_counters(counters),
+                *_runs(view, counters, self._clock.wall_ms()),
+                *_storage(view, space, self._backup_interval_s),
+                *_keys(view, self._keys),
+                *self._nodes(view),
+            ]
+        yield from metrics
+
+    def _nodes(self, view: ReadView) -> Iterable[Metric]:
+        status, checks, sessions, workers = (
+            self._log_status(),
+            view.replica_checks(),
+            view.sessions(),
+            view.worker_totals(),
+        )
+        live = [session.node for session in sessions if session.live]
+        disconnected = workers.disconnected_claims + sum(view.disconnected_claims(one.node) for one in sessions)
+        mismatches = sum(not checks[node].matches for node in live if node in checks)
+        yield from _gauges(
+            (
+                "horae_cluster_version",
+                "The cluster version, which decides what features are on.",
+                view.cluster_version(),
+            ),
+            ("horae_cluster_version_max", "Newest cluster version that this node supports.", VERSION_MAX),
+            ("horae_attempts_disconnected", "Started attempts whose node is down.", disconnected),
+            ("horae_workers_live", "Workers that have a session.", workers.live),
+            ("horae_workers_available", "Live workers that get new runs.", workers.available),
+            ("horae_worker_slots", "Slots of the available workers.", workers.slots),
+            ("horae_worker_claims", "Runs that workers hold, started or not.", workers.claims),
+            ("horae_state_digest_mismatches", "Live nodes whose state differs from this node's.", mismatches),
+        )
+        alarms = {alarm.node: 1.0 for alarm in current_alarms(view.alarms(), status)}
+        text = "1 for each node that has found its database damaged, until the alarm is cleared."
+        yield _labelled(GaugeMetricFamily, "horae_corruption_alarm", text, "damaged_node", alarms)
+        skew_s = self._skew_s(live)
+        if skew_s is not None and status.quorum:
+            text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
+            yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)
 
 
 def _logs(stats: RunLogStats) -> Iterable[Metric]:
@@ -192,15 +227,15 @@ def _logs(stats: RunLogStats) -> Iterable[Metric]:
     yield CounterMetricFamily("horae_run_logs_lost", text, value=float(stats.lost))
     if stats.uploads is None:
         return
-    archive = stats.uploads
-    outcomes = {"uploaded": archive.uploaded, "failed": archive.failed, "dropped": archive.dropped}
+    uploads = stats.uploads
+    outcomes = {"uploaded": uploads.uploaded, "failed": uploads.failed, "dropped": uploads.dropped}
     text = "Run log uploads from this node to the log store. Failed uploads are retried; dropped ones are not."
     yield _labelled(CounterMetricFamily, "horae_run_log_uploads", text, "outcome", outcomes)
-    yield GaugeMetricFamily("horae_run_log_uploads_waiting", "Run logs waiting for upload.", value=archive.waiting)
+    yield GaugeMetricFamily("horae_run_log_uploads_waiting", "Run logs waiting for upload.", value=uploads.waiting)
 
 
 def _archive(status: ArchiveStatus) -> Iterable[Metric]:
-    for name, text, value in (
+    yield from _gauges(
         ("horae_archive_files", "Files in the history archive.", status.files),
         ("horae_archive_runs", "Runs in the history archive.", status.runs),
         ("horae_archive_bytes", "Size of one copy of the history archive.", status.size_bytes),
@@ -210,8 +245,7 @@ def _archive(status: ArchiveStatus) -> Iterable[Metric]:
             "On the leader, the time since archiving last caught up.",
             status.lag_s,
         ),
-    ):
-        yield GaugeMetricFamily(name, text, value=value)
+    )
 
 
 def _counters(counters: Counters) -> Iterable[Metric]:
@@ -245,69 +279,70 @@ def _counters(counters: Counters) -> Iterable[Metric]:
     yield _labelled(CounterMetricFamily, "horae_internal_errors", text, "component", errors)
 
 
-def _state(gauges: StateGauges) -> Iterable[Metric]:
-    depth = {str(priority): gauges.queue_depth.get(priority, 0) for priority in PRIORITIES}
+def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
+    depth = {str(priority): runs for priority, runs in enumerate(view.queue_depth())}
     text = "Queued runs that no node has claimed. Excludes claimed runs that wait on a node (`horae_claims_waiting`)."
     yield _labelled(GaugeMetricFamily, "horae_queue_depth", text, "priority", depth)
-    healths: dict[str, int] = {health: gauges.jobs_by_health.get(health, 0) for health in HEALTHS}
+    counts = view.job_index().health_counts()
+    healths: dict[str, int] = {health: counts.get(health, 0) for health in HEALTHS}
     text = "Jobs by health, as in `horae job list --health`."
     yield _labelled(GaugeMetricFamily, "horae_jobs_by_health", text, "health", healths)
+    dead = {team: view.dead_list.count(team) for team in counters.dead_by_team}
     text = "Dead runs that have been neither redriven nor dismissed."
-    yield _labelled(GaugeMetricFamily, "horae_dead_list_runs", text, "team", gauges.dead_list)
-    claims = gauges.team_claims
-    yield _labelled(
-        GaugeMetricFamily, "horae_team_claims", "Claimed or running runs per configured team.", "team", claims
+    yield _labelled(GaugeMetricFamily, "horae_dead_list_runs", text, "team", dead)
+    with_settings = (name for name in view.team_names() if view.team(name) is not None)
+    claims = {name: view.team_use(name).held for name in islice(with_settings, TEAMS_SHOWN_MAX)}
+    text = "Claimed or running runs per configured team."
+    yield _labelled(GaugeMetricFamily, "horae_team_claims", text, "team", claims)
+    due_ms = [tick.due_ms for tick in view.due_until(now_ms, DUE_COUNTED_MAX)]
+    overdue = sum(at_ms <= now_ms - OVERDUE_AFTER_MS for at_ms in due_ms)
+    yield from _gauges(
+        ("horae_runs_unplaceable", "Queued runs that no live node can run.", unplaceable(view)),
+        ("horae_slow_targets", "Targets throttled because they time out often.", len(view.slow_targets())),
+        ("horae_due_not_queued", "Past-due ticks that have no run yet.", len(due_ms)),
+        ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", overdue),
+        ("horae_runs_outstanding", "Runs that are queued, claimed or running.", view.outstanding_runs()),
+        ("horae_rollup_backlog", "Run results not yet in job statistics and notifications.", view.rollup_backlog()),
+        ("horae_cluster_paused", "1 if the whole cluster is paused.", view.scheduling().pause is not None),
+        ("horae_notifications_pending", "Notifications waiting for delivery.", view.notifications_pending()),
     )
-    for name, text, value in (
-        ("horae_runs_unplaceable", "Queued runs that no live node can run.", gauges.unplaceable),
-        ("horae_cluster_version", "The cluster version, which decides what features are on.", gauges.cluster_version),
-        ("horae_cluster_version_max", "Newest cluster version that this node supports.", VERSION_MAX),
-        ("horae_attempts_disconnected", "Started attempts whose node is down.", gauges.attempts_disconnected),
-        ("horae_workers_live", "Workers that have a session.", gauges.workers.live),
-        ("horae_workers_available", "Live workers that get new runs.", gauges.workers.available),
-        ("horae_worker_slots", "Slots of the available workers.", gauges.workers.slots),
-        ("horae_worker_claims", "Runs that workers hold, started or not.", gauges.workers.claims),
-        ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
-        ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
-        ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),
-        ("horae_runs_outstanding", "Runs that are queued, claimed or running.", gauges.outstanding_runs),
-        ("horae_rollup_backlog", "Run results not yet in job statistics and notifications.", gauges.rollup_backlog),
-        ("horae_cluster_paused", "1 if the whole cluster is paused.", int(gauges.paused)),
-        ("horae_notifications_pending", "Notifications waiting for delivery.", gauges.notifications_pending),
-        ("horae_lmdb_live_bytes", "Space that holds data in the database, with the Raft log.", gauges.lmdb_live_bytes),
-        ("horae_lmdb_file_bytes", "Size of the database file. Only defragmentation lowers it.", gauges.lmdb_file_bytes),
-        ("horae_backup_failed", "1 if the last scheduled backup failed.", int(gauges.backups.last_error is not None)),
+
+
+def _storage(view: ReadView, space: DiskUsage, backup_interval_s: int | None) -> Iterable[Metric]:
+    backups = view.backup_status()
+    return _gauges(
+        ("horae_lmdb_live_bytes", "Space that holds data in the database, with the Raft log.", space.live_bytes),
+        ("horae_lmdb_file_bytes", "Size of the database file. Only defragmentation lowers it.", space.file_bytes),
+        ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", space.max_bytes),
+        ("horae_backup_failed", "1 if the last scheduled backup failed.", backups.last_error is not None),
         (
             "horae_backup_last_success_timestamp_seconds",
             "Unix time of the cluster's last successful scheduled backup, or 0.",
-            (gauges.backups.last_success_ms or 0) // 1000,
+            (backups.last_success_ms or 0) // 1000,
         ),
         (
             "horae_backup_interval_seconds",
             "Interval between scheduled backups, or 0 if this node takes none.",
-            gauges.backup_interval_s or 0,
+            backup_interval_s or 0,
         ),
-        ("horae_state_digest_mismatches", "Live nodes whose state differs from this node's.", gauges.digest_mismatches),
         (
             "horae_state_scrub_timestamp_seconds",
             "Unix time at which this node last finished verifying all of its stored records, or 0.",
-            gauges.scrubbed_ms // 1000,
+            (view.digest_report().scrubbed_ms or 0) // 1000,
         ),
-        ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", gauges.lmdb_map_bytes),
-    ):
-        yield GaugeMetricFamily(name, text, value=value)
+    )
 
 
-def _keys(gauges: StateGauges) -> Iterable[Metric]:
-    keys = gauges.keys or KeyReport(version=0, cluster_secrets=(), encryption_keys=())
+def _keys(view: ReadView, store: KeyStore) -> Iterable[Metric]:
+    keys = store.report() or KeyReport(version=0, cluster_secrets=(), encryption_keys=())
     rotating = len(keys.cluster_secrets) > 1 or len(keys.encryption_keys) > 1
-    for name, text, value in (
+    without_key = sum(store.missing(view.secrets_by_key()).values())
+    return _gauges(
         ("horae_keyring_version", "Version of the cluster secret file that this node uses.", keys.version),
         ("horae_keyring_rotating", "1 if this node accepts both an old and a new key.", rotating),
         ("horae_keyring_file_invalid", "1 if the cluster secret file on disk is unusable.", keys.file_invalid),
-        ("horae_secrets_without_key", "Stored secrets whose key is not in that file.", gauges.secrets_without_key),
-    ):
-        yield GaugeMetricFamily(name, text, value=float(value))
+        ("horae_secrets_without_key", "Stored secrets whose key is not in that file.", without_key),
+    )
 
 
 def rebuilding_metrics() -> tuple[bytes, str]:
@@ -321,7 +356,7 @@ def _raft(status: LogStatus) -> Iterable[Metric]:
     peers = {peer: float(status.peer_errors.get(peer, "") is None) for peer in status.members if peer != status.node}
     text = "1 if this node has a Raft connection to the member."
     yield _labelled(GaugeMetricFamily, "horae_peer_reachable", text, "peer", peers)
-    for name, text, value in (
+    yield from _gauges(
         ("horae_raft_quorum", "1 if this node can reach a majority of the members.", int(status.quorum)),
         ("horae_raft_term", "Current Raft term.", status.term),
         ("horae_raft_leader", "1 if this node is the Raft leader.", int(status.role is Role.LEADER)),
@@ -332,8 +367,7 @@ def _raft(status: LogStatus) -> Iterable[Metric]:
         ("horae_raft_first_index", "Index of the oldest entry in this node's Raft log.", status.first_index),
         ("horae_raft_log_bytes", "Disk space used by this node's Raft log.", status.log_bytes),
         ("horae_disk_low", "1 if this node's disk is nearly full.", int(status.node in status.low_disks)),
-    ):
-        yield GaugeMetricFamily(name, text, value=float(value))
+    )
     for name, text, value in (
         ("horae_raft_snapshots_sent", "Snapshots from this node that other nodes installed.", status.snapshots_sent),
         ("horae_raft_snapshots_received", "Snapshots installed on this node.", status.snapshots_received),
@@ -342,6 +376,11 @@ def _raft(status: LogStatus) -> Iterable[Metric]:
     if status.disk_free_bytes is not None:
         text = "Free space for this node's data: on the file system or in the LMDB map, whichever is less."
         yield GaugeMetricFamily("horae_disk_free_bytes", text, value=float(status.disk_free_bytes))
+
+
+def _gauges(*gauges: tuple[str, str, float]) -> list[Metric]:
+    """Return a gauge without labels for each (name, help text, value)."""
+    return [GaugeMetricFamily(name, text, value=float(value)) for name, text, value in gauges]
 
 
 def _labelled(

@@ -9,14 +9,17 @@ from typing import Any, get_args
 
 from bench.page import performance_files
 from httpapi.openapi import described_routes, document
+from node.base.clock import SystemClock
+from node.base.keyring import KeyStore
 from node.runlogs.remote import UploadStats
 from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
-from node.telemetry.metrics import Metrics, StateGauges
+from node.telemetry.metrics import Metrics
 from raftlog.base.interface import LogStatus, Role
-from statemachine.model.records import Counters
 from statemachine.model.targets import Target
+from statemachine.reader import StateReader
 from tests.support.httpapi.backend import open_backend
+from tests.support.statemachine.driver import scratch_driver
 
 GENERATED = "This page is generated from {source} by `make docs`.\n"
 
@@ -100,6 +103,11 @@ def _limits(schema: Mapping[str, Any]) -> str:
 
 
 def sample_exposition() -> str:
+    with scratch_driver() as driver:
+        return _exposition(driver.reader)
+
+
+def _exposition(reader: StateReader) -> str:
     """Return a sample of every metric, including those that need a log store, a disk check or certificates."""
     status = LogStatus(
         node="n1",
@@ -114,7 +122,10 @@ def sample_exposition() -> str:
         disk_free_bytes=1,
     )
     metrics = Metrics(
-        state_gauges=lambda: StateGauges(counters=Counters()),
+        reader=reader,
+        clock=SystemClock(),
+        keys=KeyStore(),
+        backup_interval_s=None,
         log_status=lambda: status,
         running=lambda: {"http": 0},
         waiting=lambda: 0,

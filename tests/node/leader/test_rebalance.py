@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.leader.rebalance import plan_moves
+from node.leader.coordinator import plan_moves
 from statemachine.model.records import BucketOwner
 
 NODES = ("n1", "n2", "n3", "n4", "n5")

@@ -9,8 +9,7 @@ import pytest
 
 from node.base.config import ClusterSettings
 from node.leader import coordinator
-from node.leader.coordinator import FORGET_AFTER_S, FORGET_OBSERVED_S, ActionDone, Coordinator
-from node.leader.workers import SLICE_MIN
+from node.leader.coordinator import FORGET_AFTER_S, FORGET_OBSERVED_S, SLICE_MIN, ActionDone, Coordinator
 from statemachine.model.records import AttemptLease, RunState
 from statemachine.model.workers import WorkerTotals
 from statemachine.protocol import commands as c

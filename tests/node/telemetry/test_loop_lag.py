@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.telemetry.loop_lag import KEEP_S, SAMPLE_EVERY_S, LoopLag
+from node.telemetry.metrics import LAG_KEEP_S, LAG_SAMPLE_EVERY_S, LoopLag
 
 
 class FakeClock:
@@ -22,10 +22,10 @@ def test_worst_lag_is_kept_for_two_windows() -> None:
     lag.observe(0.4)
     lag.observe(0.1)
     assert lag.worst_s == 0.4
-    clock.now_s += KEEP_S
+    clock.now_s += LAG_KEEP_S
     lag.observe(0.2)
     assert lag.worst_s == 0.4
-    clock.now_s += KEEP_S
+    clock.now_s += LAG_KEEP_S
     lag.observe(0.0)
     assert lag.worst_s == 0.2
 
@@ -46,7 +46,7 @@ async def test_blocked_event_loop_is_measured() -> None:
     clock = FakeClock()
     lag = SignallingLag(clock)
     watching = asyncio.create_task(lag.run())
-    asyncio.get_running_loop().call_soon(setattr, clock, "now_s", clock.now_s + SAMPLE_EVERY_S + 0.4)
+    asyncio.get_running_loop().call_soon(setattr, clock, "now_s", clock.now_s + LAG_SAMPLE_EVERY_S + 0.4)
     async with asyncio.timeout(5):
         await lag.sampled.wait()
     watching.cancel()
