@@ -40,7 +40,7 @@ COMMANDS = {
     "run": LazyCommand("horae.cli.run.group", "Inspect and manage runs (to start one, use `horae job run`)."),
     "backfill": LazyCommand("horae.cli.commands.backfill", "List and cancel backfills (runs for a past time range)."),
     "calendar": LazyCommand("horae.cli.commands.calendar", "Manage calendars of days on which jobs do not run."),
-    "whoami": LazyCommand("horae.cli.commands.context", "Show the server, context and token in use."),
+    "whoami": LazyCommand("horae.cli.commands.whoami", "Show the server, context and token in use."),
     "team": LazyCommand("horae.cli.commands.team", "Manage team quotas and settings."),
     "token": LazyCommand("horae.cli.commands.token", "Manage API tokens."),
     "secret": LazyCommand("horae.cli.commands.secret", "Manage secrets that jobs can reference."),

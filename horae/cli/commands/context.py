@@ -1,4 +1,4 @@
-"""The `horae context` and `horae whoami` commands."""
+"""The `horae context` commands."""
 
 from __future__ import annotations
 
@@ -8,14 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_contexts
-from horae.cli.support.connection import current_servers
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
-from horae.cli.support.output import Json, cell, fields, output_option, show, table
+from horae.cli.support.output import Json, cell, output_option, show, table
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    pass
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
@@ -140,37 +138,3 @@ def _table(response: Json) -> str:
         for item in response["items"]
     ]
     return table(columns, [tuple(map(cell, row)) for row in rows])
-
-
-@click.command()
-@client_options
-def whoami(server: str, output: str | None) -> None:
-    """Show the server, context and token in use.
-
-    \b
-    Examples:
-      horae whoami
-      horae --context prod whoami
-    """
-    choice = current_servers()
-    context = choice.context.name if choice and choice.context else None
-
-    async def work(client: Client) -> Json:
-        caller = await client.whoami()
-        return {"server": client.address, "context": context, **caller}
-
-    show(call(server, work), output, _fields)
-
-
-def _fields(caller: Json) -> str:
-    token = {
-        "anonymous": "none (this cluster does not require tokens)",
-        "cluster-key": "bootstrap token",
-    }.get(caller["caller_id"], f"{caller['name']} ({caller['caller_id']})")
-    expiry = "within five minutes" if caller["caller_id"] == "cluster-key" else caller["expires_at"] or "never"
-    return fields(
-        [
-            *(("server", caller["server"]), ("context", caller["context"]), ("token", token)),
-            *(("role", caller["role"]), ("team", caller["team"] or "all teams"), ("expires", expiry)),
-        ]
-    )
