@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -18,7 +17,6 @@ from bench.harness.targets import Target, at_least, at_most
 RATE, MISSING = "creates per s", "sampled jobs missing"
 SAMPLE = 500
 """Number of acknowledged jobs that are read back."""
-VERSION_TIMEOUT_S = 30.0
 POLL_EVERY_S = 0.1
 
 
@@ -44,7 +42,6 @@ class Creates:
         job_names = names("job", self.jobs)
         create = self._create_singly if self.connections else create_jobs
         async with env.cluster() as (cluster, api):
-            await _wait_for_version(api)
             cpu, started = await CpuMeter.start(cluster, api), env.clock.monotonic()
             job_ids = await create(api, job_names, schedule=distant_schedule(env.clock), target=env.receiver.target)
             rate, cpu_figures = self.jobs / (env.clock.monotonic() - started), cpu.figures(self.jobs, "job")
@@ -60,13 +57,3 @@ class Creates:
             return str(body["job_id"])
 
         return await spread(job_names, create, at_once=self.connections)
-
-
-async def _wait_for_version(api: Api) -> None:
-    """Wait until the cluster has the nodes' version. For its first second, a new one behaves like release 0.1.0."""
-    async with asyncio.timeout(VERSION_TIMEOUT_S):
-        while True:
-            status = await api.call("GET", "/v1/cluster")
-            if all(node["cluster_version_max"] == status["cluster_version"] for node in status["nodes"]):
-                return
-            await asyncio.sleep(POLL_EVERY_S)

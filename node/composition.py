@@ -31,7 +31,6 @@ from node.service.cluster.service import Cluster
 from node.service.core.base import Dependencies, Identity
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
-from node.service.dead_runs.migration import DeadListMigration
 from node.service.dead_runs.service import DeadRuns
 from node.service.events import RunEvents
 from node.service.explanations import Explanations
@@ -154,7 +153,6 @@ def compose(
     for loop in (archive.archiver.archive_forever, archive.archiver.maintain_forever, archive.replica.run):
         runtime.add_loop("archive", loop)
     history = RunHistory(shared, keep_days=config.runs_keep_days)
-    runtime.add_loop("archive", DeadListMigration(shared, history=history).run)
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
     return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive, history, delivery))

@@ -22,10 +22,9 @@ from statemachine.cluster.integrity import clear_alarm, raise_alarm
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, retire_member, suspect_session
-from statemachine.cluster.upgrades import raise_version
+from statemachine.cluster.upgrades import first_version, raise_version
 from statemachine.cluster.worker_sessions import forget_workers, renew_workers, worker_request
 from statemachine.dead.dismiss import dismiss_run, dismiss_runs
-from statemachine.dead.migration import index_dead_runs
 from statemachine.dedupe import (
     Proposal,
     last_incarnation,
@@ -65,7 +64,7 @@ from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64
 from statemachine.store.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
-from statemachine.store.version_history import last_unsupported_index, read_history, read_version
+from statemachine.store.version_history import check_state, last_unsupported_index, read_version, write_version
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
 _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"]))
@@ -115,7 +114,6 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Redrive: redrive,
     c.DismissRun: dismiss_run,
     c.DismissRuns: dismiss_runs,
-    c.IndexDeadRuns: index_dead_runs,
     c.OpenSession: open_session,
     c.RenewSession: renew_session,
     c.SuspectSession: suspect_session,
@@ -168,9 +166,8 @@ class Machine:
         UnsupportedVersion, and CorruptState if one of the smaller tables, which are verified now, is damaged."""
         self._on_failure = on_failure
         self._environment = environment
-        self._state = create_state(environment)
+        self._state = create_state(environment, lambda state: check_state(state, state.tables, "the data directory"))
         with self.begin() as transaction:
-            cluster_version.check_supported(read_version(transaction, transaction.tables), "the data directory")
             verify_tables(transaction, START_PAGES_MAX)
 
     @contextmanager
@@ -189,8 +186,8 @@ class Machine:
     def versions(self) -> tuple[int, int, int]:
         """Return this build's oldest and newest cluster version, and the committed one (0 if there is none yet)."""
         with self.begin() as transaction:
-            history = read_history(transaction, transaction.tables)
-        return cluster_version.VERSION_MIN, cluster_version.VERSION_MAX, history[-1][0] if history else 0
+            version = read_version(transaction, transaction.tables)
+        return cluster_version.VERSION_MIN, cluster_version.VERSION_MAX, version
 
     def applied_index(self, transaction: Any) -> int:
         """Return the index of the last applied entry, or 0 for an empty store."""
@@ -223,7 +220,10 @@ class Machine:
         tables = transaction.tables
         assert index == read_applied_index(transaction, tables) + 1, "entries are applied in order, each once"
         scrub_if_due(transaction)
-        outer = APPLYING_VERSION.set(read_version(transaction, tables))
+        version = read_version(transaction, tables)
+        if not version and proposal is not None and (version := first_version(proposal.commands)):
+            write_version(transaction, tables, version, index=index)
+        outer = APPLYING_VERSION.set(version)
         try:
             applied = Applied(()) if proposal is None else self._apply_once(transaction, tables, index, proposal)
         finally:
@@ -265,13 +265,19 @@ class Machine:
         """
         standby = self._state.standby(transaction)
         is_valid = write_chunk(standby, chunk)
-        cluster_version.check_supported(read_version(standby, standby.tables), "the snapshot")
+        if version := read_version(standby, standby.tables):
+            cluster_version.check_supported(version, "the snapshot")
         return is_valid
 
     def install(self, transaction: Any, *, index: int) -> bool:
-        """Activate the received snapshot. Return False, changing nothing, if it is incomplete or not at `index`."""
-        if not is_complete(self._state.standby(transaction), index):
+        """Activate the received snapshot. Return False, changing nothing, if it is incomplete or not at `index`.
+
+        Raise UnsupportedVersion if this build cannot use its state.
+        """
+        standby = self._state.standby(transaction)
+        if not is_complete(standby, index):
             return False
+        check_state(standby, standby.tables, "the snapshot")
         self._state.flip(transaction)
         return True
 

@@ -11,12 +11,12 @@ from typing import Any
 
 import lmdb
 
-from statemachine.model.cluster_version import check_supported
 from statemachine.model.records import DiskUsage
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.scrub import verify_tables
 from statemachine.store.snapshot import StateCopy
 from statemachine.store.tables import MAP_SIZE_BYTES, State, open_environment
+from statemachine.store.version_history import check_state
 
 
 class StateMissing(Exception):
@@ -65,8 +65,9 @@ class StateReader:
 
         `verify` and `open_snapshot` check this first, or they would report an intact state as corrupt.
         """
-        with self.read_view() as view:
-            check_supported(view.cluster_version(), "the data directory")
+        with self._state.recording_damage(), self._environment.begin() as raw:
+            transaction = self._state.active(raw)
+            check_state(transaction, transaction.tables, "the data directory")
 
     def verify(self) -> None:
         """Verify every row and table sum in one read transaction, for a stopped node. Raise CorruptState."""

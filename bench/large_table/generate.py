@@ -33,8 +33,6 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import CREATED_JOBS_MAX, CreateJobs, PutJob
-from statemachine.store.job_health import ALL_INDEXED
-from statemachine.store.tables import INDEXED_UNTIL_KEY
 from statemachine.store.version_history import write_version
 
 MEMBERS = ("n1", "n2", "n3")
@@ -90,7 +88,6 @@ def _write_state(database: Path, jobs: Iterable[Job]) -> None:
         machine = Machine(disk.environment)
         with machine.begin(write=True) as state:
             write_version(state, state.tables, VERSION_MAX, index=0)
-            state.put(INDEXED_UNTIL_KEY, ALL_INDEXED, db=state.tables.meta)  # as the first renewal would
         creates, index = (PutJob(now_ms=job.created_ms, job=job) for job in jobs), 0
         while batch := tuple(islice(creates, CREATED_JOBS_MAX)):
             index += 1

@@ -47,7 +47,6 @@ from statemachine.store.keys import (
 from statemachine.store.rollup_queue import entries_in
 from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
 from statemachine.store.sessions import free_keys
-from statemachine.store.tables import INDEXED_UNTIL_KEY
 
 
 class Driver(Protocol):
@@ -166,11 +165,11 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
         assert session.held_due == claims[due] <= session.slots + leased[due]
         assert session.held_ahead == claims[ahead] <= session.ahead + leased[ahead]
     with driver.read_view() as view:
-        depth, counters, version = view.queue_depth(), view.counters(), view.cluster_version()
+        depth, counters = view.queue_depth(), view.counters()
     queued = [run for run in runs.values() if run.state is RunState.QUEUED]
     waiting = Counter(run.priority for run in queued if not (run.parked or run.fan_out))
     assert depth == [waiting[priority] for priority in range(10)]
-    states = Counter(run.state for run in runs.values() if version < 4 or not run.repeats_node_runs)
+    states = Counter(run.state for run in runs.values() if not run.repeats_node_runs)
     assert counters.runs_dead == sum(counters.dead_by_team.values())
     ended = {state: getattr(counters, f"runs_{state.value}") for state in FINAL_STATES}
     assert all(count >= states[state] for state, count in ended.items())
@@ -235,7 +234,7 @@ def check_dead_list(driver: Driver, runs: dict[str, Run]) -> None:
         for team in {None, *(group.team for group in groups)}:
             own = [group for group in groups if team in (None, group.team)]
             assert list(dead.groups(team, None, None)) == own and dead.count(team) == sum(group.runs for group in own)
-        listed = [dead_run_of(run) for run in runs.values() if dead.is_listed(run) and dead.is_indexed(run)]
+        listed = [dead_run_of(run) for run in runs.values() if dead.is_listed(run)]
         stored = Counter((GroupKey.of(run), dead.slice_of(run)) for run in listed)
     assert all(run.death is None for run in runs.values() if run.state is not RunState.DEAD)
     assert len(driver.table("dead_group_order")) == 2 * len(groups) == 2 * len(driver.table("dead_groups"))
@@ -275,11 +274,10 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     named = {f"{name}\0{job.job_id}".encode() for job in jobs for name in job.exclude_calendars}
     assert set(driver.table("calendar_jobs")) == named
     assert {key.split(b"\0")[0] for key in named} <= set(driver.table("calendars"))
-    unmigrated = list(driver.table("job_names").values())
     for table in ("names", "team_names"):
-        assert sorted([*driver.table(table).values(), *unmigrated]) == sorted(job.job_id.encode() for job in jobs)
+        assert sorted(driver.table(table).values()) == sorted(job.job_id.encode() for job in jobs)
     paused = {job.job_id.encode() for job in jobs if job.paused_ms is not None}
-    assert paused.difference(unmigrated) <= set(driver.table("paused_jobs")) <= paused
+    assert set(driver.table("paused_jobs")) == paused
     assert len(driver.table("source_jobs")) == sum(len(job.source.filters()) for job in jobs if job.source)
     live = {(session.node, session.incarnation) for session in sessions_of(driver) if session.live}
     holding = {(run.node, run.session) for run in runs.values() if is_held(run) and run.session != DISCONNECTED}
@@ -309,15 +307,14 @@ def check_health_and_labels(driver: Driver) -> None:
     """Check the indexes and counts by health and label against a recount, and that a late job can recover."""
     jobs = {key: decode_job(value) for key, value in driver.table("jobs").items()}
     assert {*driver.table("late_jobs"), *driver.table("last_failures")} <= set(jobs)
-    until = driver.table("meta").get(INDEXED_UNTIL_KEY, b"")
-    indexed = [(key, job, team) for key, job in jobs.items() if key <= until for team in (None, job.team)]
+    indexed = [(key, job, team) for key, job in jobs.items() for team in (None, job.team)]
     labels = {label_prefix(team, *label) + key for key, job, team in indexed for label in job.labels.items()}
     assert set(driver.table("label_jobs")) == labels
     pending = {entry.run_id for row in driver.table("ended").items() for entry in entries_in(*row)}
     with driver.read_view() as view:
         rows = [(team, view.job_health(job), key) for key, job, team in indexed]
         counts = Counter((team, health) for team, health, _ in rows)
-        for team in {team for team, _ in counts} if view.job_index().covers_all_jobs() else ():
+        for team in {team for team, _ in counts}:
             assert view.job_index().health_counts(team) == {health: counts[team, health] for health in HEALTHS}
         for key in driver.table("late_jobs"):
             cause = view.last_error(key.decode(), "late", JobStats())

@@ -30,8 +30,7 @@ def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapp
     archived = archived_runs(view, [folders[node], *folders.values()])
     runs = {run_id: run for run_id, run in archived.items() if run.job_id in known}
     runs |= {run.run_id: run for job_id in known for run in runs_of(view, job_id)}
-    is_complete = view.cluster_version() >= 4 and not view.dead_list.status().indexed_from
-    dead = [run for run in runs.values() if is_complete and run.state is RunState.DEAD and not is_summary(run)]
+    dead = [run for run in runs.values() if run.state is RunState.DEAD and not is_summary(run)]
     return FinalState(
         node=node,
         applied_index=view.applied_index(),
@@ -44,15 +43,13 @@ def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapp
         held={team: view.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
         hostile_jobs=[job.job_id for job in view.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
         dead_list={run.run_id: view.dead_list.is_listed(run) for run in dead},
-        index_answers=_job_answers(view) | _dead_list_answers(view, jobs.values() if is_complete else (), dead),
+        index_answers=_job_answers(view) | _dead_list_answers(view, jobs.values(), dead),
     )
 
 
 def _job_answers(view: ReadView) -> Answers:
     """List and count jobs by health and label, for each team and for all."""
     index, all_jobs, answers = view.job_index(), view.jobs(limit=None), Answers()
-    if not index.covers_all_jobs():
-        return answers
     healths = {job.job_id: view.job_health(job) for job in all_jobs}
     labels = sorted({label for job in all_jobs if job.team != HOSTILE_TEAM for label in job.labels.items()})
     for team in (None, *sorted({job.team for job in all_jobs})):

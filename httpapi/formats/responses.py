@@ -369,7 +369,7 @@ class DeadRunGroupPageResponse(PageResponse[DeadRunGroupResponse], frozen=True, 
 
     total_runs: Annotated[Count, doc("Number of runs in the groups of all pages.")]
     as_of: Annotated[Count, doc("Marks the moment of this read. Send it to dismiss only the runs that were dead then.")]
-    complete: Annotated[bool, doc("False while runs from before an upgrade are being indexed, and may be missing.")]
+    complete: Annotated[bool, doc("Always true. Clients of release 0.4.0 require it.")]
 
 
 class DismissedResponse(ResponseBody, frozen=True, kw_only=True):
@@ -619,10 +619,6 @@ class WorkerTotalsResponse(ResponseBody, frozen=True, kw_only=True):
     claims: Annotated[int, doc("Runs that workers hold, started or not.")]
 
 
-NO_WORKERS = WorkerTotalsResponse(known=0, live=0, available=0, slots=0, running=0, claims=0)
-"""The value for a report from a node of release 0.1."""
-
-
 class PurgeResponse(ResponseBody, frozen=True, kw_only=True):
     """The result of purging a node."""
 
@@ -737,7 +733,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     database: Annotated[DatabaseResponse | None, doc("The responding node's database. Null for a team token.")]
     archive: Annotated[ArchiveResponse | None, doc("The history archive. Null for a team token.")]
     backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]
-    workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")] = NO_WORKERS
+    workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")]
     nodes: Annotated[list[NodeResponse], doc("The nodes that have a replica of the state.")]
 
 

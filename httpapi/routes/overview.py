@@ -33,7 +33,7 @@ TeamOrAll = Annotated[str | None, doc("The team that the numbers are limited to,
 
 
 class JobCountsResponse(ResponseBody, frozen=True, kw_only=True):
-    """Jobs by health. For a while after an upgrade to 0.4.0, they add up to less than `total`."""
+    """Jobs by health."""
 
     total: Annotated[Count, doc("All jobs.")]
     failing: Annotated[Count, doc("Failing jobs.")]
@@ -70,7 +70,7 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     queued: Annotated[
         Count | None, doc("Due runs that wait for a node. Null for a team while the cluster has more than 5,000.")
     ]
-    dead: Annotated[Count | None, doc("Runs in the dead list. Null until an upgrade from 0.3.0 has indexed them.")]
+    dead: Annotated[Count, doc("Runs in the dead list.")]
     step_s: Annotated[Count, doc("Length of an interval: 60 for the last hour, 900 for the last 24 hours.")]
     intervals: Annotated[list[IntervalResponse], doc("The time series, oldest first. The last one is in progress.")]
     total: Annotated[IntervalResponse, doc("All intervals together.")]

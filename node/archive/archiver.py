@@ -31,7 +31,7 @@ logger = logging.getLogger(__name__)
 
 
 class Archiver:
-    """Idle on followers, before cluster version 2, and in a restored cluster until it is resumed."""
+    """Idle on followers, and in a restored cluster until it is resumed."""
 
     def __init__(
         self, config: NodeConfig, store: ArchiveStore, run_logs: RunLogs, log: Log, reader: StateReader, clock: Clock
@@ -75,7 +75,7 @@ class Archiver:
         if self._log.status.role is not Role.LEADER:
             return None
         with self._reader.read_view() as view:
-            return view.clock_ms() if view.cluster_version() >= 2 and not view.scheduling().is_restored else None
+            return None if view.scheduling().is_restored else view.clock_ms()
 
     # Archiving
 

@@ -55,7 +55,7 @@ class ClusterSettings:
     member_lease_s: float = 3.0
     """Replaces the TTL for a member that has no Raft connection to the leader, so that a killed member's runs move
     within 4 s. A member cannot know whether the leader sees a connection, so it always fences itself by this time.
-    Leaders rely on this value in every build that supports cluster version 2: raising it needs a new cluster version.
+    Leaders rely on this value in every build: raising it needs a new cluster version.
     """
     renew_every_s: float = 1.5
     """Renewal interval of a worker. Four renewals per TTL tolerate two consecutive losses."""

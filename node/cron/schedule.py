@@ -22,7 +22,7 @@ from node.cron.syntax.errors import InvalidSchedule, quoted
 from node.cron.syntax.fields import Hashed
 from node.cron.syntax.parser import Cron, Every
 from node.cron.ticks import OnceTicks, UnionTicks
-from node.cron.validate import cluster_version_for, validate_expression
+from node.cron.validate import validate_expression
 from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
 from statemachine.model.limits import SCHEDULES_MAX
 
@@ -31,7 +31,6 @@ __all__ = [
     "InvalidSchedule",
     "Schedule",
     "ScheduleSpec",
-    "cluster_version_for",
     "compile_schedule",
     "instant_text",
     "parse_run_at",

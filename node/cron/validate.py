@@ -8,7 +8,7 @@ from typing import cast
 
 from node.cron.pattern import HashResolver, canonical, pattern_of
 from node.cron.syntax.errors import InvalidSchedule, ParseError
-from node.cron.syntax.fields import DAY, KINDS, MONTH, FieldKind, Hashed, is_stepped_value
+from node.cron.syntax.fields import DAY, KINDS, MONTH, FieldKind, Hashed
 from node.cron.syntax.parser import Cron, Every, parse
 from node.cron.syntax.steps import is_wildcard
 from node.cron.syntax.suggestions import suggest_expression
@@ -33,14 +33,6 @@ def validate_expression(text: str, index: int | None = None) -> Cron | Every:
             suggestion=suggestion,
             settings="dst_gap skip and dst_fold both" if is_now_fixed else "",
         ) from None
-
-
-@lru_cache(maxsize=EXPRESSION_CACHE_SIZE)
-def cluster_version_for(text: str) -> int:
-    """Return the lowest cluster version at which every node can parse a valid expression."""
-    fields = zip(KINDS, text.split(), strict=False) if "/" in text else ()
-    items = ((kind, item) for kind, field in fields for item in field.split(",") if "/" in item)
-    return 3 if any(is_stepped_value(kind, item) for kind, item in items) else 1
 
 
 @lru_cache(maxsize=EXPRESSION_CACHE_SIZE)

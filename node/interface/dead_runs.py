@@ -28,8 +28,6 @@ class DeadGroups:
     """Runs in the groups of all pages."""
     as_of: int
     """The stamp of the last run that had died when the page was read."""
-    complete: bool
-    """False while runs from before an upgrade may be missing."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -169,15 +169,12 @@ class Coordinator:
         live = [session for session in sessions if session.live]
         _observe_renewals(self._last_renewals, now_s, live)
         _observe_renewals(self._first_seen, now_s, sessions)
-        self._unreachable = {
-            session.node for session in live if session.node in disconnected and _has_member_lease(session)
-        }
+        self._unreachable = {session.node for session in live if session.node in disconnected}
         self._compare_clocks(now_s, live, view.clock_ms())
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
         actions += self._expire_ended(now_ms, view)
-        if view.cluster_version() >= 2:
-            actions += self._check_workers(now_s, now_ms, view)
+        actions += self._check_workers(now_s, now_ms, view)
         for session in sessions:
             if not session.live and now_s >= self._lease_check_s.get(session.node, now_s):
                 actions += self._expire_leases(now_s, now_ms, session, view)
@@ -187,8 +184,7 @@ class Coordinator:
     def _check_workers(self, now_s: float, now_ms: int, view: ReadView) -> list[Action]:
         """Check the next workers. The step ends early once its actions, and those in flight, are enough work."""
         actions: list[Action] = []
-        replicas = [session for session in view.sessions() if not (session.raft or session.takes_buckets)]
-        gone = [session for session in replicas if self._is_gone(now_s, session, view)]  # Workers of release 0.1.
+        gone: list[WorkerSession] = []
         budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
         for worker in self._sweep.next_slice(view):
             _observe_renewals(self._first_seen, now_s, [worker])
@@ -216,9 +212,9 @@ class Coordinator:
             actions.append(Action(key=("forget", "", 0), command=ForgetWorkers(now_ms=now_ms, sessions=sessions)))
         return [replace(action, is_urgent=False) for action in actions]
 
-    def _is_gone(self, now_s: float, session: Session, view: ReadView) -> bool:
+    def _is_gone(self, now_s: float, session: WorkerSession, view: ReadView) -> bool:
         silent_s = now_s - self._first_seen[session.node].seen_s
-        if isinstance(session, WorkerSession) and silent_s >= FORGET_OBSERVED_S:  # Count the time under other leaders.
+        if silent_s >= FORGET_OBSERVED_S:  # Count the time under other leaders.
             silent_s = max(silent_s, ((view.clock_ms() or 0) - session.renewed_ms) / 1000)
         return not session.live and silent_s >= FORGET_AFTER_S and not any(view.claims_of(session.node, DISCONNECTED))
 
@@ -311,11 +307,6 @@ class Coordinator:
             return False
         self._proposed[key] = now_s
         return True
-
-
-def _has_member_lease(session: Session) -> bool:
-    """Return whether the node stops by `member_lease_s`. Release 0.1.0 and workers rely on the full TTL."""
-    return bool(session.raft) and session.version_max >= 2
 
 
 def plan_moves(owners: Sequence[BucketOwner], nodes: Collection[str]) -> tuple[BucketMove, ...]:

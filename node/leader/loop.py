@@ -121,7 +121,7 @@ class LeaderLoop:
 
     def _retire_removed(self, now_ms: int, view: ReadView, members: tuple[str, ...]) -> None:
         """Keep `all_nodes` jobs from expecting a removed member, whose last session stays in the state."""
-        for session in view.sessions() if view.cluster_version() >= 3 else ():
+        for session in view.sessions():
             if session.raft and session.slots and not session.live and session.node not in members:
                 command = RetireMember(now_ms=now_ms, node=session.node, incarnation=session.incarnation)
                 self._tasks.spawn(self._retire(command))

@@ -13,7 +13,7 @@ from typing import Any, Unpack
 from msgspec.structs import replace
 
 from node.base.isolation import contain
-from node.cron.schedule import ScheduleSpec, cluster_version_for
+from node.cron.schedule import ScheduleSpec
 from node.interface.errors import (
     Conflict,
     FieldError,
@@ -57,7 +57,6 @@ from node.service.search.history import RunHistory
 from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
-from statemachine.model.cluster_version import VERSION_FIRST, version_of
 from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
@@ -202,12 +201,6 @@ class Jobs(BaseService):
         if job.notify is not None:
             stored = None if before is None else before.job.notify
             job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
-        # The state machine does not parse schedules, so it cannot reject syntax that an older node could not fire.
-        if (version := max(map(cluster_version_for, job.expressions), default=VERSION_FIRST)) > VERSION_FIRST:
-            with self._reads.open_at(0) as (view, _):
-                if view.cluster_version() < version:
-                    reason = f"a step after a single value requires cluster version {version}"
-                    raise Invalid.of_field("schedule", f"{reason}; remove the step, or finish the upgrade")
         return job
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
@@ -227,9 +220,6 @@ class Jobs(BaseService):
         """Return a reply for each create, or none if they were not applied and have to be proposed one by one."""
         if len(creates) < 2:
             return [await self._proposer.propose(create) for create in creates]
-        with self._reads.open_at(0) as (view, _):
-            if view.cluster_version() < version_of(CreateJobs):
-                return ()
         try:
             reply = await self._proposer.propose(CreateJobs(now_ms=creates[-1].now_ms, creates=creates))
         except HoraeError as error:

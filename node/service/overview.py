@@ -72,7 +72,7 @@ class OverviewView:
     has_more_running: bool
     longest_running: Sequence[Run]
     queued: int | None
-    dead: int | None
+    dead: int
     step_ms: int
     intervals: Sequence[IntervalView]
     total: IntervalView
@@ -123,7 +123,7 @@ class Overview(BaseService):
                 has_more_running=has_more_running,
                 longest_running=[run for run_id in longest if (run := view.run(run_id))],
                 queued=view.queued_runs(team, now_ms),
-                dead=None if view.dead_list.status().indexed_from else view.dead_list.count(team),
+                dead=view.dead_list.count(team),
                 step_ms=resolution.step_ms,
                 intervals=[_view_of(interval) for interval in series],
                 total=_view_of(_total_of(series)),

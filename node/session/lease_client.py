@@ -151,6 +151,8 @@ class SessionClient(BaseSessionClient):
             self._skews.observe_cluster_clock(view.clock_ms())
 
     def _open_command(self, incarnation: int) -> OpenSession:
+        with self._reader.read_view() as view:
+            is_new_cluster = not view.cluster_version()
         return OpenSession(
             now_ms=self._clock.wall_ms(),
             node=self._config.node,
@@ -160,7 +162,7 @@ class SessionClient(BaseSessionClient):
             slots=self._config.slots,
             ahead=self._config.ahead,
             version=self._version,
-            version_min=VERSION_MIN,
+            version_min=VERSION_MAX if is_new_cluster else VERSION_MIN,  # The first session sets the version.
             version_max=VERSION_MAX,
             tzdata=self._tzdata,
             kind_slots=self._kind_slots,

@@ -35,7 +35,7 @@ def read_idempotency_entry(transaction: Any, tables: Tables, team: str, key: str
 
 @lru_cache(maxsize=1)  # A key is looked up and then stored.
 def _line_key(team: str, key: str) -> bytes | None:
-    """Return the row key for KEY:LINE, as batches use it, from cluster version 2 on.
+    """Return the row key for KEY:LINE, as batches use it, or None for any other key.
 
     The lines of a batch sort together. By digest, each would rewrite another page of a large table.
     """
@@ -48,7 +48,7 @@ def store_idempotency_entry(ctx: ApplyContext, team: str, key: str | None, entry
     if key is None:
         return
     _prune(ctx, entry.created_ms)
-    entry_key = (_line_key(team, key) if ctx.version >= 2 else None) or pair_key(team, key)
+    entry_key = _line_key(team, key) or pair_key(team, key)
     before = ctx.transaction.get(entry_key, db=ctx.tables.idempotency)
     if before is not None:
         # The key has expired. Delete its time index row, or pruning that row would delete the new entry.

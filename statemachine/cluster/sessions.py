@@ -14,11 +14,9 @@ from statemachine.access.grants import require_tokens, requires_tokens
 from statemachine.access.tokens import create_token
 from statemachine.cluster.integrity import record_report
 from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, keep_with_node
-from statemachine.cluster.upgrades import set_first_version
 from statemachine.history.activity import sample_queue
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
-from statemachine.jobs.indexes import migrate_job_indexes
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
 from statemachine.protocol.commands import (
@@ -52,7 +50,6 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
         if command.first_token is not None and not requires_tokens(ctx.transaction, ctx.tables):
             create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))
         require_tokens(ctx.transaction, ctx.tables)
-    set_first_version(ctx, command.version_min)
     ctx.add_session(session_of(ctx, command))
     # Adopt in this apply, or dispatch would give the slots of these attempts to other runs.
     adopt(ctx, command.node, DISCONNECTED)
@@ -112,10 +109,9 @@ def _run_maintenance(ctx: ApplyContext) -> None:
         roll_up(ctx, ROLLUP_MAX)
         scan_late_runs(ctx)
         sample_queue(ctx)
-        migrate_job_indexes(ctx)
     else:
         slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
-        ctx.deferred += [*slices, scan_late_runs, sample_queue, migrate_job_indexes]
+        ctx.deferred += [*slices, scan_late_runs, sample_queue]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:

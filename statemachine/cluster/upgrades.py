@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 
 from statemachine.model.records import Session
-from statemachine.protocol.commands import PlainReply, RaiseVersion
+from statemachine.protocol.codec import Undecodable, decode_command
+from statemachine.protocol.commands import OpenSession, PlainReply, RaiseVersion
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.tables import read_applied_index
-from statemachine.store.version_history import read_history, read_version, write_version
+from statemachine.store.version_history import read_version, write_version
 
 
 def newest_versions(sessions: Iterable[Session], members: Collection[str]) -> dict[str, int]:
@@ -30,15 +32,19 @@ def raise_version(ctx: ApplyContext, command: RaiseVersion) -> PlainReply:
     sessions = (node_state.session for node_state in ctx.nodes.values())
     if min(newest_versions(sessions, command.members).values()) < command.version:
         return PlainReply(code="upgrade_required")
-    _write(ctx, command.version)
+    index = read_applied_index(ctx.transaction, ctx.tables) + 1
+    write_version(ctx.transaction, ctx.tables, command.version, index=index)
     return PlainReply()
 
 
-def set_first_version(ctx: ApplyContext, version: int) -> None:
-    """Store the version of a new cluster, so that it no longer depends on the build that reads the state."""
-    if not read_history(ctx.transaction, ctx.tables):
-        _write(ctx, version)
+def first_version(commands: Iterable[bytes]) -> int:
+    """Return the version that encoded commands give to a new cluster, or 0 if none of them opens a session.
 
-
-def _write(ctx: ApplyContext, version: int) -> None:
-    write_version(ctx.transaction, ctx.tables, version, index=read_applied_index(ctx.transaction, ctx.tables) + 1)
+    It is the session's `version_min`, as in every earlier release, so builds that disagree halt instead of diverging.
+    Until then the version is 0, and every command is rejected with `upgrade_required`.
+    """
+    for data in commands:
+        with suppress(Undecodable):
+            if isinstance(command := decode_command(data), OpenSession):
+                return command.version_min
+    return 0

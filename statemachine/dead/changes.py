@@ -21,17 +21,12 @@ def dead_list(ctx: ApplyContext) -> DeadList:
     return DeadList(ctx.transaction, ctx.tables)
 
 
-def write_status(ctx: ApplyContext, status: DeadListStatus) -> None:
-    ctx.transaction.put(DEAD_LIST_KEY, encode(status), db=ctx.tables.meta)
-
-
 def list_run(ctx: ApplyContext, run: Run) -> Run:
-    """Add a run that has just died, and return it with its `death`. Call this before `ctx.count_dead`."""
-    if ctx.version < 4 or is_summary(run):
+    """Add a run that has just died, and return it with its `death`."""
+    if is_summary(run):
         return run
-    status = dead_list(ctx).status()
-    stamp = max(status.stamp + 1, ctx.now_ms * 1000)
-    write_status(ctx, replace(status, stamp=stamp))
+    stamp = max(dead_list(ctx).status().stamp + 1, ctx.now_ms * 1000)
+    ctx.transaction.put(DEAD_LIST_KEY, encode(DeadListStatus(stamp=stamp)), db=ctx.tables.meta)
     run = replace(run, death=Death(stamp=stamp, cause=cause_of(run)))
     add(ctx, dead_run_of(run))
     return run
@@ -39,7 +34,7 @@ def list_run(ctx: ApplyContext, run: Run) -> Run:
 
 def unlist_run(ctx: ApplyContext, run: Run) -> None:
     """Remove a dead run that is redriven or deleted, if it is listed."""
-    if ctx.version >= 4 and not is_summary(run) and dead_list(ctx).is_indexed(run):
+    if not is_summary(run):
         remove(ctx, dead_run_of(run))
 
 
@@ -48,8 +43,7 @@ def add(ctx: ApplyContext, run: DeadRun) -> None:
     added = DeadSlice(
         first=run.stamp, last=run.stamp, from_ms=due_ms, until_ms=due_ms, count=1, run_id=run.run_id, error=run.error
     )
-    covering = dead_list(ctx).slice_of(run)  # Only runs from before cluster version 4 arrive out of order.
-    _put(ctx, group, added if covering is None else _merged(added, covering))
+    _put(ctx, group, added)
     _update_group(ctx, group, 1)
 
 
@@ -76,33 +70,23 @@ def remove_through(ctx: ApplyContext, group: GroupKey, stamp: int, limit: int) -
     return removed
 
 
-def compact(ctx: ApplyContext, run: DeadRun, *, with_next: bool = False) -> None:
+def compact(ctx: ApplyContext, run: DeadRun) -> None:
     """Merge the slice of an archived run with the previous one of the same hour, so that it needs no row of its own."""
     index, group = dead_list(ctx), GroupKey.of(run)
     if (own := index.slice_of(run)) is None:
         return
-    own = _merge(ctx, group, index.slice_before(group, own.first), own)
-    if with_next and (following := next(index.slices(group, own.last + 1), None)):
-        _merge(ctx, group, own, following)
-
-
-def _merge(ctx: ApplyContext, group: GroupKey, earlier: DeadSlice | None, later: DeadSlice) -> DeadSlice:
-    if earlier is None or earlier.first // SLICE_SPAN != later.last // SLICE_SPAN:
-        return later
-    merged = _merged(earlier, later)
+    earlier = index.slice_before(group, own.first)
+    if earlier is None or earlier.first // SLICE_SPAN != own.last // SLICE_SPAN:
+        return
     ctx.transaction.delete(group.slice_key(earlier.last), db=ctx.tables.dead_slices)
-    _put(ctx, group, merged)
-    return merged
-
-
-def _merged(other: DeadSlice, last: DeadSlice) -> DeadSlice:
-    return replace(
-        last,
-        first=min(other.first, last.first),
-        from_ms=min(other.from_ms, last.from_ms),
-        until_ms=max(other.until_ms, last.until_ms),
-        count=other.count + last.count,
+    merged = replace(
+        own,
+        first=earlier.first,
+        from_ms=min(earlier.from_ms, own.from_ms),
+        until_ms=max(earlier.until_ms, own.until_ms),
+        count=earlier.count + own.count,
     )
+    _put(ctx, group, merged)
 
 
 def _put(ctx: ApplyContext, group: GroupKey, item: DeadSlice) -> None:

@@ -17,16 +17,12 @@ from statemachine.store.keys import SEPARATOR, U64, parse_run_id
 from statemachine.store.manifest import read_history_status
 from statemachine.store.tables import Tables
 
-INDEXING = "indexing"
-
 
 def dismiss_run(ctx: ApplyContext, command: DismissRun) -> Reply:
     """Remove one run from the dead list, unless it has been redriven since the proposer read it."""
     run = command.run
     if parse_run_id(run.run_id) is None:
         return PlainReply(code="unknown_run")
-    if dead_list(ctx).status().indexed_from:
-        return PlainReply(code=INDEXING)
     stored = ctx.run(run.run_id)
     if stored is None and command.sequence != read_history_status(ctx.transaction, ctx.tables).sequence:
         return PlainReply(code="version_conflict")
@@ -40,8 +36,6 @@ def dismiss_run(ctx: ApplyContext, command: DismissRun) -> Reply:
 
 def dismiss_runs(ctx: ApplyContext, command: DismissRuns) -> Reply:
     """Remove the oldest slices of the selected groups, within DISMISS_COST_MAX."""
-    if dead_list(ctx).status().indexed_from:
-        return PlainReply(code=INDEXING)
     prefix = groups_prefix(command.team, command.job_id, command.cause)
     budget, runs = DISMISS_COST_MAX, 0
     for group in list(islice(dead_list(ctx).group_keys(prefix, command.start), budget // DISMISS_GROUP_COST + 1)):

@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from statemachine.dead.causes import dead_run_of, is_summary
 from statemachine.model.dead_list import DeadListStatus, DeadRun, DeadSlice
-from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.keys import LANE_END, SEPARATOR, U64, job_id_of, team_prefix
@@ -17,7 +16,6 @@ from statemachine.store.tables import DEAD_LIST_KEY, Tables
 
 GROUP_ROW = Struct(">QQ")
 """A value of `dead_groups`: the number of runs, and the last stamp of the last slice."""
-NOT_INDEXED = DeadListStatus(indexed_from=f"{TIME_MS_MAX + 1:012x}-0")
 
 decode_slice = decoder_of(DeadSlice)
 _decode_status = decoder_of(DeadListStatus)
@@ -95,12 +93,10 @@ class DeadList:
 
     def status(self) -> DeadListStatus:
         value = self._transaction.get(DEAD_LIST_KEY, db=self._tables.meta)
-        if value is not None:
-            return _decode_status(value)  # type: ignore[no-any-return]
-        return NOT_INDEXED if self._transaction.stat(self._tables.dead_counts)["entries"] else DeadListStatus()
+        return DeadListStatus() if value is None else _decode_status(value)
 
     def count(self, team: str | None = None, job_id: str | None = None) -> int:
-        """Return the number of listed runs. It is too low until the upgrade has indexed all earlier runs."""
+        """Return the number of listed runs."""
         if team is not None and job_id is not None:
             rows = self.rows(self._tables.dead_groups, groups_prefix(team, job_id))
             return sum(GROUP_ROW.unpack(value)[0] for _, value in rows)
@@ -109,13 +105,7 @@ class DeadList:
 
     def is_listed(self, run: Run) -> bool:
         """Return whether a run of either tier is in the dead list."""
-        if run.state is not RunState.DEAD or is_summary(run):
-            return False
-        return not self.is_indexed(run) or self.slice_of(dead_run_of(run)) is not None
-
-    def is_indexed(self, run: Run) -> bool:
-        """Return whether a dead run has been added to the slices. It may have been dismissed since."""
-        return run.death is not None or run.run_id >= self.status().indexed_from
+        return run.state is RunState.DEAD and not is_summary(run) and self.slice_of(dead_run_of(run)) is not None
 
     def slice_of(self, run: DeadRun) -> DeadSlice | None:
         """Return the slice that counts a run, if any."""
@@ -153,23 +143,17 @@ class DeadList:
             found = cursor.prev()
 
     def _group_at(self, position: bytes) -> DeadGroup:
-        group = self.group(GroupKey.decode(position[U64.size :]))
-        assert group is not None, "a listed group has a slice"
-        return group
-
-    def group(self, key: GroupKey) -> DeadGroup | None:
-        if (last := self.slice_before(key)) is None:
-            return None
+        key = GroupKey.decode(position[U64.size :])
+        last = self.slice_before(key)
+        assert last is not None, "a listed group has a slice"
         runs, _ = GROUP_ROW.unpack(self._transaction.get(key.encode(), db=self._tables.dead_groups))
         return DeadGroup(*key, runs, next(self.slices(key)).first, last.last, last.run_id, last.error)
 
     def due_ranges(self, prefix: bytes, limit: int) -> list[tuple[int, int]] | None:
         """Return inclusive ranges that hold the due times of all listed runs with a `groups_prefix`.
 
-        Return None if they are not known, or if there are more than `limit`.
+        Return None if there are more than `limit`.
         """
-        if self.status().indexed_from:
-            return None
         slices = islice((item for group in self.group_keys(prefix) for item in self.slices(group)), limit + 1)
         ranges = [(item.from_ms, item.until_ms) for item in slices]
         return ranges if len(ranges) <= limit else None

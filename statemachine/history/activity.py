@@ -1,4 +1,4 @@
-"""Time series of run results, start delays and queue depth, per team and in total (cluster version 4).
+"""Time series of run results, start delays and queue depth, per team and in total.
 
 The total has a row for every interval in which a session was renewed, so a missing one means that nothing was measured.
 A team has a row only for the intervals in which it had something to count.
@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from statemachine.model.cluster_version import since
 from statemachine.model.limits import (
     ACTIVITY_PRUNED_MAX,
     ACTIVITY_TEAMS_MAX,
@@ -55,7 +54,6 @@ LAST_DAY = Resolution(900_000, 96)
 RESOLUTIONS = (LAST_HOUR, LAST_DAY)
 
 
-@since(4)
 class Activity(Record, frozen=True, kw_only=True):
     """The results, start delays and queue depth of one interval, for one team or for all."""
 
@@ -141,8 +139,6 @@ class Interval(NamedTuple):
 
 def record_activity(ctx: ApplyContext, entries: Mapping[str, Sequence[RollupEntry]]) -> None:
     """Count rollup entries, which are given by team, at the times when they happened."""
-    if ctx.version < 4:
-        return
     step_ms = LAST_HOUR.step_ms
     minutes: defaultdict[int, dict[str, Activity]] = defaultdict(dict)
     for team, team_entries in entries.items():
@@ -158,7 +154,7 @@ def record_activity(ctx: ApplyContext, entries: Mapping[str, Sequence[RollupEntr
 def sample_queue(ctx: ApplyContext) -> None:
     """Record the depth of the queue and delete expired intervals, once per QUEUE_SAMPLE_INTERVAL_MS."""
     sample = U64.pack((ctx.clock_ms or 0) // QUEUE_SAMPLE_INTERVAL_MS)
-    if ctx.version < 4 or sample == ctx.transaction.get(QUEUE_SAMPLED_KEY, db=ctx.tables.meta):
+    if sample == ctx.transaction.get(QUEUE_SAMPLED_KEY, db=ctx.tables.meta):
         return
     ctx.transaction.put(QUEUE_SAMPLED_KEY, sample, db=ctx.tables.meta)
     total, teams = count_queued(ctx.transaction, ctx.tables, ctx.now_ms)

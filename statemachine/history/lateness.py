@@ -126,8 +126,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
         moved = replace(run, job_version=job.version, run_on=job.run_on)
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return
-    if ctx.version >= 4:
-        run = recorder.record(key, run)
+    run = recorder.record(key, run)
     _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
@@ -142,6 +141,6 @@ def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Make the job late if the run has waited too long. A backfill is expected to queue."""
     # A run that catches up or is redelivered has not been waiting since its release.
     since_ms = max(run.release_ms, run.created_ms, *(attempt.finished_ms or 0 for attempt in run.attempts))
-    if ctx.version >= 4 and ctx.now_ms - since_ms >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
+    if ctx.now_ms - since_ms >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
         detail = "the run is due, but no node has started it"
         mark_late(ctx, job, JobError(run_id=run.run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))

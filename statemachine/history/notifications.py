@@ -167,7 +167,7 @@ def _is_failing(ctx: ApplyContext, notification: Notification) -> bool:
 def _record_result(ctx: ApplyContext, notification: Notification, error: str | None, retry_ms: int | None) -> None:
     """Store a failure where the job's owner can see it, or remove the destination's failure after a success."""
     job_id, destination = notification.job_id, notification.destination
-    if ctx.version < 3 or ctx.transaction.get(job_id.encode(), db=ctx.tables.jobs) is None:
+    if ctx.transaction.get(job_id.encode(), db=ctx.tables.jobs) is None:
         return
     failures = [item for item in read_failures(ctx.transaction, ctx.tables, job_id) if item.destination != destination]
     if error is not None:

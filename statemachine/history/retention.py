@@ -330,7 +330,7 @@ def prune_runs(ctx: ApplyContext, command: PruneRuns) -> PlainReply:
     items = ctx.each(command.items, attrgetter("job_id"))
     pruned = [run for item in items if not ctx.is_quarantined(item.job_id) for run in _prune(ctx, item)]
     if pruned:
-        ctx.count("runs_pruned", sum(ctx.version < 4 or not run.repeats_node_runs for run in pruned))
+        ctx.count("runs_pruned", sum(not run.repeats_node_runs for run in pruned))
         ctx.emit(EVERY_NODE, RunsPruned(runs=tuple((run.run_id, run.attempt) for run in pruned), by=ctx.proposer))
     return PlainReply()
 

@@ -53,7 +53,7 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
 def roll_up_excess(ctx: ApplyContext) -> None:
     """Keep the backlog near ROLLUP_BACKLOG_MAX when runs finish faster than renewals roll them up."""
     excess = backlog_of(ctx.transaction, ctx.tables) - ROLLUP_BACKLOG_MAX
-    if excess > 0 and ctx.version >= 2 and ctx.now_ms != NO_TIME:
+    if excess > 0 and ctx.now_ms != NO_TIME:
         roll_up(ctx, min(excess, ROLLUP_MAX))
 
 
@@ -219,7 +219,7 @@ class HealthRollup:
         if is_routine and before.succeeded and not before.failed_attempts:
             return
         job = ctx.job(job_id)
-        if job is None or ctx.version < 4:
+        if job is None:
             return
         was_late = is_late = False
         if not is_routine:

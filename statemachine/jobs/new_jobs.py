@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from statemachine.jobs.indexes import has_unmigrated_jobs, index_jobs, job_id_by_name, team_name_key
+from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import Job
 from statemachine.store.apply_context import ApplyContext
@@ -29,9 +29,8 @@ class NewJobs:
         tables, ids = ctx.tables, [job.job_id.encode() for job in candidates]
         self._suspect_ids = self._prefixes_in(tables.jobs, ids) | self._prefixes_in(tables.job_archive, ids)
         """The ids that may be in use. All others are certainly free."""
-        self._may_have_taken_names = has_unmigrated_jobs(ctx.transaction, tables) or bool(
-            self._prefixes_in(tables.team_names, [team_name_key(job.team, job.name) for job in candidates])
-        )
+        names = [team_name_key(job.team, job.name) for job in candidates]
+        self._may_have_taken_names = bool(self._prefixes_in(tables.team_names, names))
 
     def is_id_taken(self, job_id: str) -> bool:
         """Return whether a live or deleted job has this id."""
@@ -64,10 +63,8 @@ class NewJobs:
     def _notify_owners(self) -> None:
         """Tell each bucket owner the earliest first tick of its new jobs. It scans for the others from there."""
         ctx = self._ctx
-        ticks = [(job.first_due_ms, job.job_id) for job in self._added if job.first_due_ms is not None]
-        if ctx.version >= 2:
-            until_ms = ctx.now_ms + SCANNED_AHEAD_MAX_MS
-            ticks = [tick for tick in ticks if tick[0] <= until_ms]
+        until_ms = ctx.now_ms + SCANNED_AHEAD_MAX_MS
+        ticks = [(ms, job.job_id) for job in self._added if (ms := job.first_due_ms) is not None and ms <= until_ms]
         earliest = {ctx.owner_of(job_id): (job_id, due_ms) for due_ms, job_id in sorted(ticks, reverse=True)}
         for job_id, due_ms in earliest.values():
             notify_bucket_owner(ctx, job_id, due_ms)

@@ -20,19 +20,19 @@ from statemachine.model.limits import (
 from statemachine.model.records import Session
 
 
-def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None, version: int) -> int | None:
+def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int | None:
     """Return the cluster clock, given each node's latest session and the previous value. None if never known."""
     live = [session for session in sessions if session.live]
     clock_ms = median_ms([session.wall_ms for session in live], last_ms)
     if last_ms is not None and is_clock_skewed(clock_ms, last_ms) and _is_unconfirmed(live, clock_ms, last_ms):
         steady_ms = nearest_ms([session.wall_ms for session in live], last_ms)
         clock_ms = last_ms if is_clock_skewed(steady_ms, last_ms) else steady_ms
-    waits = len(live) == 1 < len(sessions) and _must_wait(live[0], version)
+    waits = len(live) == 1 < len(sessions) and _must_wait(live[0])
     if waits and is_clock_skewed(clock_ms, last_ms, ALONE_SKEW_MAX_MS):
         # This node is the first one back after an outage, or the others are restarting. Its clock may be wrong, so keep
         # the previous time until the others return: a false jump would skip ticks.
         return last_ms
-    if version >= 2 and clock_ms is not None and last_ms is not None and _is_lone_lead(live, clock_ms, last_ms):
+    if clock_ms is not None and last_ms is not None and _is_lone_lead(live, clock_ms, last_ms):
         return last_ms
     return clock_ms
 
@@ -65,11 +65,10 @@ def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: in
     ) <= len(live)
 
 
-def _must_wait(session: Session, version: int) -> bool:
+def _must_wait(session: Session) -> bool:
     """Return whether the only live session needs more renewals before its clock may make the cluster clock jump."""
     was_always_alone = session.alone == session.renewal
-    factor = MEMBER_RENEWALS_FACTOR if version >= 2 else 1
-    return session.alone < factor * (ALONE_RENEWALS if was_always_alone else LEFT_ALONE_RENEWALS)
+    return session.alone < MEMBER_RENEWALS_FACTOR * (ALONE_RENEWALS if was_always_alone else LEFT_ALONE_RENEWALS)
 
 
 def median_ms(readings_ms: Collection[int], last_ms: int | None, near_ms: int = CLOCK_SKEW_MAX_MS) -> int | None:

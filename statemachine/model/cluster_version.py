@@ -12,12 +12,14 @@ from typing import Any, NamedTuple, TypeVar, get_args
 import msgspec
 from msgspec import NODEFAULT, UNSET, Struct
 
-VERSION_FIRST = 1
+VERSION_FIRST = 4
 """The version of everything that has no `since`."""
-VERSION_MIN = 1
-"""The oldest cluster version whose behaviour this build reproduces. A new cluster starts at this version."""
-VERSION_MAX = 4
-"""The newest cluster version that this build supports."""
+VERSION_MIN = 4
+"""The oldest cluster version whose behaviour this build reproduces."""
+VERSION_MAX = 5
+"""The newest cluster version that this build supports. A new cluster starts at this version."""
+OLDER_REMEDY = "upgrade to 0.4.0 first"
+"""The way to reach VERSION_MIN from an older version."""
 
 Class = TypeVar("Class", bound=type)
 
@@ -29,7 +31,7 @@ class UnsupportedVersion(Exception):
 def check_supported(version: int, source: str) -> None:
     """Raise UnsupportedVersion unless this build supports `version`. `source` names the data, as in "the snapshot"."""
     if not VERSION_MIN <= version <= VERSION_MAX:
-        remedy = "install a newer release" if version > VERSION_MAX else "upgrade one release at a time"
+        remedy = "install a newer release" if version > VERSION_MAX else OLDER_REMEDY
         raise UnsupportedVersion(
             f"{source} requires cluster version {version}, but this release supports "
             f"{format_range(VERSION_MIN, VERSION_MAX)}; {remedy} (docs/runbooks/upgrade.md)"
@@ -43,13 +45,13 @@ def format_range(lowest: int, highest: int) -> str:
 class since:  # noqa: N801  (reads like `doc` in annotations)
     """A declaration that something exists only from a cluster version on.
 
-        owner: Annotated[str | None, since(2)] = None            # a field
-        mode: Annotated[Literal["a", "b"], since(2, "b")] = "a"  # a value of a Literal
+        owner: Annotated[str | None, since(5)] = None            # a field
+        mode: Annotated[Literal["a", "b"], since(5, "b")] = "a"  # a value of a Literal
 
-        @since(2)                                                # a command, reply, record or target type
+        @since(5)                                                # a command, reply, record or target type
         class Rename(Command): ...
 
-        @since(2, "parked")                                      # a value of an enum
+        @since(5, "parked")                                      # a value of an enum
         class RunState(StrEnum): ...
 
     Until then, commands that use it are rejected, and the field is not stored.
@@ -66,6 +68,9 @@ class since:  # noqa: N801  (reads like `doc` in annotations)
 
 _CLASS_MARKS: dict[Any, list[since]] = {}
 
+OMIT_DEFAULT = since(VERSION_FIRST)
+"""Marks a field that every supported version has. Like any `since` field, it is not stored while it has its default."""
+
 
 class Feature(NamedTuple):
     """The newest thing that a value uses. `path` is its field, such as `job.target.url`, or "" for the value itself."""
@@ -75,13 +80,16 @@ class Feature(NamedTuple):
 
 
 class VersionedField(NamedTuple):
-    """A struct field that is newer than VERSION_FIRST, or that can hold something newer."""
+    """A struct field that has a `since`, or that can hold something that has one."""
 
     name: str
     default: Any
     version: int
+    """The version of the field's own `since`, or 0 if it has none."""
     values: Mapping[str, int]
     """The versions of its enum or Literal values."""
+    is_new: bool
+    """True if the field or anything that it can hold is newer than VERSION_FIRST."""
 
 
 _NOTHING_NEW = Feature(VERSION_FIRST)
@@ -103,11 +111,14 @@ def versioned_fields(kind: Any) -> tuple[VersionedField, ...]:
         classes = [part for part in parts if isinstance(part, type)]
         marks = [part for part in parts if isinstance(part, since)]
         marks += [mark for part in classes for mark in _CLASS_MARKS.get(part, ()) if mark.values]
-        if marks or any(version_of(part) > VERSION_FIRST or versioned_fields(part) for part in classes):
+        inner = [each for part in classes for each in versioned_fields(part)]
+        versions = [*(mark.version for mark in marks), *map(version_of, classes)]
+        is_new = max(versions, default=0) > VERSION_FIRST or any(each.is_new for each in inner)
+        if marks or inner or is_new:
             default = field.default if field.default_factory is NODEFAULT else field.default_factory()
-            version = max((mark.version for mark in marks if not mark.values), default=VERSION_FIRST)
+            version = max((mark.version for mark in marks if not mark.values), default=0)
             values = {value: mark.version for mark in marks for value in mark.values}
-            found.append(VersionedField(field.name, default, version, values))
+            found.append(VersionedField(field.name, default, version, values, is_new))
     return tuple(found)
 
 
@@ -122,8 +133,7 @@ def newest_feature(value: Struct) -> Feature:
     kind = type(value)
     newest = Feature(version_of(kind)) if kind in _CLASS_MARKS else _NOTHING_NEW
     for field in versioned_fields(kind):
-        content = getattr(value, field.name)
-        if content != field.default:
+        if field.is_new and (content := getattr(value, field.name)) != field.default:
             for feature in (Feature(field.version), *_features_in(content, field.values)):
                 if feature.version > newest.version:
                     newest = Feature(feature.version, f"{field.name}.{feature.path}".rstrip("."))
@@ -155,7 +165,7 @@ def as_of_version(value: Any, version: int) -> Any:
     config, changes = value.__struct_config__, {}
     for field in fields:
         content = getattr(value, field.name)
-        if field.version > version or (field.version > VERSION_FIRST and content == field.default):
+        if field.version > version or (field.version and content == field.default):
             changes[field.name] = field.default if config.array_like else UNSET
         elif content and content is not field.default:  # `omit_defaults` would write a converted default.
             changes[field.name] = as_of_version(content, version)
@@ -164,7 +174,7 @@ def as_of_version(value: Any, version: int) -> Any:
         return value
     items = list(msgspec.structs.astuple(value))
     for field in reversed(fields):
-        if field.version == VERSION_FIRST or items[-1] != field.default:
+        if not field.version or items[-1] != field.default:
             break
         items.pop()
     return items if config.tag is None else [config.tag, *items]

@@ -6,7 +6,6 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from statemachine.model.cluster_version import since
 from statemachine.model.limits import RUN_ID_LENGTH_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import Cause, Record, Stamp
 
@@ -18,7 +17,6 @@ SLICE_SPAN = 3_600_000_000
 TeamName = Annotated[str, Meta(max_length=TEAM_LENGTH_MAX, pattern=r"\A[!-~]+\Z")]
 
 
-@since(4)
 class DeadRun(Record, frozen=True, kw_only=True):
     """The fields of a dead run that the dead list uses."""
 
@@ -29,7 +27,6 @@ class DeadRun(Record, frozen=True, kw_only=True):
     error: Annotated[str, Meta(max_length=SAMPLE_LENGTH_MAX)]
 
 
-@since(4)
 class DeadSlice(Record, frozen=True, kw_only=True):
     """The listed runs of a group that have a range of stamps. The slices of a group do not overlap."""
 
@@ -46,11 +43,10 @@ class DeadSlice(Record, frozen=True, kw_only=True):
     """The error of that run."""
 
 
-@since(4)
 class DeadListStatus(Record, frozen=True, kw_only=True):
     """The counters of the dead list."""
 
     stamp: int = 0
     """The highest stamp so far."""
     indexed_from: str = ""
-    """Runs that died before cluster version 4 are in the slices only from this run id on. Empty once all are."""
+    """Always empty, except while release 0.4.0 indexes older runs. This release refuses such a state."""

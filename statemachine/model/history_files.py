@@ -7,7 +7,6 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from statemachine.model.cluster_version import since
 from statemachine.model.limits import DAY_S, INT_MAX, TIME_MS_MAX, WORD_LENGTH_MAX
 from statemachine.model.records import Record
 
@@ -16,7 +15,6 @@ _Time = Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
 _Count = Annotated[int, Meta(ge=0, le=INT_MAX)]
 
 
-@since(2)
 class HistoryFile(Record, frozen=True, kw_only=True):
     """An immutable file of finished runs that were all due on one UTC day."""
 
@@ -51,7 +49,6 @@ class HistoryFile(Record, frozen=True, kw_only=True):
         return f"day={day.isoformat()}/{self.name}"
 
 
-@since(2)
 class HistoryStatus(Record, frozen=True, kw_only=True):
     """The counters of the archive."""
 

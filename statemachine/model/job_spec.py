@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from statemachine.model.cluster_version import since
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
@@ -65,8 +65,8 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     on: Annotated[
         tuple[NotifyEvent, ...],
         doc("Events to send notifications for.", "Events", max_items=5),
-        since(3, "output"),
         msgspec.Meta(extra_json_schema={"maxItems": 6}),  # `output` does not count towards `max_items`.
+        since(4, "output"),
     ] = ("dead", "recovered")
     to: Annotated[
         tuple[str, ...],
@@ -76,7 +76,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
             max_items=10,
             item_length=2048,
         ),
-        since(3),
+        OMIT_DEFAULT,
     ] = ()
     url: Annotated[str, doc("Webhook URL that receives notifications by POST.", "Webhook URL", max_length=2048)] = ""
     threshold: Annotated[
@@ -108,7 +108,6 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
         return f"Notify({', '.join(self.on)} to {self.url.partition('?')[0].rpartition('@')[2]})"
 
 
-@since(3)
 class JobSource(msgspec.Struct, frozen=True, kw_only=True):
     """The entry of another scheduler that a job was imported from."""
 
@@ -311,7 +310,6 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     all_nodes: Annotated[
         bool,
         doc("Run each tick on every node that matches `run_on`, with a result per node.", "Run on all nodes"),
-        since(3),
     ] = False
     notify: Annotated[Notify | None, doc("Notification settings. Defaults to the team's.", "Notifications")] = None
     pause_on_failure: Annotated[
@@ -326,7 +324,6 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     source: Annotated[
         JobSource | None,
         doc("Origin of an imported job, set by the import commands. An update without it keeps it.", "Source"),
-        since(3),
     ] = None
 
 

@@ -103,7 +103,7 @@ ALONE_RENEWALS = 2
 LEFT_ALONE_RENEWALS = 20
 """Replaces ALONE_RENEWALS if the session had peers: about 30 s, so that they can restart and outvote a wrong clock."""
 MEMBER_RENEWALS_FACTOR = 3
-"""From cluster version 2, members renew this many times as often, so the two counts above are multiplied by it."""
+"""Members renew this many times as often as workers, so the two counts above are multiplied by it."""
 FIRE_SKIPS_MAX = 64
 """Skipped ranges per Fire item."""
 MOVES_MAX = 1024
@@ -195,10 +195,6 @@ RECOVERY_ROLLUP_MAX = 64
 """Results rolled up per step during recovery, so that a rollback discards little work."""
 ROLLUP_MAX = 2048
 """Results rolled up per renewal: about 40 ms. A three-node cluster renews six times a second."""
-MIGRATED_JOBS_MAX = 256
-"""Jobs added to the indexes of a newer cluster version per renewal: about 5 ms."""
-MIGRATED_LABELS_MAX = 1024
-"""Labels after which such a step ends early: about 10 ms."""
 NAME_SORTED_BYTES_MAX = 200
 """Leading bytes of a job's name that determine its order. A whole name may not fit an LMDB key."""
 ROLLUP_BACKLOG_MAX = 100_000
@@ -213,8 +209,6 @@ DISMISS_COST_MAX = 2048
 """Slices of the dead list deleted per DismissRuns: about 10 ms."""
 DISMISS_GROUP_COST = 16
 """The work of updating one group, in slices."""
-INDEXED_DEAD_RUNS_MAX = 256
-"""Runs per IndexDeadRuns: about 30 ms."""
 ARCHIVE_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS
 """Minimum age of an archived run. By then, a repeat of the RunNow that created it is rejected as `clock_off`."""
 ARCHIVED_RUNS_MAX = 512

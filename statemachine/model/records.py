@@ -11,7 +11,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import since
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX
@@ -64,7 +64,6 @@ class SkipReason(StrEnum):
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
 
 
-@since(3, "node")
 class RunKind(StrEnum):
     SCHEDULED = "scheduled"
     MANUAL = "manual"
@@ -79,7 +78,6 @@ class Quarantine(Record, frozen=True, kw_only=True):
     reason: str
 
 
-@since(4)
 class Interruption(Record, frozen=True, kw_only=True):
     """A period in which a job or the whole cluster fired no ticks. `until_ms` is None while it lasts."""
 
@@ -115,9 +113,9 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The time of the pause. A paused job has no next tick, and stays paused when it is updated."""
     pause_reason: str | None = None
     quarantine: Quarantine | None = None
-    paused_by: Annotated[str | None, since(4)] = None
+    paused_by: str | None = None
     """The name of the token that paused the job. None if `pause_on_failure` did, or if it was not recorded."""
-    interruptions: Annotated[tuple[Interruption, ...], since(4)] = ()
+    interruptions: tuple[Interruption, ...] = ()
     """The job's recent pauses and quarantines that have ended, oldest first."""
 
     @property
@@ -145,7 +143,7 @@ class Team(Record, frozen=True, kw_only=True):
     keep_days: KeepDays = None
     target_types: tuple[TargetType, ...] | None = None
     """The target types its jobs may use. None means the cluster's default (access/grants.py)."""
-    namespaces: Annotated[tuple[str, ...] | None, since(3)] = None
+    namespaces: Annotated[tuple[str, ...] | None, OMIT_DEFAULT] = None
     """The Kubernetes namespaces its jobs may use, where `*` stands for all. None means the cluster's default."""
 
 
@@ -190,11 +188,10 @@ class AttemptLease(Record, frozen=True, kw_only=True):
     """The job's `lease_s`, counted from the node's last session renewal."""
     host: str = ""
     """Identifies the machine that runs the attempt, in case another machine takes over the node id."""
-    remote: Annotated[str | None, since(3)] = None
+    remote: Annotated[str | None, OMIT_DEFAULT] = None
     """NAMESPACE/NAME of the attempt's Kubernetes Job. Any node can follow such an attempt (cluster/leases.py)."""
 
 
-@since(3)
 class FanOut(Record, frozen=True, kw_only=True):
     """The progress of a parent: a run of an `all_nodes` job, which has one node run per node instead of attempts."""
 
@@ -240,7 +237,6 @@ WaitCause = Literal[
 ]
 
 
-@since(4)
 class Wait(Record, frozen=True, kw_only=True):
     """An obstacle that kept a due run from starting, as it was seen at `at_ms` (dispatch/obstacles.py)."""
 
@@ -258,7 +254,6 @@ Stamp = Annotated[int, msgspec.Meta(ge=0, le=STAMP_MAX)]
 Cause = Annotated[str, msgspec.Meta(max_length=CAUSE_LENGTH_MAX, pattern=r"\A[ -~]+\Z")]
 
 
-@since(4)
 class Death(Record, frozen=True, kw_only=True):
     """The place of a dead run in the dead list (statemachine/dead)."""
 
@@ -346,11 +341,11 @@ class Run(Record, frozen=True, kw_only=True):
     """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
     attempt_lease: AttemptLease | None = None
     """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
-    fan_out: Annotated[FanOut | None, since(3)] = None
+    fan_out: Annotated[FanOut | None, OMIT_DEFAULT] = None
     """Set in a parent, from its release on."""
-    waits: Annotated[tuple[Wait, ...], since(4)] = ()
+    waits: Annotated[tuple[Wait, ...], OMIT_DEFAULT] = ()
     """The obstacles to its first start, one per cause. Empty for a run that started on time."""
-    death: Annotated[Death | None, since(4)] = None
+    death: Annotated[Death | None, OMIT_DEFAULT] = None
     """Set while the run is dead, unless it is a parent with dead node runs."""
 
     @property
@@ -527,7 +522,7 @@ class AuditEntry(Record, frozen=True, kw_only=True):
 Role = Literal["viewer", "operator", "editor", "admin"]
 ROLES: tuple[Role, ...] = get_args(Role)
 """Roles in order of privilege. Each includes the permissions of the previous ones."""
-TokenRole = Annotated[Literal["viewer", "operator", "editor", "admin", "worker"], since(2, "worker")]
+TokenRole = Literal["viewer", "operator", "editor", "admin", "worker"]
 """A worker token connects stateless workers, and grants nothing in the API."""
 ANONYMOUS = "anonymous"
 """The caller id of requests to a cluster that requires no tokens."""
@@ -548,7 +543,7 @@ class Token(Record, frozen=True, kw_only=True):
     digest: bytes
     created_ms: int = 0
     expires_ms: int | None = None
-    tags: Annotated[dict[str, str], since(2)] = {}
+    tags: Annotated[dict[str, str], OMIT_DEFAULT] = {}
     """Added to the tags of the token's workers, which then get only the runs whose `run_on` has all of them."""
 
     def admits_workers(self, now_ms: int) -> bool:
@@ -585,7 +580,7 @@ class ClusterPause(Record, frozen=True, kw_only=True):
     reason: str | None = None
     restored: bool = False
     """True if the state comes from another cluster, which may still exist. Notifications and retention wait too."""
-    by: Annotated[str | None, since(4)] = None
+    by: Annotated[str | None, OMIT_DEFAULT] = None
     """The name of the token that paused the cluster."""
 
 
@@ -662,11 +657,7 @@ class Proposer(Record, frozen=True, kw_only=True):
     acknowledged: int
 
 
-RollupKind = Annotated[
-    Literal["ended", "reopened", "retried", "started", "waiting", "spent", "node_ended", "start_delay"],
-    since(3, "node_ended"),
-    since(4, "start_delay"),
-]
+RollupKind = Literal["ended", "reopened", "retried", "started", "waiting", "spent", "node_ended", "start_delay"]
 
 
 class RollupEntry(Record, frozen=True, kw_only=True):
@@ -721,7 +712,6 @@ class JobStats(Record, frozen=True, kw_only=True):
     """The value of `consecutive_failures` that `pause_on_failure` counts from, so that a resume restarts the count."""
 
 
-@since(4)
 class JobError(Record, frozen=True, kw_only=True):
     """A job's last failure, or the reason why it is late. It is a copy, so that it outlives the run."""
 
@@ -738,7 +728,7 @@ class Notification(Record, frozen=True, kw_only=True):
     """Cluster-wide sequence number."""
     next_ms: int = 0
     """Time of the next delivery attempt."""
-    event: Annotated[NotifyEvent, since(3, "output")]
+    event: NotifyEvent
     url: str
     team: str
     job_id: str
@@ -756,12 +746,12 @@ class Notification(Record, frozen=True, kw_only=True):
     error: str | None = None
     """Error from the last delivery attempt."""
     signing_secret: str | None = None
-    to: Annotated[str | None, since(3)] = None
+    to: Annotated[str | None, OMIT_DEFAULT] = None
     """An entry of `notify.to`, or None for the webhook `url`. Only such a notification has the fields below."""
-    node: Annotated[str | None, since(3)] = None
+    node: Annotated[str | None, OMIT_DEFAULT] = None
     """The node that ran `attempt`, or None if it did not run."""
-    log_bytes: Annotated[int | None, since(3)] = None
-    is_whole_log: Annotated[bool, since(3)] = False
+    log_bytes: Annotated[int | None, OMIT_DEFAULT] = None
+    is_whole_log: Annotated[bool, OMIT_DEFAULT] = False
     """True if the job subscribes to `output`, so that the message should have as much of the log as possible."""
 
     @property
@@ -773,7 +763,6 @@ class Notification(Record, frozen=True, kw_only=True):
         return f"Notification({self.number}, {self.event} of {self.run_id}, {self.tries} tries)"
 
 
-@since(3)
 class NotificationFailure(Record, frozen=True, kw_only=True):
     """A job's last failed delivery to a destination. The next successful one removes it."""
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import VERSION_FIRST, since, version_of
+from statemachine.model.cluster_version import OMIT_DEFAULT, VERSION_FIRST, since, version_of
 from statemachine.model.fields import doc
 from statemachine.model.limits import DAY_S
 
@@ -35,7 +35,6 @@ SigningSecret = Annotated[
 ]
 
 
-@since(3)
 class Tls(msgspec.Struct, frozen=True, kw_only=True):
     """A custom certificate authority and a client certificate."""
 
@@ -61,7 +60,6 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
 
 
-@since(3)
 class OAuth2(msgspec.Struct, frozen=True, kw_only=True):
     """An OAuth 2.0 client that uses the client credentials grant."""
 
@@ -89,7 +87,6 @@ class OAuth2(msgspec.Struct, frozen=True, kw_only=True):
     ] = {}
 
 
-@since(3)
 class Aws(msgspec.Struct, frozen=True, kw_only=True):
     """The scope and the keys of an AWS Signature Version 4."""
 
@@ -114,7 +111,7 @@ class Aws(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
 
 
-TlsField = Annotated[Tls | None, doc("Custom CA and client certificate.", "TLS"), since(3)]
+TlsField = Annotated[Tls | None, doc("Custom CA and client certificate.", "TLS"), OMIT_DEFAULT]
 
 
 class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
@@ -152,8 +149,8 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     ] = "2xx"
     verify_tls: Annotated[bool, doc("Verify the server's TLS certificate.", "Verify TLS certificates")] = True
     tls: TlsField = None
-    oauth2: Annotated[OAuth2 | None, doc("Send an OAuth2 access token.", "OAuth2"), since(3)] = None
-    aws: Annotated[Aws | None, doc("Sign requests with AWS Signature Version 4.", "AWS"), since(3)] = None
+    oauth2: Annotated[OAuth2 | None, doc("Send an OAuth2 access token.", "OAuth2"), OMIT_DEFAULT] = None
+    aws: Annotated[Aws | None, doc("Sign requests with AWS Signature Version 4.", "AWS"), OMIT_DEFAULT] = None
     follow_redirects: Annotated[
         bool, doc("Follow up to five redirects. Secrets are not sent to other hosts.", "Follow redirects")
     ] = False
@@ -212,12 +209,12 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
     user: Annotated[
         str | None,
         doc("User in the container, as USER[:GROUP] by name or id. Defaults to the image's.", "User", max_length=128),
-        since(3),
+        OMIT_DEFAULT,
     ] = None
     workdir: Annotated[
         str | None,
         doc("Absolute path of the working directory. Defaults to the image's.", "Working directory", max_length=4095),
-        since(3),
+        OMIT_DEFAULT,
     ] = None
     mounts: Annotated[
         tuple[str, ...],
@@ -227,7 +224,7 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
             max_items=32,
             item_length=8192,
         ),
-        since(3),
+        OMIT_DEFAULT,
     ] = ()
     registry_auth: Annotated[
         str | None,
@@ -237,7 +234,7 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
             "Registry credentials",
             max_length=512,
         ),
-        since(3),
+        OMIT_DEFAULT,
     ] = None
 
     def destination(self) -> str:
@@ -279,12 +276,12 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     user: Annotated[
         str | None,
         doc("User to run as, which the node must allow. Defaults to the node's user.", "User", max_length=128),
-        since(3),
+        OMIT_DEFAULT,
     ] = None
     stdin: Annotated[
         str | None,
         doc(f"Text for standard input, which {_SECRETS}. Empty by default.", "Standard input", max_length=64 * 1024),
-        since(3),
+        OMIT_DEFAULT,
     ] = None
     allow_daemons: Annotated[
         bool,
@@ -292,14 +289,13 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
             "Leave background processes running once they have closed their output. By default the run waits for them.",
             "Allow daemons",
         ),
-        since(3),
+        OMIT_DEFAULT,
     ] = False
 
     def destination(self) -> str:
         return f"program {''.join(self.argv[:1])}"
 
 
-@since(3)
 class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
     """A Kubernetes Job."""
 
@@ -321,7 +317,6 @@ class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
         return f"KubernetesTarget({self.namespace})"
 
 
-@since(3)
 class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
     """A unary gRPC call."""
 

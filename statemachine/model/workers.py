@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from statemachine.model.cluster_version import since
 from statemachine.model.records import ClaimCounts, Record, Session
 
 
@@ -26,7 +25,6 @@ class WorkerTotals(NamedTuple):
     running: int = 0
 
 
-@since(2)
 class WorkerSession(Session, frozen=True, kw_only=True):
     """The session of a stateless worker. `http` is the address of the member that proposed its last renewal."""
 
@@ -57,7 +55,6 @@ class WorkerSession(Session, frozen=True, kw_only=True):
         return WorkerTotals(1, 1, available, available * self.slots, claims, 0, self.running)
 
 
-@since(2)
 class WorkerPool(Record, frozen=True, kw_only=True):
     """The workers that have the same token, tags and limits per target type, and so can run the same jobs."""
 

@@ -11,7 +11,6 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.cluster_version import since
 from statemachine.model.dead_list import DeadRun, TeamName
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
@@ -25,7 +24,6 @@ from statemachine.model.limits import (
     DIGEST_BYTES_MAX,
     HISTORY_FILES_REMOVED_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
-    INDEXED_DEAD_RUNS_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
     KIND_SLOTS_MAX,
@@ -197,7 +195,6 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
 
 
-@since(2)
 class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):
     """Create several jobs. Each gets the reply and the audit entry that it would get alone."""
 
@@ -256,7 +253,6 @@ class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
     next_ms: int | None = None
 
 
-@since(2)
 class CreateJobsReply(Reply, frozen=True, kw_only=True, tag="jobs"):
     """One reply per create, in order."""
 
@@ -383,23 +379,18 @@ class Redrive(Command, frozen=True, kw_only=True, tag="redrive"):
     run_id: RunId
 
 
-@since(4)
 class DismissRun(Command, frozen=True, kw_only=True, tag="dismiss_run"):
     """Remove a run from the dead list. `sequence` is that of the archive when the proposer read the run.
 
-    Errors: `illegal_state` (it has been redriven), `version_conflict` (the archive has changed), `indexing`.
+    Errors: `illegal_state` (it has been redriven), `version_conflict` (the archive has changed).
     """
 
     run: DeadRun
     sequence: Count
 
 
-@since(4)
 class DismissRuns(Command, frozen=True, kw_only=True, tag="dismiss_runs"):
-    """Remove the runs of a team, a job or one cause of a job from the dead list, up to the stamp `as_of`.
-
-    Errors: `indexing`.
-    """
+    """Remove the runs of a team, a job or one cause of a job from the dead list, up to the stamp `as_of`."""
 
     team: TeamName
     job_id: JobId | None = None
@@ -409,24 +400,11 @@ class DismissRuns(Command, frozen=True, kw_only=True, tag="dismiss_runs"):
     """The `start` of the previous reply."""
 
 
-@since(4)
 class DismissReply(Reply, frozen=True, kw_only=True, tag="dismiss"):
     """The number of runs dismissed. If `start` is set, there may be more."""
 
     dismissed: int = 0
     start: bytes | None = None
-
-
-@since(4)
-class IndexDeadRuns(Command, frozen=True, kw_only=True, tag="index_dead_runs"):
-    """Add the runs with ids in [`from_id`, `before_id`) that died before cluster version 4 to the dead list.
-
-    Errors: `version_conflict` (this is not the next range).
-    """
-
-    from_id: Annotated[str, Meta(max_length=RUN_ID_LENGTH_MAX + 1)]
-    before_id: Annotated[str, Meta(max_length=RUN_ID_LENGTH_MAX + 1)]
-    runs: Annotated[tuple[DeadRun, ...], Meta(max_length=INDEXED_DEAD_RUNS_MAX)]
 
 
 class CancelRun(Command, frozen=True, kw_only=True, tag="cancel_run"):
@@ -490,10 +468,7 @@ class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
     reason: Reason | None = None
 
 
-AbandonCause = Annotated[
-    Literal["lease_expired", "session_replaced", "node_shutdown", "node_drained", "job_missing"],
-    since(3, "job_missing"),
-]
+AbandonCause = Literal["lease_expired", "session_replaced", "node_shutdown", "node_drained", "job_missing"]
 
 
 class Abandon(Command, frozen=True, kw_only=True, tag="abandon"):
@@ -635,7 +610,6 @@ class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
     remaining: bool = False
 
 
-@since(2)
 class WorkerRequest(Command, frozen=True, kw_only=True, tag="worker_request"):
     """A stateless worker's encoded OpenSession, ExpireSession or attempt report. The reply is that command's reply.
 
@@ -648,7 +622,6 @@ class WorkerRequest(Command, frozen=True, kw_only=True, tag="worker_request"):
     command: bytes
 
 
-@since(2)
 class WorkerRenewal(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """One worker's renewal. The fields are those of RenewSession; `wall_ms` is the worker's clock."""
 
@@ -662,7 +635,6 @@ class WorkerRenewal(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     down: Down = ()
 
 
-@since(2)
 class RenewWorkers(Command, frozen=True, kw_only=True, tag="renew_workers"):
     """Renew the sessions of stateless workers that are connected to the member with the API address `http`."""
 
@@ -670,21 +642,18 @@ class RenewWorkers(Command, frozen=True, kw_only=True, tag="renew_workers"):
     renewals: Annotated[tuple[WorkerRenewal, ...], Meta(max_length=WORKER_RENEWALS_MAX)]
 
 
-@since(2)
 class RenewWorkersReply(Reply, frozen=True, kw_only=True, tag="renew_workers"):
     """One code per renewal."""
 
     codes: tuple[str, ...] = ()
 
 
-@since(2)
 class ForgetWorkers(Command, frozen=True, kw_only=True, tag="forget_workers"):
     """Delete workers that are gone, given as (node, incarnation of its ended session)."""
 
     sessions: Annotated[tuple[tuple[NodeId, Count], ...], Meta(max_length=WORKER_RENEWALS_MAX)]
 
 
-@since(3)
 class RetireMember(Command, frozen=True, kw_only=True, tag="retire_member"):
     """Take the slots from the ended session of a removed member, so that `all_nodes` jobs no longer expect it."""
 
@@ -892,7 +861,7 @@ class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """Delete the tombstone of a deleted job that has no runs or backfills left."""
     backfills: Annotated[tuple[BackfillId, ...], Meta(max_length=PRUNED_BACKFILLS_MAX)] = ()
     """Finished backfills to delete."""
-    dead_before_ms: Annotated[TimeMs | None, since(4)] = None
+    dead_before_ms: TimeMs | None = None
     """Remove the runs that died before this time from the dead list."""
 
 
@@ -902,7 +871,6 @@ class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
     items: Annotated[tuple[PruneItem, ...], Meta(max_length=PRUNED_RUNS_MAX)]
 
 
-@since(2)
 class ChangeHistoryFiles(Command, frozen=True, kw_only=True, tag="change_history_files"):
     """Change the archive's manifest and increment its sequence number. The added file must already be durable.
 
@@ -914,7 +882,6 @@ class ChangeHistoryFiles(Command, frozen=True, kw_only=True, tag="change_history
     removed: Annotated[tuple[HistoryFile, ...], Meta(max_length=HISTORY_FILES_REMOVED_MAX)] = ()
 
 
-@since(2)
 class ArchiveRuns(Command, frozen=True, kw_only=True, tag="archive_runs"):
     """Delete runs that a file of the archive holds. Errors: `version_conflict` (the file is not in the manifest)."""
 
@@ -923,7 +890,6 @@ class ArchiveRuns(Command, frozen=True, kw_only=True, tag="archive_runs"):
     """(run id, CRC-32 of the record that was written to the file), in order of job and due time."""
 
 
-@since(2)
 class RestoreRun(Command, frozen=True, kw_only=True, tag="restore_run"):
     """Copy a dead run back from the archive, which had this sequence number when it was read.
 
@@ -1025,7 +991,6 @@ AnyCommand = (
     | Redrive
     | DismissRun
     | DismissRuns
-    | IndexDeadRuns
     | OpenSession
     | RenewSession
     | SuspectSession
@@ -1116,7 +1081,6 @@ ERROR_CODES = {
     "unknown_backfill": "no such backfill",
     "backfills_limit": "the limit on running backfills is reached",
     "backlog": "too many runs are waiting",
-    "indexing": "the dead runs from before the upgrade are still being indexed",
     "unknown_calendar": "no such calendar",
     "calendar_in_use": "a job uses the calendar",
     "calendars_limit": "the cluster has reached its calendar limit",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from heapq import heappop, heapreplace
 from itertools import islice
@@ -13,7 +12,7 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job
 from statemachine.store.apply_context import read_counters
-from statemachine.store.job_health import ALL_INDEXED, INDEXED_HEALTHS, indexed_until, read_health, read_health_counts
+from statemachine.store.job_health import INDEXED_HEALTHS, read_health_counts
 from statemachine.store.keys import (
     LABEL_DIGEST_BYTES,
     LANE_END,
@@ -31,8 +30,6 @@ Labels = Sequence[tuple[str, str | None]]
 
 MERGED_VALUES_MAX = 256
 """A filter for any value of a label uses the index if the label has at most this many values."""
-RECOUNTED_JOBS_MAX = 1000
-"""While the index is incomplete, a cluster with at most this many jobs is counted by reading them."""
 
 
 class JobFilters:
@@ -41,29 +38,13 @@ class JobFilters:
     def __init__(self, transaction: Any, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
-        self._recounted: Counter[tuple[str | None, Health]] | None = None
-
-    def covers_all_jobs(self) -> bool:
-        """Return whether these indexes are complete. During an upgrade to cluster version 4 they are not."""
-        return indexed_until(self._transaction, self._tables) == ALL_INDEXED
 
     def health_counts(self, team: str | None = None) -> dict[Health, int]:
-        """Return the number of jobs with each health.
-
-        Until `covers_all_jobs`, a large cluster counts only the jobs that are indexed, and none as new.
-        """
+        """Return the number of jobs with each health."""
         transaction, tables, team = self._transaction, self._tables, _bounded(team)
         counts = dict.fromkeys(HEALTHS, 0) | read_health_counts(transaction, tables, team)
-        if self.covers_all_jobs():
-            owner = read_counters(transaction, tables) if team is None else read_use(transaction, tables, team)
-            return counts | {"new": max(owner.jobs - sum(counts.values()), 0)}
-        if transaction.stat(tables.jobs)["entries"] > RECOUNTED_JOBS_MAX:
-            return counts
-        if self._recounted is None:
-            jobs = (decode_job(value) for _, value in transaction.cursor(db=tables.jobs))
-            healths = ((job.team, read_health(transaction, tables, job)) for job in jobs)
-            self._recounted = Counter((scope, health) for own, health in healths for scope in (None, own))
-        return {health: self._recounted[team, health] for health in HEALTHS}
+        owner = read_counters(transaction, tables) if team is None else read_use(transaction, tables, team)
+        return counts | {"new": max(owner.jobs - sum(counts.values()), 0)}
 
     def matching(
         self, team: str | None, labels: Labels = (), healths: Collection[Health] = (), after_id: str | None = None
@@ -75,7 +56,7 @@ class JobFilters:
         """
         team = _bounded(team)
         everything = (self._tables.jobs, [b""]) if team is None else (self._tables.team_jobs, [team_prefix(team)])
-        ranges = list(self._ranges(team, labels, healths)) if self.covers_all_jobs() else []
+        ranges = list(self._ranges(team, labels, healths))
         position = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
         unions = [_Union(self._transaction.cursor(db=table), prefixes) for table, prefixes in ranges or [everything]]
         while True:
@@ -87,13 +68,13 @@ class JobFilters:
             position += SEPARATOR
 
     def label_names(self, team: str | None) -> Iterator[str]:
-        """Yield the label names of the indexed jobs, in no meaningful order."""
+        """Yield the label names of the jobs, in no meaningful order."""
         team = _bounded(team)
         for prefix, job in self._examples(team_prefix(team or ""), LABEL_DIGEST_BYTES):
             yield next(name for name in job.labels if label_prefix(team, name) == prefix)
 
     def label_values(self, team: str | None, name: str) -> Iterator[str]:
-        """Yield the values of a label among the indexed jobs, in no meaningful order."""
+        """Yield the values of a label among the jobs, in no meaningful order."""
         return (job.labels[name] for _, job in self._examples(label_prefix(_bounded(team), name), 0))
 
     def _ranges(

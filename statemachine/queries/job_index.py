@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import takewhile
 from typing import Any
 
-from statemachine.jobs.indexes import decode_indexed_fields, has_unmigrated_jobs, job_id_by_name
+from statemachine.jobs.indexes import decode_indexed_fields, job_id_by_name
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.queries.job_filters import JobFilters
 from statemachine.store.keys import SEPARATOR, bounded_team, name_key, pair_prefix, team_prefix
@@ -20,10 +20,6 @@ _AFTER_ALL = b"\xff" * (KEY_BYTES_MAX + 1)
 
 class JobIndex(JobFilters):
     """The ids of live jobs in the order of an index. A `team` of None means all teams."""
-
-    def is_complete(self) -> bool:
-        """Return whether `by_name` and `paused` cover every job. During an upgrade to cluster version 2 they do not."""
-        return not has_unmigrated_jobs(self._transaction, self._tables)
 
     def by_id(self, team: str | None, after_id: str | None = None) -> Iterator[str]:
         if team is None:
@@ -47,8 +43,7 @@ class JobIndex(JobFilters):
         if team is not None:
             job_id = job_id_by_name(self._transaction, self._tables, bounded_team(team), name)
             return [] if job_id is None else [job_id.decode()]
-        rows = (*self._rows(self._tables.names, name_key(name)), *self._rows(self._tables.job_names, pair_prefix(name)))
-        return sorted(job_id.decode() for _, job_id in rows)
+        return sorted(job_id.decode() for _, job_id in self._rows(self._tables.names, name_key(name)))
 
     def by_name(
         self, team: str | None, prefix: bytes = b"", after: bytes | None = None, *, descending: bool = False

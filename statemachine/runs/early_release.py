@@ -51,7 +51,7 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
 
 def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_in_order = run.catch_up or job.misfire_policy == "catch_up"
-    if ctx.version < 2 or is_in_order or job.all_nodes or run.release_ms - ctx.now_ms > FIRE_AHEAD_MAX_MS:
+    if is_in_order or job.all_nodes or run.release_ms - ctx.now_ms > FIRE_AHEAD_MAX_MS:
         return False
     return not _has_rows(ctx, ctx.tables.active_by_job, job)
 

@@ -32,7 +32,7 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
         late_ms = _late_ms(before, run)
         if late_ms is not None and late_ms >= LATE_THRESHOLD_MS:
             _record(ctx, run, "started", late_ms=late_ms)
-        elif (before.late_noted or before.attempts) and before.state is RunState.CLAIMED and ctx.version >= 4:
+        elif (before.late_noted or before.attempts) and before.state is RunState.CLAIMED:
             _record(ctx, run, "started")  # Not a late start, but its job may have been waiting for it.
         if late_ms is not None and late_ms < LATE_THRESHOLD_MS:
             _record_start_delay(ctx, run, late_ms)
@@ -57,7 +57,7 @@ def request_completion_check(ctx: ApplyContext, job: Job) -> None:
 
 def _record_start_delay(ctx: ApplyContext, run: Run, late_ms: int | None) -> None:
     """Queue a start delay that no other entry has, so that the percentiles cover every run."""
-    if late_ms is not None and ctx.version >= 4:
+    if late_ms is not None:
         _record(ctx, run, "start_delay", late_ms=late_ms)
 
 

@@ -135,7 +135,7 @@ def is_released_early(ctx: ApplyContext, run: Run) -> bool:
 
     A future release time alone does not show this: a node with a faster clock may have released or promoted the run.
     """
-    is_marked = ctx.version >= 2 and run.exclusive and run.rearm_release_ms == run.release_ms
+    is_marked = run.exclusive and run.rearm_release_ms == run.release_ms
     return is_marked and run.started_ms is None and not (run.attempts or run.retries) and run.release_ms > ctx.now_ms
 
 
@@ -206,7 +206,7 @@ def with_attempt(run: Run, attempt: Attempt) -> tuple[Attempt, ...]:
 
 def with_wait(ctx: ApplyContext, run: Run, wait: Wait) -> tuple[Wait, ...]:
     """Return the run's waits, with `wait` if it delays the first start and has a new cause."""
-    is_new = ctx.version >= 4 and not run.has_started and all(seen.cause != wait.cause for seen in run.waits)
+    is_new = not run.has_started and all(seen.cause != wait.cause for seen in run.waits)
     return (*run.waits, wait) if is_new else run.waits
 
 
@@ -371,7 +371,7 @@ def _end(ctx: ApplyContext, run: Run) -> None:
 
 def count_result(ctx: ApplyContext, run: Run) -> None:
     """Count a run that has succeeded, died or been cancelled, unless its node runs were counted for that result."""
-    if run.fan_out is not None and ctx.version >= 4 and run.repeats_node_runs:
+    if run.fan_out is not None and run.repeats_node_runs:
         return
     ctx.count("runs_" + run.state)
     if run.state is _DEAD:

@@ -167,7 +167,7 @@ def _blockers_of(ctx: ApplyContext, scope: str) -> _Blockers:
 def _take_back_early_release(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
     """Remove a tick that was released early from the blockers of `run`. Return whether a session still holds it."""
     key = next((key for key in reversed(blockers.active) if key.count(b"-") == 1), None)  # the latest scheduled run
-    if ctx.version < 2 or key is None or not take_back(ctx, early := _existing(ctx, _active_id(key)), other=run):
+    if key is None or not take_back(ctx, early := _existing(ctx, _active_id(key)), other=run):
         return False
     blockers.active.remove(key)
     return early.node is not None
@@ -271,7 +271,7 @@ def _existing(ctx: ApplyContext, run_id: str) -> Run:
 
 def note_blocked(ctx: ApplyContext, job: Job, run: Run, blocker_id: str | None) -> None:
     """Make the job late if `run`, which was just skipped or parked, is a tick and its blocker is overdue."""
-    if ctx.version < 4 or blocker_id is None or not is_tick(run) or is_backfill_id(blocker_id):
+    if blocker_id is None or not is_tick(run) or is_backfill_id(blocker_id):
         return
     blocker = ctx.run(blocker_id)
     assert blocker is not None, "an active run must exist"

@@ -52,7 +52,7 @@ def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
 
 
 def _reopen(ctx: ApplyContext, parent: Run, fan_out: FanOut) -> None:
-    retries = parent.retries + (ctx.version >= 4)  # The archive tells the copies of a run apart by this number.
+    retries = parent.retries + 1  # The archive tells the copies of a run apart by this number.
     change(ctx, parent, Transition.FAN_OUT, fan_out=fan_out, reason=None, finished_ms=None, retries=retries)
 
 

@@ -78,7 +78,7 @@ class ApplyContext:
         self.tables = tables
         self.proposer = proposer
         self.version = APPLYING_VERSION.get()
-        """The cluster version. New behaviour must depend on it, as in `if ctx.version >= 2`."""
+        """The cluster version. New behaviour must depend on it, as in `if ctx.version >= 5`."""
         self.subject: str | None = None
         """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
         self.caller: str | None = None
@@ -196,7 +196,7 @@ class ApplyContext:
     def _read_clocks(self) -> None:
         self._clocks_changed = False
         sessions = [node_state.current() for node_state in self.nodes.values()]
-        clock_ms = cluster_clock_ms(sessions, self._stored_clock_ms, self.version)
+        clock_ms = cluster_clock_ms(sessions, self._stored_clock_ms)
         self._clock_ms, self._now_ms = clock_ms, self._proposer_ms
         if self._stored_clock_ms is not None:
             readings_ms = [
@@ -409,7 +409,7 @@ class ApplyContext:
         self.workers.flush()
         self.waiting.flush()
         if self._rollup_entries:
-            push_entries(self.transaction, tables, self._rollup_entries, self.version)
+            push_entries(self.transaction, tables, self._rollup_entries)
         self.usage.flush()
         self.targets.flush()
         self._flush_counters()
@@ -419,7 +419,7 @@ class ApplyContext:
         runs = self._runs
         rows = [(run_id.encode(), encode_run(runs[run_id])) for run_id in self.each(sorted(runs))]
         drop_empty_periods(self.transaction, self.tables, self._periods_with_drops)
-        if runs and self.version >= 4:
+        if runs:
             index_runs(self.transaction, self.tables, runs.values())
         self.transaction.put_all(rows, db=self.tables.runs)
         if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
@@ -429,7 +429,7 @@ class ApplyContext:
         clock_ms = self.clock_ms
         if clock_ms is not None and clock_ms != self._stored_clock_ms:
             self.transaction.put(CLOCK_KEY, U64.pack(clock_ms), db=self.tables.meta)
-            if self.version >= 4 and self._stored_clock_ms is not None:
+            if self._stored_clock_ms is not None:
                 note_clock_step(self.transaction, self.tables, self._stored_clock_ms, clock_ms)
 
     def _flush_counters(self) -> None:

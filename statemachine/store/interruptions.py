@@ -1,4 +1,4 @@
-"""The recent pauses and quarantines that have ended, which explain missed ticks afterwards (cluster version 4)."""
+"""The recent pauses and quarantines that have ended, which explain missed ticks afterwards."""
 
 from __future__ import annotations
 
@@ -23,8 +23,6 @@ def with_interruption(
     reason: str | None,
 ) -> tuple[Interruption, ...]:
     """Return the most recent interruptions, with one that ends now."""
-    if ctx.version < 4:
-        return earlier
     reason = reason and reason[:INTERRUPTION_REASON_LENGTH_MAX]
     ended = Interruption(kind=kind, since_ms=since_ms, until_ms=ctx.now_ms, by=by, reason=reason)
     return (*earlier, ended)[-INTERRUPTIONS_KEPT_MAX:]

@@ -1,4 +1,4 @@
-"""Store the errors of jobs, and index and count jobs by health (cluster version 4).
+"""Store the errors of jobs, and index and count jobs by health.
 
 Health is a function of the job, its statistics and its row in `late_jobs`, so whatever changes one of these reports the
 health before and after. `new` and `healthy` jobs have no index rows, and creating a job writes nothing.
@@ -17,13 +17,11 @@ from statemachine.model.records import Job, JobError, JobStats
 from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import health_prefix, team_prefix
-from statemachine.store.tables import INDEXED_UNTIL_KEY, Tables
+from statemachine.store.tables import Tables
 
 INDEXED_HEALTHS: tuple[Health, ...] = ("quarantined", "paused", "failing", "late")
 COUNTED_HEALTHS = tuple(health for health in HEALTHS if health != "new")
 """The jobs that are not counted are new."""
-ALL_INDEXED = b"\xff"
-"""The value of `indexed_until` once the migration is complete. It sorts after every job id."""
 
 _COUNTS = Struct(f">{len(COUNTED_HEALTHS)}Q")
 _decode_error = decoder_of(JobError)
@@ -53,12 +51,6 @@ def read_health_counts(transaction: Any, tables: Tables, team: str | None) -> di
     """Return the numbers of indexed jobs in COUNTED_HEALTHS, of one team or of all."""
     value = transaction.get(team_prefix(team or ""), bytes(_COUNTS.size), db=tables.health_counts)
     return dict(zip(COUNTED_HEALTHS, _COUNTS.unpack(value), strict=True))
-
-
-def indexed_until(transaction: Any, tables: Tables) -> bytes:
-    """Return the id up to which jobs are indexed by health and label (jobs/indexes.py); empty before version 4."""
-    position: bytes = transaction.get(INDEXED_UNTIL_KEY, b"", db=tables.meta)
-    return position
 
 
 def late_after_ms(ctx: ApplyContext, job: Job) -> float:
@@ -91,12 +83,11 @@ def forget_health(ctx: ApplyContext, job: Job) -> None:
 
 
 def index_health(ctx: ApplyContext, changes: Iterable[HealthChange]) -> None:
-    """Update the index and the counts, except for jobs that the migration has not reached."""
+    """Update the index and the counts."""
     transaction, tables = ctx.transaction, ctx.tables
-    until = indexed_until(transaction, tables).decode("latin-1")
     moves: Counter[tuple[str, Health, Health]] = Counter()
     for job, before, after in changes:
-        if before == after or job.job_id > until:
+        if before == after:
             continue
         moves[job.team, before, after] += 1
         if before in INDEXED_HEALTHS:

@@ -268,7 +268,7 @@ def pair_prefix(text: str) -> bytes:
 
 
 def pair_key(first: str, second: str) -> bytes:
-    """Return a key of `job_names` (name, team), `idempotency` (team, key) or `targets` (team, name)."""
+    """Return a key of `token_names` (name, team), `idempotency` (team, key) or `targets` (team, name)."""
     return pair_prefix(first) + pair_prefix(second)
 
 

@@ -1,4 +1,4 @@
-"""The recent periods in which the cluster clock stood still, which explain missed ticks afterwards (cluster version 4).
+"""The recent periods in which the cluster clock stood still, which explain missed ticks afterwards.
 
 Every session renewal advances the clock, so it stands still only while the cluster commits nothing.
 """

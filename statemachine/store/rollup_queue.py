@@ -1,7 +1,7 @@
 """The queue of run results that wait for the rollup (history/rollup.py), stored in the `ended` table.
 
 Entries are numbered consecutively. A row's key is the number of its first entry. If the row holds several entries,
-which needs cluster version 2, their count follows in the key and the value is a list.
+their count follows in the key and the value is a list.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ ROW_ENTRIES_MAX = 24
 _decode_entries = decoder_of(list[RollupEntry])
 
 
-def push_entries(transaction: Any, tables: Tables, entries: Sequence[RollupEntry], version: int) -> None:
-    """Append entries to the queue. `version` is the cluster version."""
-    cursor, size = transaction.cursor(db=tables.ended), ROW_ENTRIES_MAX if version >= 2 else 1
+def push_entries(transaction: Any, tables: Tables, entries: Sequence[RollupEntry]) -> None:
+    """Append entries to the queue."""
+    cursor, size = transaction.cursor(db=tables.ended), ROW_ENTRIES_MAX
     first = _numbers(cursor.key()).stop if cursor.last() else 0
     rows = [_row(first + start, entries[start : start + size]) for start in range(0, len(entries), size)]
     transaction.put_all(rows, db=tables.ended)

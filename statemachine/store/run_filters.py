@@ -1,9 +1,9 @@
-"""Indexes that find runs by node and by a rare final state (cluster version 4).
+"""Indexes that find runs by node and by a rare final state.
 
 `runs_by_state` has a row for each cancelled or skipped run. A row per run and node would slow every run down, so
 `run_nodes` has one row per *period* of due times, which says whether a node may have had a run in it.
 
-Runs that were stored before version 4 are not indexed; see `last_unindexed_id`.
+Runs that were stored before cluster version 4 are not indexed; see `last_unindexed_id`.
 """
 
 from __future__ import annotations

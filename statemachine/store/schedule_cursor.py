@@ -92,7 +92,7 @@ def is_range(run: Run) -> bool:
 
 def is_archived_tick(ctx: ApplyContext, job_id: str, due_ms: int) -> bool:
     """Return whether a tick without a run has a stub, which means that its run was archived (history/archive.py)."""
-    return ctx.version >= 2 and ctx.transaction.get(tick_row_key(job_id, due_ms), db=ctx.tables.job_runs) is not None
+    return ctx.transaction.get(tick_row_key(job_id, due_ms), db=ctx.tables.job_runs) is not None
 
 
 def skipped_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
@@ -167,7 +167,7 @@ def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
         rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None)
         for key, _ in islice(rows, limit):
             run_id = row_run_id(job_id, key)
-            if ctx.version < 2 or ctx.run(run_id) is not None:  # otherwise it was archived
+            if ctx.run(run_id) is not None:  # otherwise it was archived
                 yield run_id
 
 

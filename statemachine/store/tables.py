@@ -7,7 +7,7 @@ handles of readers in other processes stay valid.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from typing import Any
@@ -47,7 +47,6 @@ OUTAGES_KEY = b"outages"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 LATE_PINNED_KEY = b"late_pinned"
-INDEXED_UNTIL_KEY = b"indexed_until"
 UNINDEXED_RUN_KEY = b"unindexed_run"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
@@ -60,7 +59,6 @@ class Tables:
     meta: Any  # applied_index, counters, queue_depth, clock, turn, late
     jobs: Any  # job_id → Job (live ones only)
     job_archive: Any  # job_id \0 version → Job: earlier versions, and the last one of a deleted job
-    job_names: Any  # digests of name, team → job_id: jobs written under cluster version 1 (jobs/indexes.py)
     names: Any  # name key, team → job_id
     team_names: Any  # team \0 name key → job_id
     paused_jobs: Any  # job_id → nothing
@@ -212,8 +210,8 @@ class State:
             raise self.damage[-1] from error
 
 
-def create_state(environment: Any) -> State:
-    """Open or create all tables. Must not be called inside a write transaction."""
+def create_state(environment: Any, check: Callable[[Transaction], None]) -> State:
+    """Open or create all tables, outside any write transaction. If `check` raises, the database is left unchanged."""
     with environment.begin(write=True) as transaction:
         is_new = not any(name.startswith(b"state/") for name, _ in transaction.cursor())
         state = State(environment, transaction)
@@ -226,6 +224,7 @@ def create_state(environment: Any) -> State:
                 f"the data directory has state format {stored} and this version requires {FORMAT_VERSION}; "
                 "run the version that wrote it, or start with an empty directory"
             )
+        check(state.active(transaction))
         return state
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from statemachine.model import cluster_version
+from statemachine.model.dead_list import DeadListStatus
 from statemachine.protocol.codec import decoder_of, encode
-from statemachine.store.tables import VERSIONS_KEY, Tables
+from statemachine.store.tables import DEAD_LIST_KEY, VERSIONS_KEY, Tables
 
 _decode_history = decoder_of(list[tuple[int, int]])
 
@@ -18,9 +19,29 @@ def read_history(transaction: Any, tables: Tables) -> list[tuple[int, int]]:
 
 
 def read_version(transaction: Any, tables: Tables) -> int:
-    """Return the cluster version. A new cluster has the oldest version that this build supports."""
+    """Return the cluster version, or 0 in a new cluster that has had no session yet."""
     history = read_history(transaction, tables)
-    return history[-1][0] if history else cluster_version.VERSION_MIN
+    return history[-1][0] if history else 0
+
+
+def check_state(transaction: Any, tables: Tables, source: str) -> None:
+    """Raise UnsupportedVersion unless this build can use the state. `source` names it, as in "the snapshot"."""
+    if version := read_version(transaction, tables):
+        cluster_version.check_supported(version, source)
+    if version == 4 and not _is_migrated(transaction, tables):
+        raise cluster_version.UnsupportedVersion(
+            f"{source} has jobs or dead runs that release 0.4.0 has not indexed yet; {cluster_version.OLDER_REMEDY}, "
+            "and let it run until it has finished (docs/runbooks/upgrade.md)"
+        )
+
+
+def _is_migrated(transaction: Any, tables: Tables) -> bool:
+    """Return whether release 0.4.0 has added the jobs and dead runs of older cluster versions to its indexes."""
+    if transaction.get(b"indexed_until", db=tables.meta) != b"\xff" or "job_names" in transaction.ledger.sums:
+        return False
+    if (status := transaction.get(DEAD_LIST_KEY, db=tables.meta)) is None:
+        return not transaction.stat(tables.dead_counts)["entries"]
+    return not decoder_of(DeadListStatus)(status).indexed_from
 
 
 def write_version(transaction: Any, tables: Tables, version: int, *, index: int) -> None:

@@ -63,7 +63,6 @@ def test_edit_preserves_untouched_fields(screen: Screen, node: DevNode) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     target = {"type": "http", "url": "https://a.example", "headers": {"X-A": "1"}, "signing_secret": secret}
     target["oauth2"] = {"token_url": "https://b.example", "client_id": "a", "client_secret": "${secret:a}"}
-    node.wait_until("OAuth2 is supported", lambda: node.call("GET", "/v1/cluster")["cluster_version"] >= 3, 20)
     job_id = node.create("changed", target=target, args={"kind": "daily"}, run_on={"zone": "a"})
     before = node.call("GET", f"/v1/jobs/{job_id}")
     screen.open(f"/ui/jobs/{job_id}/edit")
@@ -135,7 +134,6 @@ def test_job_and_waiting_run_show_the_required_tags(screen: Screen, node: DevNod
 
 
 def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: DevNode) -> None:
-    node.wait_until("all_nodes is supported", lambda: node.call("GET", "/v1/cluster")["cluster_version"] >= 3, 20)
     target = {"type": "command", "argv": ["sh", "-c", "echo from the node; exit 3"]}
     screen.open(f"/ui/runs/{node.run(node.create('everywhere', target=target, all_nodes=True, max_retries=0))}")
     screen.see("0 of 1 succeeded", "dl")

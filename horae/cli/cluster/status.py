@@ -95,8 +95,7 @@ def _backups(backups: Json) -> str:
 
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
-    if "workers" in view:  # A node of release 0.1 does not report them.
-        view["workers"] = describe_workers(view["workers"])
+    view["workers"] = describe_workers(view["workers"])
     if view["database"] is not None:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
     if view.get("archive"):

@@ -90,8 +90,6 @@ def _unhealthy(view: Json) -> str:
         return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
     if not jobs and (view["cluster"]["pause"] or not view["cluster"]["quorum"]):
         return click.style("No job can start: see the cluster's state below.", fg="red")
-    if not jobs and sum(view["jobs"][health] for health in ("paused", "new", "healthy")) < view["jobs"]["total"]:
-        return "No failures were found so far. After an upgrade, the health of jobs is determined in batches."
     if not jobs:
         return click.style("Nothing is failing or late.", fg="green")
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
@@ -105,10 +103,8 @@ def _unhealthy(view: Json) -> str:
     return "\n".join(lines)
 
 
-def _dead(count: int | None) -> str:
-    if count == 0:
-        return "0"
-    return f"{'not counted until the upgrade is complete' if count is None else f'{count:,}'} (see `horae run dead`)"
+def _dead(count: int) -> str:
+    return f"{count:,} (see `horae run dead`)" if count else "0"
 
 
 def _cause(job: Json) -> str:

@@ -151,7 +151,7 @@ def _job_fields(job: Json) -> str:
 
 
 def _summary(job: Json) -> Iterator[tuple[str, Any]]:
-    yield from ((key, job.get(key)) for key in ("name", "team", "health"))  # Release 0.3.0 reports no health.
+    yield from ((key, job[key]) for key in ("name", "team", "health"))
     if (error := job.get("last_error")) is not None:
         yield "last_error", _error(error) + (", succeeded since" if _has_recovered(job) else "")
         yield "last_error_run", error["run_id"]

@@ -29,10 +29,6 @@ from horae.cli.support.watch import show_or_watch, watch_option
 if TYPE_CHECKING:
     from httpapi.client.client import Client
 
-INCOMPLETE = (
-    "Dead runs from before the upgrade may be missing until they are indexed. If this lasts, see `horae doctor`."
-)
-
 
 def _selection_options(verb: str) -> Callable[[Command], Command]:
     return combined(
@@ -188,13 +184,13 @@ async def _selected_groups(client: Client, scope: Json, cause: str | None) -> Js
 
 def _groups(page: Json, *, of_job: bool) -> str:
     if not page["items"]:
-        return "No dead runs." if page["complete"] else INCOMPLETE
+        return "No dead runs."
     if of_job:
         names = ("cause", "count", "first_at", "last_at", "sample_error", "sample_run_id")
         text = "\n\n".join(fields([(name, group[name]) for name in names]) for group in page["items"])
     else:
         text = _group_table(page["items"])
-    return with_page_hint(text, page, has_all=False) + ("" if page["complete"] else f"\n{INCOMPLETE}")
+    return with_page_hint(text, page, has_all=False)
 
 
 def _group_table(groups: list[Json]) -> str:

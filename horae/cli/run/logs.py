@@ -120,7 +120,7 @@ class LogPrinter:
 
         try:
             node_runs = await fetch_node_runs(self.client, run_id)
-        except (Refused, NoQuorum):  # A log can be read without a quorum, and from a node of an older release.
+        except (Refused, NoQuorum):  # A log can be read without a quorum.
             node_runs = []
         if not node_runs:
             await self._print_log(run_id)

@@ -41,7 +41,6 @@ export function badge(state, label = state.replaceAll("_", " ")) {
 }
 
 /** Render a job's health. Only a job whose last result was a success is green. */
-export function healthBadge(job) {
-  const health = job.health ?? job.state; // A node of release 0.3.0 reports no health.
+export function healthBadge({ health }) {
   return badge(health, health === "new" ? "no result yet" : health);
 }

@@ -88,7 +88,6 @@ class DeadList {
     const groups = table("Dead runs by job and cause, latest failure first", COLUMNS, "dead-groups");
     const content = [
       staleNotice(staleSeconds),
-      body.complete ? null : element("p", { class: "notice" }, "Runs from before the upgrade are being indexed. Some may be missing."),
       body.items.length ? groups.root : this.#empty(filter),
       body.next_cursor && this.#more(),
     ];

@@ -126,12 +126,9 @@ function attentionOf({ jobs, unhealthy_jobs: unhealthy, dead, cluster }, team) {
   );
   const total = UNHEALTHY.reduce((sum, health) => sum + jobs[health], 0);
   if (total === 0) {
-    // After an upgrade, jobs get their health in batches.
-    const unchecked = others.reduce((rest, health) => rest - jobs[health], jobs.total);
     const [, title, status] = [
       [!cluster.quorum, "No job can start without a quorum"],
       [cluster.pause, "No job starts while the cluster is paused"],
-      [unchecked > 0, "No failures found so far", badge("queued", `${count(unchecked, "job")} not checked yet`)],
       [true, "Nothing is failing or late", badge("succeeded", "OK")],
     ].find(([applies]) => applies);
     return [element("div", { class: "card-head" }, element("h2", {}, title, status), counts)];

@@ -99,12 +99,6 @@ def parse_item(kind: FieldKind, text: str) -> Item:
     return _parse_span(kind, text, *span.groups())
 
 
-def is_stepped_value(kind: FieldKind, text: str) -> bool:
-    """Return whether a valid list item is a single value with a step, which releases before 0.3.0 reject."""
-    item = parse_item(kind, text)
-    return "/" in text and isinstance(item, Span) and item.first == item.last
-
-
 def _parse_value(kind: FieldKind, text: str) -> int:
     """Parse a number or a three-letter name."""
     if not text.isdigit():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, replace
 from itertools import islice
 from typing import Unpack
@@ -17,13 +17,9 @@ from node.service.core.proposer import expect_ok, in_slices
 from node.service.search.dead_list import DEAD, listed_runs, with_team
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from statemachine.dead.causes import dead_run_of, is_summary
-from statemachine.dead.dismiss import INDEXING
-from statemachine.dead.index import DeadGroup, GroupKey
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.commands import GROUP_KEY_BYTES_MAX, AnyReply, DismissReply, DismissRun, DismissRuns
 
-UNINDEXED_MAX = 500
-"""Runs from before an upgrade that a request groups itself, while they are not indexed."""
 NODE_RUNS_PAGE = 500
 DISMISS_S = 1.0
 """Time after which a bulk dismissal returns a cursor."""
@@ -46,14 +42,6 @@ class DeadRuns(BaseService):
             where, dead, status = with_team(view, where), view.dead_list, view.dead_list.status()
             groups = list(islice(dead.groups(where.team, where.job_id, before), limit + 1))
             total = dead.count(where.team, where.job_id)
-        if status.indexed_from:
-            selection = Selection(job_id=where.job_id, team=where.team, states=DEAD, before_id=status.indexed_from)
-            earlier = _groups_of(await self._unindexed(selection, index))
-            total += sum(group.runs for group in earlier)
-            with self._reads.open_at(index) as (view, _):
-                groups += filter(None, (view.dead_list.group(item.key) for item in earlier))
-            groups = [group for group in _combined(groups, earlier) if before is None or group.position < before]
-        with self._reads.open_at(index) as (view, _):
             jobs = [job for job in map(view.job, {group.job_id for group in groups}) if job is not None]
         cursor = encode_cursor(listing, groups[limit - 1].position.hex()) if len(groups) > limit else None
         return DeadGroups(
@@ -62,15 +50,7 @@ class DeadRuns(BaseService):
             deleted_job_ids=frozenset(job.job_id for job in jobs if job.deleted_ms is not None),
             total=total,
             as_of=status.stamp,
-            complete=not status.indexed_from,
         )
-
-    async def _unindexed(self, selection: Selection, index: int) -> Sequence[Run]:
-        try:
-            (runs, _), _ = await self._history.newest(selection, UNINDEXED_MAX, index)
-        except Unavailable:  # A lost history file must not hide the runs that are indexed.
-            return ()
-        return [run for run in runs if run.death is None and not is_summary(run)]
 
     async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
         """List the runs, newest first."""
@@ -136,11 +116,6 @@ class DeadRuns(BaseService):
 
 
 def _check(reply: AnyReply) -> DismissReply:
-    if reply.code == INDEXING:
-        raise Conflict(
-            "The dead runs from before the upgrade are still being indexed. Retry in a few minutes. "
-            "If this lasts, a history file may be lost: run `horae cluster forget-history` to check."
-        )
     if reply.code == "illegal_state":
         raise Conflict("The run was redriven in the meantime. Look at it again.")
     expect_ok(reply)
@@ -156,19 +131,3 @@ def _key_in_cursor(text: str) -> bytes:
     if len(key) > GROUP_KEY_BYTES_MAX:
         raise invalid_cursor()
     return key
-
-
-def _groups_of(runs: Iterable[Run]) -> list[DeadGroup]:
-    dead = map(dead_run_of, runs)
-    return _combined([], [DeadGroup(*GroupKey.of(run), 1, run.stamp, run.stamp, run.run_id, run.error) for run in dead])
-
-
-def _combined(groups: Iterable[DeadGroup], additions: Iterable[DeadGroup]) -> list[DeadGroup]:
-    """Add runs to groups, and return all groups in the order of the list."""
-    by_key = {group.key: group for group in groups}
-    for added in additions:
-        if (known := by_key.setdefault(added.key, added)) is not added:
-            last = max(known, added, key=lambda group: group.last_stamp)
-            first_stamp = min(known.first_stamp, added.first_stamp)
-            by_key[added.key] = last._replace(runs=known.runs + added.runs, first_stamp=first_stamp)
-    return sorted(by_key.values(), key=lambda group: group.position, reverse=True)

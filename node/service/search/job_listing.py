@@ -72,7 +72,7 @@ async def labels_in_use(view: ReadView, team: str | None) -> LabelsInUse:
         items.append(
             LabelValues(name=name, values=values[:LABEL_VALUES_MAX], has_more_values=len(values) > LABEL_VALUES_MAX)
         )
-    return LabelsInUse(items=items, has_more=len(names) > LABEL_NAMES_MAX or not index.covers_all_jobs())
+    return LabelsInUse(items=items, has_more=len(names) > LABEL_NAMES_MAX)
 
 
 async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None) -> Entries:
@@ -122,7 +122,7 @@ def _by_id(view: ReadView, where: JobFilter, after_id: str | None) -> Iterable[s
         return (job.job_id for job in view.quarantined_jobs(after_id))
     is_indexed = bool(where.labels or where.health)
     paused_max = min(_count(view, where.team), JOBS_SORTED_MAX) if is_indexed else _count(view, where.team)
-    if where.state == "paused" and index.is_complete() and index.paused_count() <= paused_max:
+    if where.state == "paused" and index.paused_count() <= paused_max:
         return index.paused(after_id)
     if is_indexed:
         return (job_id for job_id, _ in index.matching(where.team, where.labels, where.health, after_id))
@@ -134,25 +134,23 @@ async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str |
     after = None if place is None else place.encode("latin-1", "replace")
     few = await _few(_by_id(view, where, None)) if _is_narrow(where) else None
     entries: Iterable[NameEntry]
-    if few is None and index.is_complete():
+    if few is None:
         entries = index.by_name(where.team, prefix, after, descending=descending)
-    else:  # An incomplete index means an upgrade is in progress. Reading every name is slow, but correct.
+    else:
         entries = []
-        async for job_id in in_turns(index.by_id(where.team) if few is None else few):
+        async for job_id in in_turns(few):
             if (entry := index.name_entry(where.team, job_id)) is None:
                 continue  # A cursor must not reveal another team's names.
             key, _ = entry
             if key.startswith(prefix) and (after is None or (key < after if descending else key > after)):
                 entries.append(entry)
-            if len(entries) > 2 * JOBS_SCAN_MAX:
-                entries = sorted(entries, reverse=descending)[: JOBS_SCAN_MAX + 1]
         entries.sort(reverse=descending)
     return ((key.decode("latin-1"), view.job(job_id)) for key, job_id in entries)
 
 
 async def _by_tick(view: ReadView, where: JobFilter, after: DuePlace | None) -> Entries:
     few = None
-    if where.prefix is not None and view.job_index().is_complete():
+    if where.prefix is not None:
         few = await _few(job_id for _, job_id in view.job_index().by_name(where.team, _name_prefix(where)))
     if few is None and (_is_narrow(where) or _count(view, where.team) <= JOBS_SORTED_MAX):
         few = await _few(_by_id(view, where, None))

@@ -20,6 +20,7 @@ from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.log_reader import LoggedEntry
 from raftlog.storage.meta import MetaStore
 from statemachine.machine import Machine
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import OpenSession, RaiseVersion
 from statemachine.reader import StateReader
@@ -35,6 +36,8 @@ def opening(index: int, node: str) -> LoggedEntry:
         slots=8,
         ahead=8,
         version="1",
+        version_min=VERSION_MIN,
+        version_max=VERSION_MAX,
         tzdata="1",
     )
     proposal = Proposal(node=node, incarnation=1, seq=1, acknowledged=0, commands=[encode_command(command)])
@@ -135,7 +138,7 @@ def test_builds_are_compared_before_the_version_rises(
         return replay_encoded(options["input"].replace(b"h:1", b"h:2") if diverges else options["input"])
 
     monkeypatch.setattr(subprocess, "check_output", next_build)
-    command = encode_command(RaiseVersion(now_ms=1_000_005, version=2, members=("n1", "n2")))
+    command = encode_command(RaiseVersion(now_ms=1_000_005, version=VERSION_MAX, members=("n1", "n2")))
     proposal = Proposal(node="n1", incarnation=1, seq=2, acknowledged=0, commands=[command])
     shared = SharedLog()
     for entry in (*ENTRIES, LoggedEntry(5, 2, REGULAR + encode(proposal))):

@@ -10,7 +10,6 @@ from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, until
 from tests.support.cluster.replicas import digests_at_one_index
-from tests.support.cluster.upgrades import wait_cluster_version
 
 pytestmark = pytest.mark.long
 RUNS = 30
@@ -18,7 +17,6 @@ RUNS = 30
 
 async def test_every_node_has_the_same_series_after_a_restart_and_without_a_quorum(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path) as cluster, Api(cluster.urls) as api:
-        await wait_cluster_version(api, 4)
         for number in range(RUNS):
             fields: Json = {"team": f"team-{number % 2}", "schedule": RARE_SCHEDULE, "tz": "UTC"}
             job = await create(api, f"job-{number}", target={"type": "noop"}, **fields)

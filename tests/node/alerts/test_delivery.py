@@ -69,18 +69,9 @@ async def setup(tmp_path: Path, services: Services, mail: MailServer) -> AsyncIt
         async with TestServer(app) as target:
             found.target_url = str(target.make_url("/"))
             await live.wait_for_session()
-            await wait_for_version_3(live)
             yield found
         live.node.runtime.stop()
         await runtime
-
-
-async def wait_for_version_3(live: LiveNode) -> None:
-    def is_current() -> bool | None:
-        with live.read_view() as view:
-            return view.cluster_version() >= 3 or None
-
-    await live.wait_until(is_current)
 
 
 async def test_example_alerts_every_destination_and_resolves_the_incident(

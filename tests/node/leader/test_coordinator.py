@@ -57,9 +57,6 @@ class Cluster:
     def workers(self, after: str = "") -> Iterator[WorkerSession]:
         return iter(())
 
-    def cluster_version(self) -> int:
-        return 2
-
     def worker_totals(self) -> WorkerTotals:
         return WorkerTotals()
 
@@ -139,19 +136,16 @@ def test_silent_node_loses_its_buckets_when_suspect_and_its_session_after_the_tt
 
 
 @pytest.mark.parametrize(
-    ("version_max", "raft", "disconnected", "expected_s"),
+    ("disconnected", "expected_s"),
     [
-        pytest.param(2, "n3:81", ("n3",), CLUSTER.member_lease_s, id="crashed-member"),
-        pytest.param(2, "n3:81", (), 1 + CLUSTER.session_ttl_s, id="stalled-member"),
-        pytest.param(1, "n3:81", ("n3",), 1 + CLUSTER.session_ttl_s, id="release-0.1.0"),
-        pytest.param(2, "", ("n3",), 1 + CLUSTER.session_ttl_s, id="worker"),
+        pytest.param(("n3",), CLUSTER.member_lease_s, id="crashed-member"),
+        pytest.param((), 1 + CLUSTER.session_ttl_s, id="stalled-member"),
     ],
 )
 def test_only_a_disconnected_member_expires_after_the_member_lease(
-    cluster: Cluster, version_max: int, raft: str, disconnected: tuple[str, ...], expected_s: float
+    cluster: Cluster, disconnected: tuple[str, ...], expected_s: float
 ) -> None:
     """This node sees the last renewal of n3 as a follower, and is elected a second later."""
-    cluster.nodes["n3"] = msgspec.structs.replace(cluster.nodes["n3"], version_max=version_max, raft=raft)
     coordinator, now_s = Coordinator(CLUSTER), 1.0
     coordinator.observe(0.0, cluster.nodes["n3"])
     while ("expire", "n3", 1) not in [action.key for action in coordinator.step(now_s, 0, cluster, (), disconnected)]:

@@ -27,8 +27,6 @@ from node.service.secrets import SecretRequest
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.records import Notification
-from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import RaiseVersion
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.node.leader import URL, create_dead_runs, open_session
 
@@ -344,11 +342,7 @@ class StuckAlerts(AlertSender):
 
 
 async def test_stuck_destinations_delay_neither_other_destinations_nor_other_teams(idle: LiveNode) -> None:
-    now_ms = idle.clock.wall_ms()
-    idle.log.apply([open_session("n1", now_ms=now_ms, version_max=3)])
-    idle.log.apply(
-        [encode_command(RaiseVersion(now_ms=now_ms, version=version, members=("n1",))) for version in (2, 3)]
-    )
+    idle.log.apply([open_session("n1", now_ms=idle.clock.wall_ms())])
     create_dead_runs(idle, *"ABCDEF", url="", to=tuple(f"slack://a/b/{number}" for number in range(10)), team="hostile")
     create_dead_runs(idle, *"GHIJKL", to=("slack://a/b/stuck", "ops@example.com"))
     receiver, alerts = Receiver(), StuckAlerts()

@@ -15,9 +15,6 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request, session_of
-from tests.support.node.leader import open_session
-from tests.support.statemachine.driver import set_version
-from tests.support.statemachine.workers import open_worker, worker_token
 
 
 async def test_created_job_is_immediately_readable_and_listed(idle: LiveNode) -> None:
@@ -198,42 +195,3 @@ async def test_concurrent_creates_share_a_log_entry_but_not_their_results(idle: 
     assert isinstance(first, JobCreated) and isinstance(duplicate, Conflict) and isinstance(other, JobCreated)
     view, read = await idle.service.jobs.get(other.job_id)
     assert (view.job.name, read.applied_index) == ("b", 1)
-
-
-async def test_schedule_that_older_nodes_cannot_parse_is_rejected_during_an_upgrade(idle: LiveNode) -> None:
-    jobs = idle.service.jobs
-    set_version(idle.log.machine, 2)
-    created = await jobs.create(job_request(schedule="*/15 10-12/2 * * *", tz="UTC"))
-    stepped = job_request(name="b", schedule=["@daily", "0 10-10/3 * * *"], tz="UTC")
-    for write in (jobs.create(stepped), jobs.update(created.job_id, stepped)):
-        with pytest.raises(Invalid, match="cluster version 3"):
-            await write
-    set_version(idle.log.machine, 3)
-    assert (await jobs.create(stepped)).created
-
-
-async def test_new_field_waits_for_a_new_cluster_to_raise_its_version(idle: LiveNode) -> None:
-    set_version(idle.log.machine, 1)
-    creating = asyncio.create_task(idle.service.jobs.create(job_request(all_nodes=True)))
-    while not idle.log.commands:  # noqa: ASYNC110
-        await asyncio.sleep(0.01)
-    set_version(idle.log.machine)
-    assert (await creating).created
-
-
-async def test_new_field_is_rejected_while_a_worker_is_outdated(
-    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("node.service.core.proposer.VERSION_WAIT_S", 0)
-    set_version(idle.log.machine, 2)
-    old_worker = worker_token(), open_worker("w1", version_max=2)
-    idle.log.apply([open_session("n1", version_max=3), *map(encode_command, old_worker)])
-    with pytest.raises(Conflict, match="Upgrade or stop the workers"):
-        await idle.service.jobs.create(job_request(all_nodes=True))
-
-
-async def test_new_field_is_rejected_while_a_member_is_outdated(idle: LiveNode) -> None:
-    set_version(idle.log.machine, 2)
-    idle.log.apply([open_session("n1", version_max=2)])
-    with pytest.raises(Conflict, match="Upgrade these nodes first: n1"):
-        await idle.service.jobs.create(job_request(all_nodes=True))

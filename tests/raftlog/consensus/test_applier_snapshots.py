@@ -10,6 +10,7 @@ import pytest
 
 from raftlog.base.interface import Applier, Proposal
 from raftlog.storage.disk import LmdbDisk
+from tests.support.statemachine.driver import versioned_machine
 from statemachine.machine import Machine
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
@@ -60,7 +61,7 @@ class ChainSide:
 class MachineSide(ChainSide):
     def __init__(self, path: Path) -> None:
         self.disk = LmdbDisk(path, map_bytes=MAP_BYTES, synchronous=False)
-        self.applier = cast(Applier, Machine(self.disk.environment))
+        self.applier = cast(Applier, versioned_machine(self.disk.environment))
         self.reader = StateReader(self.disk.environment)
 
     def command(self, number: int) -> bytes:

@@ -9,17 +9,20 @@ from msgspec.structs import replace
 
 from statemachine.machine import Machine
 from statemachine.model import cluster_version
-from statemachine.model.cluster_version import UnsupportedVersion, since
+from statemachine.model.cluster_version import VERSION_FIRST, UnsupportedVersion, since
+from statemachine.model.dead_list import DeadListStatus
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import command_version, encode_command
-from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, open_session, scratch_driver
+from statemachine.protocol.codec import command_version, encode, encode_command
+from statemachine.store.keys import U64
+from statemachine.store.tables import DEAD_LIST_KEY, VERSIONS_KEY
+from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, open_session, put_job, scratch_driver
 
 Install = Callable[[int, int], None]
 MEMBERS = ("n1", "n2")
 
 
 class NewerRedrive(c.Redrive, frozen=True, kw_only=True, tag="redrive"):
-    force: Annotated[bool, since(2)] = False
+    force: Annotated[bool, since(6)] = False
 
 
 @pytest.fixture
@@ -31,19 +34,19 @@ def driver() -> Iterator[Driver]:
 
 @pytest.fixture(autouse=True)
 def install(monkeypatch: pytest.MonkeyPatch) -> Install:
-    """Return a function that sets the versions that the build supports. They start as 1 to 2."""
+    """Return a function that sets the versions that the build supports. They start as 5 to 6."""
 
     def supports(lowest: int, highest: int) -> None:
         monkeypatch.setattr(cluster_version, "VERSION_MIN", lowest)
         monkeypatch.setattr(cluster_version, "VERSION_MAX", highest)
 
-    supports(1, 2)
+    supports(5, 6)
     return supports
 
 
-def start(driver: Driver, *nodes: str, newest: int = 2, incarnation: int = 1) -> None:
+def start(driver: Driver, *nodes: str, newest: int = 6, incarnation: int = 1) -> None:
     for node in nodes:
-        driver.apply(replace(open_session(node, incarnation, slots=1, ahead=1), version_max=newest))
+        driver.apply(replace(open_session(node, incarnation, slots=1, ahead=1), version_min=5, version_max=newest))
 
 
 def stop(driver: Driver, node: str) -> None:
@@ -68,41 +71,54 @@ def audited(command: bytes) -> bytes:
 
 def test_version_waits_for_every_member_even_if_it_is_down(driver: Driver) -> None:
     start(driver, "n1")
-    assert raise_to(driver, 2) == ("upgrade_required", 1)
-    start(driver, "n2", newest=1)
+    assert raise_to(driver, 6) == ("upgrade_required", 5)
+    start(driver, "n2", newest=5)
     stop(driver, "n2")
-    assert raise_to(driver, 2) == ("upgrade_required", 1)
+    assert raise_to(driver, 6) == ("upgrade_required", 5)
     start(driver, "n2", incarnation=2)
-    assert raise_to(driver, 2) == ("ok", 2)
-    assert raise_to(driver, 1) == ("ok", 2)
+    assert raise_to(driver, 6) == ("ok", 6)
+    assert raise_to(driver, 5) == ("ok", 6)
 
 
 def test_version_waits_for_a_worker_only_while_it_is_live(driver: Driver) -> None:
     start(driver, *MEMBERS)
-    start(driver, "w1", newest=1)
-    assert raise_to(driver, 2) == ("upgrade_required", 1)
+    start(driver, "w1", newest=5)
+    assert raise_to(driver, 6) == ("upgrade_required", 5)
     stop(driver, "w1")
-    assert raise_to(driver, 2) == ("ok", 2)
+    assert raise_to(driver, 6) == ("ok", 6)
 
 
-def test_new_cluster_keeps_the_oldest_version_of_its_first_node(driver: Driver) -> None:
-    assert driver.machine.versions() == (1, 2, 0)
-    driver.apply(replace(open_session("n1", 1, slots=1, ahead=1), version_min=2, version_max=2))
+def test_new_cluster_rejects_commands_until_its_first_session_sets_the_version(driver: Driver) -> None:
+    assert codes(driver, encode_command(put_job()), b"junk") == ["upgrade_required"] * 2
+    assert driver.machine.versions() == (5, 6, 0)
+    driver.apply(replace(open_session("n1", 1, slots=1, ahead=1), version_min=6, version_max=6))
     start(driver, "n2")
-    assert driver.machine.versions() == (1, 2, 2)
+    assert driver.machine.versions() == (5, 6, 6)
+    assert driver.put().code == "ok"
+
+
+def test_first_version_does_not_depend_on_the_build(install: Install) -> None:
+    digests = set()
+    for supported in ((4, 5), (5, 6)):
+        install(*supported)
+        with scratch_driver(None) as driver:
+            driver.put("A")
+            driver.apply(put_job("B"), replace(open_session("n1", 1, slots=1, ahead=1), version_min=5, version_max=5))
+            digests.add(driver.digest())
+    assert len(digests) == 1
 
 
 def test_newer_command_is_rejected_until_the_version_rises(driver: Driver) -> None:
     unused, used = (encode_command(NewerRedrive(now_ms=NOW_MS, run_id="r", force=force)) for force in (False, True))
     assert unused == encode_command(c.Redrive(now_ms=NOW_MS, run_id="r"))
-    assert (command_version(unused), command_version(used)) == (1, 2)
+    assert (command_version(unused), command_version(used)) == (VERSION_FIRST, 6)
     # An old build cannot decode a newer command, and must reply like a new build that can.
     unknown = used.replace(b"redrive", b"unknown")
     commands = (used, audited(used), unknown, audited(unknown))
     start(driver, *MEMBERS)
     assert codes(driver, *commands) == ["upgrade_required"] * 4
     assert not driver.table("audit")
-    raise_to(driver, 2)
+    raise_to(driver, 6)
     assert codes(driver, *commands) == ["unknown_run", "unknown_run", "malformed", "malformed"]
 
 
@@ -114,25 +130,25 @@ def test_no_invalid_command_halts_the_node(driver: Driver) -> None:
         "malformed",
         "malformed",
     ]
-    assert raise_to(driver, 99) == ("upgrade_required", 1)
+    assert raise_to(driver, 99) == ("upgrade_required", 5)
 
 
 def test_rolled_back_node_halts_before_the_rise_and_resumes_once_upgraded(driver: Driver, install: Install) -> None:
     start(driver, *MEMBERS)
     before = driver.digest()
-    install(1, 1)
-    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 2"):
-        raise_to(driver, 2)
+    install(5, 5)
+    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 6"):
+        raise_to(driver, 6)
     assert driver.digest() == before
-    install(1, 2)
+    install(5, 6)
     driver.index -= 1
-    assert raise_to(driver, 2) == ("ok", 2)
+    assert raise_to(driver, 6) == ("ok", 6)
 
 
-@pytest.mark.parametrize("supported", [(1, 1), (3, 4)])
+@pytest.mark.parametrize("supported", [(5, 5), (7, 8)])
 def test_unsupported_data_directory_is_refused(driver: Driver, install: Install, supported: tuple[int, int]) -> None:
     start(driver, *MEMBERS)
-    raise_to(driver, 2)
+    raise_to(driver, 6)
     install(*supported)
     for use in (lambda: Machine(driver.environment), driver.reader.verify, driver.reader.open_snapshot):
         with pytest.raises(UnsupportedVersion, match="data directory"):
@@ -141,11 +157,11 @@ def test_unsupported_data_directory_is_refused(driver: Driver, install: Install,
 
 def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver, install: Install) -> None:
     start(driver, *MEMBERS)
-    raise_to(driver, 2)
+    raise_to(driver, 6)
     snapshot = driver.machine.open_snapshot()
     first, *others = msgspec.msgpack.decode(snapshot.read(b"", 1 << 20).data)
     snapshot.close()
-    install(1, 1)
+    install(5, 5)
     chunk = msgspec.msgpack.encode([first, ["a_new_table", [b"key", b"value"]], *others])
     with (
         scratch_driver(None) as old,
@@ -157,9 +173,61 @@ def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver
 
 def test_entries_of_a_dropped_version_are_not_replayed(driver: Driver, install: Install) -> None:
     start(driver, *MEMBERS)
-    raise_to(driver, 2)
+    raise_to(driver, 6)
     with driver.environment.begin() as transaction:
         assert driver.machine.unreplayable_index(transaction, 1) is None
-        install(2, 3)
+        install(6, 7)
         assert driver.machine.unreplayable_index(transaction, 1) == driver.index
         assert driver.machine.unreplayable_index(transaction, driver.index) is None
+
+
+# Data from before the baseline
+
+INDEXED = {b"indexed_until": b"\xff"}
+
+
+def write_old_state(driver: Driver, version: int, meta: dict[bytes, bytes], dead_runs: int = 0) -> None:
+    with driver.machine.begin(write=True) as state:
+        state.put_all({VERSIONS_KEY: encode([(version, 0)]), **meta}.items(), db=state.tables.meta)
+        state.put_all([(b"t", U64.pack(dead_runs))] * dead_runs, db=state.tables.dead_counts)
+
+
+@pytest.mark.parametrize(
+    ("version", "meta", "dead_runs"),
+    [
+        pytest.param(3, {}, 0, id="release-0.3.0"),
+        pytest.param(4, {}, 0, id="no-job-indexed"),
+        pytest.param(4, {b"indexed_until": b"J"}, 0, id="some-jobs-indexed"),
+        pytest.param(4, INDEXED, 1, id="no-dead-run-indexed"),
+        pytest.param(4, INDEXED | {DEAD_LIST_KEY: encode(DeadListStatus(indexed_from="1"))}, 1, id="some-indexed"),
+    ],
+)
+def test_state_that_needs_release_0_4_is_refused(
+    driver: Driver, install: Install, version: int, meta: dict[bytes, bytes], dead_runs: int
+) -> None:
+    install(4, 5)
+    write_old_state(driver, version, meta, dead_runs)
+    snapshot = driver.machine.open_snapshot()
+    chunk = snapshot.read(b"", 1 << 20).data
+    snapshot.close()
+
+    def install_snapshot() -> None:
+        with scratch_driver(None) as new, new.environment.begin(write=True) as transaction:
+            new.machine.receive(transaction, chunk)
+            new.machine.install(transaction, index=0)
+
+    commit_id = driver.reader.commit_id()
+    for use in (lambda: Machine(driver.environment), driver.reader.verify, install_snapshot):
+        with pytest.raises(UnsupportedVersion, match=r"upgrade to 0\.4\.0 first"):
+            use()
+    assert driver.reader.commit_id() == commit_id
+
+
+def test_state_with_rows_in_the_name_index_of_version_1_is_refused(driver: Driver, install: Install) -> None:
+    install(4, 5)
+    write_old_state(driver, 4, INDEXED)
+    driver.reader.check_version()
+    with driver.machine.begin(write=True) as state:
+        state.ledger.add("job_names", 1)
+    with pytest.raises(UnsupportedVersion):
+        driver.reader.check_version()

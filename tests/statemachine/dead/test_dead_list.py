@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -11,13 +10,13 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.dead import dismiss as dismiss_module
 from statemachine.dead.causes import dead_run_of
-from statemachine.dead.index import NOT_INDEXED, GroupKey
+from statemachine.dead.index import GroupKey
 from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import STAMP_MAX
-from statemachine.model.records import AttemptOutcome, Run, RunState
+from statemachine.model.records import AttemptOutcome, Run
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_audit_entry, encode_command
-from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver, set_version
+from tests.support.statemachine.driver import NOW_MS, Driver
 from tests.support.statemachine.history import a_file
 from tests.support.statemachine.runs import manual, run_now
 
@@ -97,12 +96,6 @@ def cluster(driver: Driver) -> Cluster:
     return Cluster(driver)
 
 
-@pytest.fixture
-def old() -> Iterator[Cluster]:
-    with scratch_driver(version=3) as driver:
-        yield Cluster(driver)
-
-
 def test_groups_are_ordered_by_their_last_failure(cluster: Cluster) -> None:
     for job_id, detail in (("A", "HTTP 503 a"), ("C", "exit code 2"), ("A", "HTTP 500"), ("A", "HTTP 503 b")):
         last = cluster.die(job_id, detail)
@@ -130,7 +123,7 @@ def test_dismissal_selects_a_group_a_job_or_a_team(cluster: Cluster) -> None:
         assert cluster.apply(c.DismissRuns, team="t", as_of=STAMP_MAX, **scope).dismissed == 1
     assert cluster.groups() == [("C", "HTTP 503", 1)]
     with cluster.driver.read_view() as view:
-        assert view.dead_list.group(GroupKey("t", "A", "HTTP 503")) is None
+        assert view.dead_list.slice_before(GroupKey("t", "A", "HTTP 503")) is None
 
 
 def test_audit_entry_names_what_was_dismissed(cluster: Cluster) -> None:
@@ -213,27 +206,3 @@ def test_deleted_job_outlives_its_groups(cluster: Cluster) -> None:
     for has_job in (True, False):
         cluster.prune(RetentionRule(after_ms=LATER_MS, runs=None))
         assert (bool(cluster.driver.table("job_archive")), cluster.groups()) == (has_job, [])
-
-
-def test_upgrade_indexes_earlier_runs_once(old: Cluster) -> None:
-    runs = [old.die() for _ in range(6)]
-    old.archive(*runs[:3])
-    set_version(old.driver.machine)
-    new = old.die()
-    assert old.listed(*runs, new) == [True] * 7 and old.due_ranges(9) is None
-    assert old.dismiss(new).code == old.apply(c.DismissRuns, team="t", as_of=STAMP_MAX).code == "indexing"
-
-    def index(page: list[Run], from_id: str, before_id: str) -> str:
-        listed = tuple(map(dead_run_of, page))
-        return str(old.apply(c.IndexDeadRuns, runs=listed, from_id=from_id, before_id=before_id).code)
-
-    old.apply(c.Redrive, run_id=runs[5].run_id)  # after the leader has read it
-    assert index([replace(new, run_id="x")], "", NOT_INDEXED.indexed_from) == "malformed"
-    for code in ("ok", "version_conflict"):
-        assert index(runs[:1:-1], runs[2].run_id, NOT_INDEXED.indexed_from) == code
-    old.apply(c.Redrive, run_id=runs[4].run_id)
-    assert old.driver.run(runs[4].run_id).state is not RunState.DEAD
-    assert index([runs[0], runs[1]], "", runs[2].run_id) == "ok"
-    assert old.groups() == [("A", "HTTP 503", 5)]
-    assert old.apply(c.DismissRuns, team="t", as_of=old.as_of()).dismissed == 5
-    assert not any(old.listed(*runs, new))

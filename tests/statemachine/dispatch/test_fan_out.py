@@ -21,7 +21,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
 from statemachine.store.keys import node_run_id, parent_id_of, run_id_of
 from tests.support.planted_bugs import plant_bug
-from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, open_session, put_job, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, open_session, put_job, tick
 from tests.support.statemachine.history import DEAD_RUN
 from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, set_team
 from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
@@ -179,11 +179,6 @@ def test_removed_member_is_no_longer_expected(cluster: Cluster) -> None:
     cluster.put()
     cluster.tick()
     assert sorted(cluster.states()) == ["n1", "w1"]
-
-
-def test_job_needs_cluster_version_3() -> None:
-    with scratch_driver(2) as driver:
-        assert driver.put(**JOB).code == "upgrade_required"
 
 
 # Failures
@@ -618,7 +613,7 @@ def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monke
     ],
 )
 def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
-    assert {field.name for field in versioned_fields(Run)} == {"kind", "attempt_lease", "fan_out", "waits", "death"}, (
+    assert {field.name for field in versioned_fields(Run)} == {"attempt_lease", "fan_out", "waits", "death"}, (
         "update encode_run"
     )
     assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run

@@ -120,12 +120,11 @@ def test_run_that_is_about_to_be_dispatched_has_no_obstacle(driver: Driver) -> N
     assert driver.run(manual("A", "a")).waits == ()
 
 
-@pytest.mark.parametrize("version", [3, 4])
-def test_parked_run_names_its_blocker_from_version_4(version: int) -> None:
-    with scratch_driver(version) as driver:
+def test_parked_run_names_its_blocker() -> None:
+    with scratch_driver() as driver:
         open_node(driver)
         driver.put("A", overlap_policy="queue_all")
         run = last_run(driver, "ab")
         with driver.read_view() as view:
             assert view.blocking_run_id(run) == manual("A", "a")
-    assert [(found.cause, found.about) for found in run.waits] == [("overlap", manual("A", "a"))] * (version - 3)
+    assert [(found.cause, found.about) for found in run.waits] == [("overlap", manual("A", "a"))]

@@ -21,7 +21,7 @@ from statemachine.history.activity import (
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, RollupEntry, RunState
 from statemachine.protocol import commands as c
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 
 MINUTE_MS = 60_000
 
@@ -145,15 +145,6 @@ def test_expired_intervals_are_deleted_in_batches(timeline: Timeline, monkeypatc
     for _ in range(3):
         timeline.advance(15_000)
     assert len(timeline.driver.table("activity")) == 2
-
-
-def test_nothing_is_stored_before_cluster_version_4() -> None:
-    with scratch_driver(3) as driver:
-        timeline = Timeline(driver)
-        timeline.finish(timeline.fire("A"))
-        timeline.advance()
-        assert driver.table("activity") == {}
-        assert {point.activity for point in timeline.series()} == {None}
 
 
 @given(st.lists(st.integers(-100, 10**9), max_size=200), st.sampled_from([50, 99]))

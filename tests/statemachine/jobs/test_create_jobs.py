@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from statemachine.access import audit
 from statemachine.jobs.new_jobs import SCANNED_AHEAD_MAX_MS
@@ -16,7 +15,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.events import DueChanged
 from statemachine.store.tables import TABLE_NAMES
-from tests.support.statemachine.driver import NOW_MS, Driver, open_session, put_job
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
 HTTP = HttpTarget(url="http://a/")
 
@@ -103,15 +102,13 @@ def test_rows_on_both_sides_of_the_scrub_position_keep_its_sum(driver: Driver) -
             transaction.delete(key, db=table)
 
 
-def test_a_batch_key_of_version_1_is_recognized_after_the_upgrade(tmp_path: Path) -> None:
-    driver = Driver(tmp_path, 1)
-    driver.apply(replace(open_session("n1", 1, slots=1, ahead=0), version_max=2))
-    assert driver.apply(create_jobs(put_job("A"))).reply.code == "upgrade_required"
-    driver.put("A", key="batch:1")
-    driver.apply(c.RaiseVersion(now_ms=NOW_MS, version=2, members=("n1",)))
+def test_a_batch_key_of_version_1_is_recognized(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    driver.open()
+    with monkeypatch.context() as patch:
+        patch.setattr("statemachine.access.idempotency._line_key", lambda *_: None)
+        driver.put("A", key="batch:1")
     assert (driver.put("B", key="batch:1").job_id, driver.put("C", key="batch:01").job_id) == ("A", "C")
     later_ms = NOW_MS + IDEMPOTENCY_KEPT_MS
     for renewal in range(1, 4):
         driver.renew(renewal=renewal, now_ms=later_ms)
     assert [driver.put(name, key="batch:1", now_ms=later_ms).job_id for name in "DE"] == ["D", "D"]
-    driver.environment.close()

@@ -1,33 +1,12 @@
-"""The job indexes, and their migration from cluster version 1."""
+"""The job indexes."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
-from msgspec.structs import replace
 
-from statemachine.jobs import indexes
 from statemachine.model.job_spec import JobSource
-from statemachine.protocol.commands import DeleteJob, PauseJob, RaiseVersion, ResumeJob
-from tests.support.statemachine.driver import NOW_MS, Driver, open_session
-
-TABLES = ("job_names", "names", "team_names", "team_jobs", "paused_jobs")
-
-
-@pytest.fixture
-def upgraded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Driver]:
-    """A cluster that has just reached version 2, with jobs A to E from version 1. A and B are paused."""
-    monkeypatch.setattr(indexes, "MIGRATED_JOBS_MAX", 2)
-    driver = Driver(tmp_path / "upgraded", 1)
-    driver.apply(replace(open_session("n1", 1, slots=1, ahead=0), version_max=2))
-    create_jobs(driver)
-    driver.renew(renewal=1)
-    assert not any(driver.table(name) for name in ("names", "team_names", "paused_jobs"))
-    assert driver.apply(RaiseVersion(now_ms=NOW_MS, version=2, members=("n1",))).reply.code == "ok"
-    yield driver
-    driver.environment.close()
+from statemachine.protocol.commands import DeleteJob, PauseJob, ResumeJob
+from tests.support.statemachine.driver import NOW_MS, Driver
 
 
 def create_jobs(driver: Driver) -> None:
@@ -45,30 +24,14 @@ def change_jobs(driver: Driver) -> None:
     assert [reply.code for reply in changes.replies] == ["ok"] * 3
 
 
-def test_each_renewal_migrates_a_bounded_number_of_jobs(upgraded: Driver) -> None:
-    for renewal, left in enumerate((3, 1, 0), 2):
-        with upgraded.read_view() as view:
-            assert not view.job_index().is_complete()
-            assert [view.job_index().named(team, "job C") for team in ("t", None, "u")] == [["C"], ["C"], []]
-        upgraded.renew(renewal=renewal)
-        assert len(upgraded.table("job_names")) == left
-    with upgraded.read_view() as view:
-        index = view.job_index()
-        assert index.is_complete()
-        assert (list(index.paused()), index.paused_count()) == (["A", "B"], 2)
-
-
-@pytest.mark.parametrize("renewals_before", range(4))
-def test_changes_during_the_migration_give_the_indexes_of_a_new_cluster(
-    upgraded: Driver, driver: Driver, renewals_before: int
-) -> None:
-    for renewal in range(4):
-        if renewal == renewals_before:
-            change_jobs(upgraded)
-        upgraded.renew(renewal=renewal + 2)
+def test_indexes_follow_renames_pauses_and_deletes(driver: Driver) -> None:
     create_jobs(driver)
     change_jobs(driver)
-    assert [upgraded.table(name) for name in TABLES] == [driver.table(name) for name in TABLES]
+    with driver.read_view() as view:
+        index = view.job_index()
+        assert [index.named(team, "job B") for team in ("t", None, "u")] == [["G"], ["G"], []]
+        assert [job_id for _, job_id in index.by_name(None)] == ["A", "G", "C", "E", "B"]
+        assert (list(index.paused()), index.paused_count()) == (["B", "C"], 2)
 
 
 def test_names_that_sort_alike_are_distinct(driver: Driver) -> None:

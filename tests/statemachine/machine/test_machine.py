@@ -136,7 +136,7 @@ def test_the_same_log_in_two_processes_gives_the_same_digest(tmp_path: Path) -> 
 
 def test_an_unknown_state_format_is_rejected(tmp_path: Path) -> None:
     environment = open_environment(str(tmp_path))
-    state = create_state(environment)
+    state = create_state(environment, lambda _: None)
     with environment.begin(write=True) as transaction:
         state.write(transaction, b"format", 99)
     with pytest.raises(ValueError, match="format 99"):

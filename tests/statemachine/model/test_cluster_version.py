@@ -6,12 +6,12 @@ from typing import Annotated, Any, Literal
 import msgspec
 import pytest
 
-from statemachine.model.cluster_version import Feature, newest_feature, since
+from statemachine.model.cluster_version import OMIT_DEFAULT, Feature, newest_feature, since
 from statemachine.model.fields import doc, field_doc, limit_errors
 from statemachine.protocol.codec import APPLYING_VERSION, decoder_of, encode
 
 
-@since(3, "blue")
+@since(6, "blue")
 class Colour(StrEnum):
     RED = "red"
     BLUE = "blue"
@@ -22,15 +22,15 @@ class OldPart(msgspec.Struct, array_like=True):
 
 
 class Part(OldPart):
-    weight: Annotated[float, since(2)] = 1.5
-    tags: Annotated[dict[str, str], since(3)] = {}
+    weight: Annotated[float, since(5)] = 1.5
+    tags: Annotated[dict[str, str], since(6)] = {}
 
 
 class Plain(msgspec.Struct, tag=True):
     pass
 
 
-@since(2)
+@since(5)
 class Fancy(msgspec.Struct, tag=True):
     pass
 
@@ -41,7 +41,7 @@ class OldRow(msgspec.Struct, array_like=True, tag="row"):
 
 class Row(msgspec.Struct, array_like=True, tag="row"):
     parts: tuple[Part, ...] = ()
-    note: Annotated[str, since(2)] = ""
+    note: Annotated[str, since(5)] = ""
 
 
 class OldSpec(msgspec.Struct):
@@ -52,10 +52,10 @@ class OldSpec(msgspec.Struct):
 
 
 class Spec(msgspec.Struct):
-    mode: Annotated[Literal["a", "b", "c"], since(2, "c")] = "a"
+    mode: Annotated[Literal["a", "b", "c"], since(5, "c")] = "a"
     colours: tuple[Colour, ...] = ()
     style: Plain | Fancy | None = None
-    rate: Annotated[float, since(2), doc("Rate.", ge=0, le=9)] = 0.5
+    rate: Annotated[float, since(5), doc("Rate.", ge=0, le=9)] = 0.5
     rows: dict[str, Row] = {}
 
 
@@ -70,21 +70,21 @@ def encode_at(version: int, value: Any) -> bytes:
 @pytest.mark.parametrize(
     ("value", "feature"),
     [
-        (Spec(mode="b", colours=(Colour.RED,), style=Plain(), rows={"r": Row((Part(size=1),))}), Feature(1)),
-        (Spec(rate=float("0.5")), Feature(1)),
-        (Spec(rate=0.0), Feature(2, "rate")),
-        (Spec(mode="c"), Feature(2, "mode")),
-        (Spec(style=Fancy()), Feature(2, "style")),
-        (Spec(mode="c", colours=(Colour.RED, Colour.BLUE)), Feature(3, "colours")),
-        (Spec(rows={"r": Row((Part(), Part(weight=2)))}), Feature(2, "rows.parts.weight")),
-        (Fancy(), Feature(2)),
+        (Spec(mode="b", colours=(Colour.RED,), style=Plain(), rows={"r": Row((Part(size=1),))}), Feature(4)),
+        (Spec(rate=float("0.5")), Feature(4)),
+        (Spec(rate=0.0), Feature(5, "rate")),
+        (Spec(mode="c"), Feature(5, "mode")),
+        (Spec(style=Fancy()), Feature(5, "style")),
+        (Spec(mode="c", colours=(Colour.RED, Colour.BLUE)), Feature(6, "colours")),
+        (Spec(rows={"r": Row((Part(), Part(weight=2)))}), Feature(5, "rows.parts.weight")),
+        (Fancy(), Feature(5)),
     ],
 )
 def test_newest_feature(value: Any, feature: Feature) -> None:
     assert newest_feature(value) == feature
 
 
-@pytest.mark.parametrize("version", [1, 3])
+@pytest.mark.parametrize("version", [4, 6])
 def test_unused_fields_leave_the_bytes_unchanged(version: int) -> None:
     new = Spec(mode="b", rate=float("0.5"), rows={"r": Row((Part(size=7, weight=float("1.5")),))})
     assert encode_at(version, new) == encode(OldSpec(mode="b", rows={"r": OldRow((OldPart(size=7),))}))
@@ -92,11 +92,20 @@ def test_unused_fields_leave_the_bytes_unchanged(version: int) -> None:
 
 def test_fields_are_stored_only_from_their_version_on() -> None:
     part = Part(size=7, weight=2.0, tags={"a": "b"})
-    assert encode_at(1, part) == encode(OldPart(size=7))
-    assert decoder_of(Part)(encode_at(2, part)) == Part(size=7, weight=2.0)
-    assert encode_at(1, Spec(rate=2.0)) == encode(OldSpec())
+    assert encode_at(4, part) == encode(OldPart(size=7))
+    assert decoder_of(Part)(encode_at(5, part)) == Part(size=7, weight=2.0)
+    assert encode_at(4, Spec(rate=2.0)) == encode(OldSpec())
     spec = Spec(rate=2.0, rows={"r": Row((part, Part(tags={"a": "b"})), note="n")})
-    assert decoder_of(Spec)(encode_at(3, spec)) == spec
+    assert decoder_of(Spec)(encode_at(6, spec)) == spec
+
+
+def test_omitted_default_needs_no_newer_version() -> None:
+    class Sized(OldPart):
+        unit: Annotated[str, OMIT_DEFAULT] = "m"
+
+    assert encode_at(4, Sized(size=7)) == encode(OldPart(size=7))
+    assert decoder_of(Sized)(encode_at(4, Sized(unit="s"))) == Sized(unit="s")
+    assert newest_feature(Sized(unit="s")) == Feature(4)
 
 
 def test_since_combines_with_doc() -> None:

@@ -1,4 +1,4 @@
-"""The indexes by health and label, compared with a recount, also while an upgrade builds them."""
+"""The indexes by health and label, compared with a recount."""
 
 from __future__ import annotations
 
@@ -10,24 +10,22 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.jobs import indexes
 from statemachine.model.health import HEALTHS
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from statemachine.queries import job_filters
 from statemachine.queries.read_view import ReadView
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, scratch_driver, skipped, tick
-from tests.support.statemachine.runs import die, finish, manual, open_node, run_now
+from tests.support.statemachine.runs import finish, manual, open_node, run_now
 
 TEAMS = ("red", "redder")
 LABELS = ({}, {"env": "prod"}, {"env": "test", "é" * 256: "é" * 256}, {"env": "", "tier": "gold"}, {"tier": "prod"})
 SELECTORS = ((), (("env", "prod"),), (("env", None),), (("env", None), ("tier", "gold")), (("nope", None),))
 HEALTH_FILTERS = ((), ("failing",), ("late", "paused"), ("new",), ("healthy", "failing"))
-UPGRADE = c.RaiseVersion(now_ms=NOW_MS, version=4, members=("n1",))
 
 
 def start(driver: Driver) -> None:
-    open_node(driver, slots=100, version_max=4)
+    open_node(driver, slots=100)
     driver.own_all()
 
 
@@ -77,23 +75,18 @@ def compare_with_recount(view: ReadView, after_id: str | None) -> None:
             candidates = [job_id for job_id, is_candidate in found.items() if is_candidate]
             assert list(found) == sorted(found) and set(found) <= set(health)
             assert set(expected) <= set(candidates)
-            if index.covers_all_jobs() and not {"new", "healthy"} & set(healths):
+            if not {"new", "healthy"} & set(healths):
                 assert candidates == expected
-        if index.covers_all_jobs():
-            used = {(name, value) for name in index.label_names(team) for value in index.label_values(team, name)}
-            assert used == {label for job in jobs for label in job.labels.items()}
+        used = {(name, value) for name in index.label_names(team) for value in index.label_values(team, name)}
+        assert used == {label for job in jobs for label in job.labels.items()}
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_random_changes_across_an_upgrade(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(indexes, "MIGRATED_JOBS_MAX", 2)
+def test_random_changes(seed: int) -> None:
     random = Random(seed)
-    with scratch_driver(3) as driver:
+    with scratch_driver() as driver:
         start(driver)
         for step in range(100):
-            if step == 25:
-                assert not any(map(driver.table, ("label_jobs", "health_jobs", "health_counts", "last_failures")))
-                driver.apply(UPGRADE)
             change_a_job(driver, random, step)
             if random.random() < 0.4:
                 driver.renew(renewal=step + 1)
@@ -101,44 +94,17 @@ def test_random_changes_across_an_upgrade(seed: int, monkeypatch: pytest.MonkeyP
             if step % 10 == 9:
                 with driver.read_view() as view:
                     compare_with_recount(view, random.choice((None, "J05")))
-        with driver.read_view() as view:
-            assert view.job_index().covers_all_jobs()
-
-
-def test_a_large_cluster_counts_the_jobs_that_the_upgrade_has_indexed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(indexes, "MIGRATED_JOBS_MAX", 2)
-    monkeypatch.setattr(job_filters, "RECOUNTED_JOBS_MAX", 2)
-    with scratch_driver(3) as driver:
-        start(driver)
-        for job_id in "ABC":
-            die(driver, job_id)
-        driver.renew(renewal=1)
-        driver.apply(UPGRADE)
-        for renewal, failing in ((2, 2), (3, 3)):
-            driver.renew(renewal=renewal)
-            with driver.read_view() as view:
-                assert +Counter(view.job_index().health_counts()) == {"failing": failing}
-
-
-def test_a_step_of_the_upgrade_indexes_a_bounded_number_of_labels(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(indexes, "MIGRATED_LABELS_MAX", 4)
-    with scratch_driver(3) as driver:
-        start(driver)
-        for job_id in "ABC":
-            driver.put(job_id, labels={"env": "prod", "tier": "gold"})
-        driver.apply(UPGRADE)
-        for renewal, labels in ((1, 4), (2, 6)):
-            driver.renew(renewal=renewal)
-            assert len(driver.table("label_jobs")) == 2 * labels
 
 
 def test_a_failure_before_the_upgrade_is_read_from_its_run() -> None:
-    with scratch_driver(3) as driver:
+    with scratch_driver() as driver:
         start(driver)
         driver.put(max_retries=0)
         driver.apply(run_now("A", "x"))
         driver.apply(replace(finish(manual("A", "x"), AttemptOutcome.FAILED), detail="HTTP 503"))
         driver.renew(renewal=1)
+        with driver.machine.begin(write=True) as state:  # Cluster version 3 did not write this row.
+            assert state.delete(b"A", db=state.tables.last_failures)
         with driver.read_view() as view:
             error = view.last_error("A", "failing", view.job_stats("A"))
     assert error is not None and (error.run_id, error.reason, error.detail) == (manual("A", "x"), "failed", "HTTP 503")

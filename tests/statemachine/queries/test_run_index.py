@@ -5,7 +5,8 @@ from __future__ import annotations
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol.commands import CancelRun, DeleteJob
 from statemachine.store.keys import node_run_id
-from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver, set_version
+from statemachine.store.tables import UNINDEXED_RUN_KEY
+from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver
 from tests.support.statemachine.runs import finish, manual, run_now
 
 END = "f" * 12 + "-0"
@@ -43,14 +44,16 @@ def test_runs_are_found_by_node_and_rare_state_from_version_4() -> None:
         driver.apply(CancelRun(now_ms=due_ms, run_id=run_id))
         return run_id
 
-    with scratch_driver(version=3) as driver:
+    with scratch_driver() as driver:
         driver.open()
         driver.put("A")
         driver.put("B", run_on={"zone": "moon"})
         old = cancelled("old", NOW_MS)
+        with driver.machine.begin(write=True) as state:  # Cluster version 3 did not write these rows.
+            state.delete(UNINDEXED_RUN_KEY, db=state.tables.meta)
+            state.delete(f"cancelled\0{old}".encode(), db=state.tables.runs_by_state)
         with driver.read_view() as view:
             assert view.run_index().last_unindexed_id() is None
-        set_version(driver.machine, 4)
         new = cancelled("new", NOW_MS + 1)
         driver.apply(run_now("A", "held"))
         with driver.read_view() as view:

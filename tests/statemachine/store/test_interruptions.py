@@ -22,14 +22,13 @@ def by_alice(command: c.Command) -> c.Audited:
     return c.Audited(now_ms=command.now_ms, caller_id="T", caller="alice", address="", command=encode_command(command))
 
 
-@pytest.mark.parametrize("version", [3, 4])
-def test_pauses_are_recorded_from_version_4(version: int) -> None:
-    with scratch_driver(version) as driver:
+def test_pauses_are_recorded() -> None:
+    with scratch_driver() as driver:
         driver.put("A", first_due_ms=None)
         pauses = (c.PauseJob(now_ms=NOW_MS, job_id="A", reason="x"), c.PauseCluster(now_ms=NOW_MS, reason="y"))
         driver.apply(*map(by_alice, pauses))
         with driver.read_view() as view:
-            assert view.job("A").paused_by == view.scheduling().pause.by == ("alice" if version == 4 else None)
+            assert view.job("A").paused_by == view.scheduling().pause.by == "alice"
         driver.apply(
             c.ResumeJob(now_ms=NOW_MS + 1, job_id="A", expected_version=2, first_due_ms=None),
             c.ResumeCluster(now_ms=NOW_MS + 1),
@@ -43,7 +42,7 @@ def test_pauses_are_recorded_from_version_4(version: int) -> None:
         Interruption(kind="job_paused", reason="x", **period),
         Interruption(kind="cluster_paused", reason="y", **period),
     )
-    assert kept == (both if version == 4 else ())
+    assert kept == both
 
 
 def test_a_caller_does_not_carry_over_to_the_next_command(driver: Driver) -> None:
@@ -67,13 +66,12 @@ def test_a_new_job_cannot_claim_a_pause(driver: Driver) -> None:
     assert driver.put("A", interruptions=(Interruption(kind="job_paused", since_ms=0),)).code == "malformed"
 
 
-@pytest.mark.parametrize("version", [3, 4])
-def test_the_last_long_steps_of_the_clock_are_kept_as_outages(version: int) -> None:
+def test_the_last_long_steps_of_the_clock_are_kept_as_outages() -> None:
     times_ms = [NOW_MS + number * OUTAGE_MIN_MS for number in range(OUTAGES_KEPT_MAX + 2)]
-    with scratch_driver(version) as driver:
+    with scratch_driver() as driver:
         driver.open()
         for renewal, now_ms in enumerate([*times_ms, times_ms[-1] + OUTAGE_MIN_MS - 1], 1):
             driver.renew(renewal=renewal, now_ms=now_ms)
         with driver.read_view() as view:
             kept = [(outage.since_ms, outage.until_ms) for outage in view.outages()]
-    assert kept == (list(pairwise(times_ms[1:])) if version == 4 else [])
+    assert kept == list(pairwise(times_ms[1:]))

@@ -15,13 +15,14 @@ ENTRIES = [
 
 
 @pytest.mark.parametrize("limit", [1, 7, ROW_ENTRIES_MAX, 1000])
-def test_entries_of_both_versions_come_out_in_order(driver: Driver, limit: int) -> None:
+def test_single_and_batched_entries_come_out_in_order(driver: Driver, limit: int) -> None:
     with driver.machine.begin(write=True) as transaction:
         tables = transaction.tables
-        push_entries(transaction, tables, ENTRIES[:3], version=1)
-        push_entries(transaction, tables, ENTRIES[3:-1], version=2)
+        for entry in ENTRIES[:3]:
+            push_entries(transaction, tables, [entry])
+        push_entries(transaction, tables, ENTRIES[3:-1])
         assert transaction.stat(tables.ended)["entries"] == 3 + 3
-        push_entries(transaction, tables, ENTRIES[-1:], version=2)
+        push_entries(transaction, tables, ENTRIES[-1:])
         for start in range(0, len(ENTRIES), limit):
             assert backlog_of(transaction, tables) == len(ENTRIES) - start
             assert pop_entries(transaction, tables, limit) == ENTRIES[start : start + limit]

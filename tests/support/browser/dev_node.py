@@ -48,7 +48,6 @@ class DevNode:
     @contextmanager
     def worker(self, name: str) -> Iterator[None]:
         """Run a worker that takes only the runs with the tag pool=gpu."""
-        self.wait_until("workers are supported", lambda: self.call("GET", "/v1/cluster")["cluster_version"] >= 2, 20)
         token = self.call("POST", "/v1/tokens", {"name": name, "role": "worker", "tags": {"pool": "gpu"}})["token"]
         token_file = self._root / f"{name}.token"
         token_file.write_text(token)

@@ -14,6 +14,7 @@ from time import process_time
 from types import SimpleNamespace
 from typing import Any
 
+from tests.support.statemachine.driver import versioned_machine
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import BUCKETS, AttemptOutcome, Job
@@ -46,7 +47,7 @@ class Bench:
 
     def __init__(self, path: str) -> None:
         self.environment = open_environment(path)
-        self.machine = Machine(self.environment)
+        self.machine = versioned_machine(self.environment)
         self.index = 0
 
     def apply(self, batches: Sequence[Sequence[Command]]) -> tuple[list[Any], float]:

@@ -84,6 +84,14 @@ def set_version(machine: Machine, version: int = VERSION_MAX) -> None:
         write_version(transaction, transaction.tables, version, index=0)
 
 
+def versioned_machine(environment: Any) -> Machine:
+    """Return a machine that accepts commands without a session: an empty state gets the newest version."""
+    machine = Machine(environment)
+    if not machine.versions()[2]:
+        set_version(machine)
+    return machine
+
+
 def decode(applied: Applied) -> Outcome:
     replies = [decode_reply(reply) for reply in applied.replies]
     events = [(event.topic, decode_event(event.body)) for event in applied.events]

@@ -62,7 +62,12 @@ class Recording(Struct):
     schema: dict[str, str]
     limits: dict[str, str]
     logs: dict[str, list[Entry]]
-    """Independent logs by name. Each starts from an empty state at `version`."""
+    """Independent logs by name. Each starts from its snapshot, or else from an empty state at `version`."""
+    snapshots: dict[str, tuple[int, bytes]] = {}
+    """The index and the only chunk of a snapshot, by log name.
+
+    Release 0.4.0 wrote those of version 4, after its migrations. Half of them hold records of versions 1 to 3.
+    """
 
 
 def path_of(version: int) -> Any:
@@ -86,12 +91,17 @@ def differences(recording: Recording) -> Iterator[str]:
         if recording.limits.get(name, value) != value:
             yield f"limit {name}: was {recording.limits[name]}, is {value}"
     for name, log in recording.logs.items():
-        if difference := _first_difference(recording.version, log):
+        if difference := _first_difference(recording.version, log, recording.snapshots.get(name)):
             yield f"log {name}, {difference}"
 
 
-def _first_difference(version: int, log: list[Entry]) -> str | None:
+def _first_difference(version: int, log: list[Entry], snapshot: tuple[int, bytes] | None) -> str | None:
     with scratch_driver(version) as driver:
+        if snapshot is not None:
+            driver.index, chunk = snapshot
+            with driver.environment.begin(write=True) as transaction:
+                assert driver.machine.receive(transaction, chunk)
+                assert driver.machine.install(transaction, index=driver.index)
         for expected in log:
             actual = _apply(driver, expected.node, expected.commands)
             if actual != expected:

@@ -53,7 +53,6 @@ COMMANDS: list[c.Command] = [
     c.Redrive(now_ms=1, run_id="r"),
     c.DismissRun(now_ms=1, run=dead_run_of(DEAD_RUN), sequence=0),
     c.DismissRuns(now_ms=1, team="t", job_id="A", cause="timeout", as_of=1),
-    c.IndexDeadRuns(now_ms=1, from_id="", before_id="r", runs=(dead_run_of(DEAD_RUN),)),
     c.CancelRun(now_ms=1, run_id="r", reason="typo"),
     open_session("n1", 1, slots=1, ahead=2),
     c.RenewSession(

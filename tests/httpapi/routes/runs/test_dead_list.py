@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.service.dead_runs.migration import DeadListMigration
-from tests.support.httpapi.backend import Backend, open_backend
-from tests.support.httpapi.fixtures import serve
-from tests.support.statemachine.driver import set_version
+from tests.support.httpapi.backend import Backend
 
 
 def die(backend: Backend, job_id: str, detail: str = "HTTP 503 Busy") -> str:
@@ -98,44 +94,6 @@ async def test_bulk_dismissal_continues_from_its_cursor(
     first = await post(api, "/v1/runs:dismiss", **body)
     second = await post(api, "/v1/runs:dismiss", **body, cursor=first["next_cursor"])
     assert (first["dismissed"], second["dismissed"], await listed(api)) == (2, 1, [])
-
-
-async def test_runs_from_before_the_upgrade_are_grouped_and_then_indexed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.support.node.direct_log.set_version", partial(set_version, version=3))
-    monkeypatch.setattr("node.service.dead_runs.migration.INDEXED_DEAD_RUNS_MAX", 2)
-    with open_backend() as backend:
-        job_id = await backend.create_job(max_retries=0)
-        runs = [die(backend, job_id) for _ in range(4)]
-        backend.archive(runs[:3])
-        service: Any = backend.service.dead_runs
-        migration = DeadListMigration(service._deps, history=service._history)
-        async with serve(backend) as api:
-            assert (await get(api, "/v1/dead-run-groups"))["total_runs"] == 4 and not await migration.step()
-            set_version(backend.log.machine)
-            runs.append(die(backend, job_id))
-            while True:
-                page = await get(api, "/v1/dead-run-groups")
-                assert ([group["count"] for group in page["items"]], await listed(api)) == ([5], runs[::-1])
-                response = await api.post("/v1/runs:dismiss", json={"job_id": job_id, "as_of": page["as_of"]})
-                assert (await get(api, "/v1/overview"))["dead"] == (0 if page["complete"] else None)
-                if page["complete"]:
-                    break
-                assert response.status == 409 and await migration.step()
-            assert ((await response.json())["dismissed"], await listed(api)) == (5, [])
-
-
-async def test_lost_history_file_leaves_new_groups_readable_and_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.support.node.direct_log.set_version", partial(set_version, version=3))
-    with open_backend() as backend:
-        job_id = await backend.create_job(max_retries=0)
-        backend.archive([die(backend, job_id)]).unlink()
-        set_version(backend.log.machine)
-        die(backend, job_id)
-        async with serve(backend) as api:
-            page = await get(api, "/v1/dead-run-groups")
-            assert (page["total_runs"], page["complete"]) == (1, False)
-            response = await api.post("/v1/runs:dismiss", json={"job_id": job_id, "as_of": page["as_of"]})
-            assert response.status == 409 and "forget-history" in await response.text()
 
 
 async def test_dismissing_a_parent_dismisses_its_node_runs(backend: Backend, api: TestClient) -> None:

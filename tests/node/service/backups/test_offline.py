@@ -17,6 +17,7 @@ from raftlog.base.interface import Role
 from raftlog.offline import StoreUnusable
 from raftlog.process import data_dir_locked
 from raftlog.storage.damage import pending_damage, report_damage
+from tests.support.statemachine.driver import versioned_machine
 from statemachine.machine import Machine
 from statemachine.model.limits import FENCING_TOKENS_SKIPPED
 from statemachine.model.records import BackupStatus, Scheduling
@@ -31,7 +32,7 @@ REASON = "written-before-the-disaster"
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     """Three members and a worker, led by n1."""
-    bench = Bench(tmp_path, cluster_id="", make_applier=lambda disk: Machine(disk.environment), database="db")
+    bench = Bench(tmp_path, cluster_id="", make_applier=lambda disk: versioned_machine(disk.environment), database="db")
     bench.start("w1", bootstrap=False)
     bench.connect_all()
     bench.settle()

@@ -48,12 +48,11 @@ def expected_ids(view: ReadView, where: JobFilter, sort: JobSort | None) -> list
     return [job.job_id for job in jobs]
 
 
-@pytest.fixture(params=[1, 4], ids=["version 1", "indexed"])
-def table(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[ReadView]:
+@pytest.fixture
+def table(tmp_path: Path) -> Iterator[ReadView]:
     """A view of two teams with the same names. Every third job is paused."""
-    driver = Driver(tmp_path, request.param)
+    driver = Driver(tmp_path)
     driver.open()
-    driver.renew(renewal=1)
     names = ("b", "ab", "a-b", "Ab", "a", "ba", "c", "é" * 200, "cab")
     for number, (name, team) in enumerate(product(names, ("red", "blue"))):
         driver.put(

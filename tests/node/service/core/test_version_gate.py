@@ -1,0 +1,52 @@
+"""Commands that need a newer cluster version."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated
+
+import pytest
+
+from node.interface.errors import Conflict
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN, since
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import Redrive
+from tests.support.node.fixtures import LiveNode
+from tests.support.node.leader import open_session
+from tests.support.statemachine.driver import set_version
+from tests.support.statemachine.workers import open_worker, worker_token
+
+
+class NewerRedrive(Redrive, frozen=True, kw_only=True, tag="redrive"):
+    force: Annotated[bool, since(VERSION_MAX)] = False
+
+
+async def propose_newer(idle: LiveNode) -> str:
+    return (await idle.service.jobs._proposer.propose(NewerRedrive(now_ms=1000, run_id="r", force=True))).code
+
+
+async def test_new_field_waits_for_the_version_to_rise(idle: LiveNode) -> None:
+    set_version(idle.log.machine, VERSION_MIN)
+    proposing = asyncio.create_task(propose_newer(idle))
+    while not idle.log.commands:  # noqa: ASYNC110
+        await asyncio.sleep(0.01)
+    set_version(idle.log.machine)
+    assert await proposing == "unknown_run"
+
+
+async def test_new_field_is_rejected_while_a_worker_is_outdated(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.core.proposer.VERSION_WAIT_S", 0)
+    set_version(idle.log.machine, VERSION_MIN)
+    old_worker = worker_token(), open_worker("w1", version_max=VERSION_MIN)
+    idle.log.apply([open_session("n1", version_max=VERSION_MAX), *map(encode_command, old_worker)])
+    with pytest.raises(Conflict, match="Upgrade or stop the workers"):
+        await propose_newer(idle)
+
+
+async def test_new_field_is_rejected_while_a_member_is_outdated(idle: LiveNode) -> None:
+    set_version(idle.log.machine, VERSION_MIN)
+    idle.log.apply([open_session("n1", version_max=VERSION_MIN)])
+    with pytest.raises(Conflict, match="Upgrade these nodes first: n1"):
+        await propose_newer(idle)
