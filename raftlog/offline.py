@@ -97,7 +97,8 @@ class StoppedStore:
         meta, journal = self._open_log()
         transaction = self._disk.transaction
         for index in range(applier.applied_index(transaction) + 1, journal.last_index + 1):
-            applier.apply(transaction, index=index, proposal=proposal_in(journal.entry(index)[0]))
+            if applier.apply(transaction, index=index, proposal=proposal_in(journal.entry(index)[0])).needs_snapshot:
+                raise StoreUnusable(f"this release cannot replay log entry {index}; use another node's directory")
         node, cluster_id = meta.node(), secrets.token_hex(STORE_ID_BYTES)
         identity = Identity(
             node=node, members=(node,), cluster_id=cluster_id, keyring_id=meta.keyring_id(), bootstrap=True

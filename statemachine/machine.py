@@ -154,6 +154,8 @@ class Applied(NamedTuple):
 
     replies: Sequence[bytes]
     events: Sequence[Event] = ()
+    needs_snapshot: bool = False
+    """True if nothing was applied, because the log starts at a cluster version that is too old for this build."""
 
 
 class Machine:
@@ -222,6 +224,8 @@ class Machine:
         scrub_if_due(transaction)
         version = read_version(transaction, tables)
         if not version and proposal is not None and (version := first_version(proposal.commands)):
+            if version < cluster_version.VERSION_MIN:
+                return Applied((), needs_snapshot=True)
             write_version(transaction, tables, version, index=index)
         outer = APPLYING_VERSION.set(version)
         try:

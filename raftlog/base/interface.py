@@ -73,6 +73,8 @@ class Applied:
 
     replies: Sequence[bytes]
     events: Sequence[Event] = field(default=())
+    needs_snapshot: bool = False
+    """True if this release cannot replay the entry and has changed nothing. The node then requests a snapshot."""
 
 
 class StateSnapshot(Protocol):

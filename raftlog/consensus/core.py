@@ -7,6 +7,8 @@ of the adapter, which is PySyncObj's part of the algorithm. Defect names in quot
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.messages import (
     AppendEntries,
@@ -38,6 +40,7 @@ class Core(ConfChanges):
         self._take_envelopes = dependencies.take_envelopes
         self._responses = ResponseBuffer()
         self._request_seq = 0
+        self._unreplayable_index = 0
         self.last_applied = applied_index
         if applied_index:
             self._joining.applied(self._journal.entry(applied_index)[2], applied_index)
@@ -65,7 +68,11 @@ class Core(ConfChanges):
             self.snapshots_out.has_more or self._snapshots_in.has_pending_offer() or self._pending_change is not None
         )
         commits = alone and self.commit_index < self.durable_index
-        return waits or commits or self.last_applied < self.commit_index
+        return waits or commits or (self.last_applied < self.commit_index and not self._wants_snapshot())
+
+    def _wants_snapshot(self) -> bool:
+        """Return True if the applier cannot replay the next entry."""
+        return self.last_applied < self._unreplayable_index
 
     # Read index.
 
@@ -162,6 +169,8 @@ class Core(ConfChanges):
         self._assert_committed_prefix(peer, message)
         if message.initial_members is not None and not self._joining.has_joined():
             self._journal.membership.adopt_initial_members(message.initial_members)
+        if self._wants_snapshot():  # A snapshot is accepted only if it is ahead of the commit index.
+            message = replace(message, entries=[], leader_commit=self.commit_index)
         self._handle_append(peer, message)
         self._pre_votes.reset()
         self._heard_leader_at = self._clock()
@@ -189,9 +198,12 @@ class Core(ConfChanges):
         """Queue the response to the current request. On success, `next_index` follows its last entry.
 
         A rejection asks for the entry after the commit index, which always matches the leader's log. PySyncObj steps
-        back one entry per round trip ("slow log backtracking").
+        back one entry per round trip ("slow log backtracking"). Every leader responds to a request for entry 1 with a
+        snapshot.
         """
-        if not success:
+        if self._wants_snapshot():
+            success, next_index = False, 1
+        elif not success:
             next_index = self.commit_index + 1
         joined = self._may_count()
         if not joined:
@@ -302,14 +314,16 @@ class Core(ConfChanges):
         Exceptions propagate and no callbacks run. In PySyncObj, a callback that raises makes one node apply the same
         entry again ("double apply").
         """
-        if self.last_applied == self.commit_index:
+        if self.last_applied == self.commit_index or self._wants_snapshot():
             return
         slice_s = min(max(self._config.apply_slice_s, self.last_commit_s), self._config.apply_slice_max_s)
         slice_end = self._clock() + slice_s
         while self.last_applied < self.commit_index:
             index = self.last_applied + 1
             entry = self._journal.entry(index)
-            self._apply(entry)
+            if not self._apply(entry):
+                self._unreplayable_index = index
+                return
             self.last_applied = index
             self._joining.applied(entry[2], index)
             if self._clock() >= slice_end:

@@ -40,7 +40,8 @@ class Dependencies:
     disk: Disk
     applier: Applier
     outbox: Outbox
-    apply: Callable[[Entry], None]
+    apply: Callable[[Entry], bool]
+    """Applies an entry, or returns False if only a snapshot can take the state past it."""
     """Applies the next committed entry. An exception stops the process."""
     take_envelopes: Callable[[], Iterable[bytes]]
     """Returns the envelopes that this node, as leader, should append."""

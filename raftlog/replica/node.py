@@ -471,13 +471,17 @@ class RaftNode:
 
     # Applying.
 
-    def _apply_entry(self, entry: Entry) -> None:
+    def _apply_entry(self, entry: Entry) -> bool:
         payload, index, _ = entry
         proposal = proposal_in(payload)
         applied = self._applier.apply(self._disk.transaction, index=index, proposal=proposal)
+        if applied.needs_snapshot:
+            logger.info("this release cannot replay entry %d; requesting a snapshot", index)
+            return False
         self._events.extend(grouped(index, applied.events))
         if proposal is not None:
             self._settle(proposal, applied)
+        return True
 
     def _settle(self, proposal: Proposal, applied: Applied) -> None:
         """Deliver the replies to the local proposer, or to the node that forwarded the proposal to this leader."""

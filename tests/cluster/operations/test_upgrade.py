@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness.api import Api, Json
+from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
@@ -26,6 +26,7 @@ from tests.support.cluster.upgrades import (
     make_next_build,
     restart_on,
     wait_cluster_version,
+    wait_digests_match,
 )
 from tests.support.next_build import DEFAULT_PAUSE_REASON
 from tests.support.paths import ROOT
@@ -89,18 +90,6 @@ async def check_features_are_off(api: Api, *, outdated: str) -> None:
     status, problem = await api.once("POST", "/v1/cluster:note", node="n1")
     assert status == 409 and outdated in problem["detail"]
     assert await reason_of_new_pause(api, "mixed") is None
-
-
-async def wait_digests_match(api: Api) -> None:
-    """Wait until the upgraded member has compared its current state with the other members', and assert they agree."""
-    index = (await api.call("GET", "/v1/cluster", node="n1"))["applied_index"]
-
-    async def compared() -> list[Json] | None:
-        nodes = (await api.call("GET", "/v1/cluster", node="n1"))["nodes"]
-        others = [node for node in nodes if node["node"] in ("n2", "n3")]
-        return others if all((node["digest_index"] or 0) >= index for node in others) else None
-
-    assert all(node["digest_matches"] for node in await until("digests to be compared", compared, 60))
 
 
 async def check_features_are_on(api: Api) -> str:

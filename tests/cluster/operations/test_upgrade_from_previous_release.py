@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from datetime import datetime
 from importlib.metadata import version
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
-from statemachine.model.cluster_version import VERSION_MAX
+from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
 from tests.support.cluster.previous_release import PREVIOUS_RELEASE, check_out_previous_release
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import Sink
-from tests.support.cluster.upgrades import THIS_BUILD, restart_on, wait_cluster_version
+from tests.support.cluster.upgrades import THIS_BUILD, restart_on, wait_cluster_version, wait_digests_match
 from tests.support.paths import ROOT
 
 OVERLAP_POLICIES = ("allow", "skip", "queue_all")
@@ -48,6 +50,8 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
     cluster: LocalCluster, api: Api, sink: Sink, previous: dict[str, str]
 ) -> None:
     assert await releases_of(api) == {PREVIOUS_RELEASE: 3}
+    for name in cluster.places:
+        await wait_indexed(api, name)
     often = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_grace_s": 600}
     beats = {
         policy: (await create(api, policy, **often, overlap_policy=policy))["job_id"] for policy in OVERLAP_POLICIES
@@ -74,18 +78,95 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
     for policy, job_id in beats.items():
         await check_every_tick_ran_once(api, sink, job_id, may_skip=policy != "allow")
     assert {job["job_id"] for job in await api.pages("/v1/jobs?health=paused")} == set(beats.values())
-    await check_dead_runs_are_indexed(api, failing["job_id"])
+    await check_dismissal_covers_each_dead_run(api, failing["job_id"])
     assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
 
-async def check_dead_runs_are_indexed(api: Api, job_id: str) -> None:
-    """Dismissal works once the runs from before the upgrade are indexed, and covers each dead run once."""
+async def test_cluster_from_0_3_is_refused_until_it_has_run_0_4(tmp_path: Path, previous: dict[str, str]) -> None:
+    oldest = check_out_previous_release(tmp_path / "oldest", "0.3.0", "3db968ae80b3b177c1e91823a7f2ea06bb114493")
+    cluster = LocalCluster(tmp_path)
+    cluster.node_environments = dict.fromkeys(cluster.places, oldest)
+    async with cluster, Api(cluster.urls) as api:
+        await wait_cluster_version(api, 3)
+        fields = {"target": http_target("http://127.0.0.1:1/"), "max_retries": 0, "labels": {"from": "0.3"}}
+        job_id = (await create(api, "failing", schedule=RARE_SCHEDULE, **fields))["job_id"]
+        await api.call("POST", f"/v1/jobs/{job_id}:run")
+        await final_runs_of(api, job_id)
+        await check_old_data_is_refused(cluster, await back_up(cluster, tmp_path / "0.3.backup"))
 
-    async def complete_groups() -> Any:
-        groups = await api.call("GET", "/v1/dead-run-groups")
-        return groups["complete"] and groups
+        for name in cluster.places:
+            await restart_on(cluster, name, previous)
+        for name in cluster.places:
+            await wait_indexed(api, name)
+        backup = await back_up(cluster, tmp_path / "0.4.backup")
+        assert (await horae("cluster", "restore", backup, "--data-dir", str(tmp_path / "restored")))[0] == 0
 
-    groups = await until("the dead runs are indexed", complete_groups, 60)
+        # The log still starts at version 1, so an empty node must ask the 0.4.0 leader for a snapshot.
+        await wipe_and_restart_on(cluster, "n1", THIS_BUILD)
+        assert "requesting a snapshot" in cluster.log_tail("n1", 200)
+        await api.call("POST", "/v1/cluster:transfer", node="n1", json={"to": "n1"})
+        await wipe_and_restart_on(cluster, "n2", previous)
+        await wait_digests_match(api)
+
+        # A 0.4.0 worker serves upgraded members, and holds the version back.
+        token = await api.call("POST", "/v1/tokens", json={"name": "workers", "role": "worker"})
+        (tmp_path / "token").write_text(token["token"])
+        cluster.node_environments["w1"] = previous
+        cluster.start_worker("w1", tmp_path / "token", join=["n1"], flags=["--tag", "at=w1"])
+        pinned = await create(api, "pinned", schedule=RARE_SCHEDULE, target={"type": "noop"}, run_on={"at": "w1"})
+        for name in ("n2", "n3"):
+            await api.call("POST", f"/v1/jobs/{pinned['job_id']}:run")
+            assert {run["state"] for run in await final_runs_of(api, pinned["job_id"])} == {"succeeded"}
+            await restart_on(cluster, name, THIS_BUILD)
+        assert (await api.call("GET", "/v1/cluster"))["cluster_version"] == VERSION_MIN
+        await cluster.stop("w1")
+        await wait_cluster_version(api, VERSION_MAX)
+
+        assert [job["job_id"] for job in await api.pages("/v1/jobs?health=failing&label=from=0.3")] == [job_id]
+        await check_dismissal_covers_each_dead_run(api, job_id)
+        assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+
+async def back_up(cluster: LocalCluster, path: Path) -> str:
+    assert (await horae("cluster", "backup", str(path), "--server", cluster.urls["n1"]))[0] == 0
+    return str(path)
+
+
+async def check_old_data_is_refused(cluster: LocalCluster, backup: str) -> None:
+    """Neither a node nor an offline tool uses or changes the data directory of n1, and the backup is not restored."""
+    await cluster.stop("n1")
+    data_dir = cluster.places["n1"].data_dir
+    database = database_path(data_dir) / "data.mdb"
+    before = database.read_bytes()
+    await restart_on(cluster, "n1", THIS_BUILD, wait=False)
+    assert await cluster.wait_exit("n1") == EXIT_UNSUPPORTED_VERSION
+    outputs = [cluster.log_tail("n1")]
+    for arguments in (("defrag", "--data-dir", str(data_dir)), ("restore", backup, "--data-dir", f"{backup}.restored")):
+        code, output = await horae("cluster", *arguments)
+        assert code == 1
+        outputs.append(output)
+    assert all("upgrade to 0.4.0 first" in output and "Traceback" not in output for output in outputs), outputs
+    assert database.read_bytes() == before
+
+
+async def wipe_and_restart_on(cluster: LocalCluster, name: str, build: Mapping[str, str]) -> None:
+    await cluster.stop(name)
+    shutil.rmtree(cluster.places[name].data_dir)
+    await restart_on(cluster, name, build)
+
+
+async def wait_indexed(api: Api, node: str) -> None:
+    """Wait until a node of release 0.4.0 has indexed the older jobs and dead runs, as the runbook says."""
+
+    async def is_indexed() -> bool:
+        labels, groups = [await api.call("GET", path, node=node) for path in ("/v1/labels", "/v1/dead-run-groups")]
+        return bool(groups["complete"] and not labels["has_more"])
+
+    await until("release 0.4.0 to finish indexing", is_indexed, 60)
+
+
+async def check_dismissal_covers_each_dead_run(api: Api, job_id: str) -> None:
+    groups = await api.call("GET", "/v1/dead-run-groups")
     done = await api.call("POST", "/v1/runs:dismiss", json={"job_id": job_id, "as_of": groups["as_of"]})
     dead = await api.pages(f"/v1/jobs/{job_id}/runs?state=dead")
     assert dead[-1]["dismissed"]

@@ -10,14 +10,13 @@ import pytest
 
 from raftlog.base.interface import Applier, Proposal
 from raftlog.storage.disk import LmdbDisk
-from tests.support.statemachine.driver import versioned_machine
-from statemachine.machine import Machine
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutJob
 from statemachine.reader import StateReader
 from tests.support.raftlog.applier import ChainApplier
+from tests.support.statemachine.driver import versioned_machine
 
 MAP_BYTES = 64 * 1024 * 1024
 SIZES = [1, 100, 1 << 20]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.errors import LogCorrupted, MessageRejected
-from raftlog.base.interface import Role
+from raftlog.base.interface import Applied, Proposal, Role
 from raftlog.consensus import guards
 from raftlog.consensus.snapshot_sender import SnapshotSender
 from raftlog.replica.node import RaftNode
@@ -50,6 +50,29 @@ def test_follower_behind_the_compacted_log_receives_a_snapshot(bench: Bench) -> 
     assert [bench.nodes[name].status.snapshots_sent for name in ("n1", "n2", "n3")] == [1, 0, 0]
     assert installed(bench) == 1
     write(bench, "n1", 1000, 3)
+    assert all_equal(bench)
+
+
+def test_follower_that_cannot_replay_an_entry_requests_a_snapshot(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bench.elect("n1")
+    applier = bench.nodes["n3"]._applier
+    apply, refused = applier.apply, bench.nodes["n1"].status.last_index + 1
+
+    def apply_others(transaction: object, *, index: int, proposal: Proposal | None) -> Applied:
+        if index == refused:
+            return Applied(replies=(), needs_snapshot=True)
+        return apply(transaction, index=index, proposal=proposal)
+
+    monkeypatch.setattr(applier, "apply", apply_others)
+    write(bench, "n1", 1, 1)
+    bench.run(1)
+    assert bench.nodes["n3"].status.applied_index == refused - 1
+    write(bench, "n1", 2, 1)
+    until_installed(bench)
+    write(bench, "n1", 3, 1)
+    assert bench.nodes["n1"].status.first_index == 1
     assert all_equal(bench)
 
 

@@ -97,6 +97,14 @@ def test_new_cluster_rejects_commands_until_its_first_session_sets_the_version(d
     assert driver.put().code == "ok"
 
 
+def test_log_that_starts_at_a_dropped_version_is_not_replayed(driver: Driver) -> None:
+    before = driver.digest()
+    proposal = Proposal(seq=1, commands=[encode_command(open_session("n1", 1, slots=1, ahead=1))])
+    with driver.environment.begin(write=True) as transaction:
+        assert driver.machine.apply(transaction, index=1, proposal=proposal).needs_snapshot
+    assert driver.digest() == before
+
+
 def test_first_version_does_not_depend_on_the_build(install: Install) -> None:
     digests = set()
     for supported in ((4, 5), (5, 6)):

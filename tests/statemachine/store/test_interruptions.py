@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-import pytest
-
 from statemachine.model.limits import (
     INTERRUPTION_REASON_LENGTH_MAX,
     INTERRUPTIONS_KEPT_MAX,

@@ -14,12 +14,14 @@ PREVIOUS_RELEASE = "0.4.0"
 PREVIOUS_COMMIT = "137b605d6f1a51108ec83861f1c14f227c377229"
 
 
-def check_out_previous_release(folder: Path) -> dict[str, str]:
-    """Write the release's source to `folder`, and return the environment variables that make Python import it."""
-    command = ["git", "-C", ROOT, "archive", PREVIOUS_COMMIT, ":!tests", ":!docs"]
+def check_out_previous_release(
+    folder: Path, release: str = PREVIOUS_RELEASE, commit: str = PREVIOUS_COMMIT
+) -> dict[str, str]:
+    """Write a release's source to `folder`, and return the environment variables that make Python import it."""
+    command = ["git", "-C", ROOT, "archive", commit, ":!tests", ":!docs"]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode != 0:
-        pytest.skip(f"the Git history does not contain release {PREVIOUS_RELEASE}; run `git fetch --unshallow`")
+        pytest.skip(f"the Git history does not contain release {release}; run `git fetch --unshallow`")
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    return install_build(folder, PREVIOUS_RELEASE)
+    return install_build(folder, release)

@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until
 from tests.support.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
 
-__all__ = ["NEXT_RELEASE", "NEXT_VERSION", "THIS_BUILD", "make_next_build", "restart_on", "wait_cluster_version"]
+__all__ = [
+    "NEXT_RELEASE",
+    "NEXT_VERSION",
+    "THIS_BUILD",
+    "make_next_build",
+    "restart_on",
+    "wait_cluster_version",
+    "wait_digests_match",
+]
 
 THIS_BUILD: Mapping[str, str] = {}
 READY_TIMEOUT_S = 60.0
@@ -30,3 +39,15 @@ async def wait_cluster_version(api: Api, version: int, *, node: str = "n1") -> N
         return (await api.call("GET", "/v1/cluster", node=node))["cluster_version"] == version
 
     await until(f"cluster version {version}", is_raised, 60)
+
+
+async def wait_digests_match(api: Api) -> None:
+    """Wait until n1 has compared its current state with the other members', and assert they agree."""
+    index = (await api.call("GET", "/v1/cluster", node="n1"))["applied_index"]
+
+    async def compared() -> list[dict[str, Any]] | None:
+        nodes = (await api.call("GET", "/v1/cluster", node="n1"))["nodes"]
+        others = [node for node in nodes if node["node"] in ("n2", "n3")]
+        return others if all((node["digest_index"] or 0) >= index for node in others) else None
+
+    assert all(node["digest_matches"] for node in await until("digests to be compared", compared, 60))

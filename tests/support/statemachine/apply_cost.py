@@ -14,8 +14,6 @@ from time import process_time
 from types import SimpleNamespace
 from typing import Any
 
-from tests.support.statemachine.driver import versioned_machine
-from statemachine.machine import Machine
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import BUCKETS, AttemptOutcome, Job
 from statemachine.model.targets import HttpTarget
@@ -35,6 +33,7 @@ from statemachine.protocol.commands import (
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import bucket_of
 from statemachine.store.tables import open_environment
+from tests.support.statemachine.driver import versioned_machine
 
 NODES = ("n1", "n2", "n3")
 START_MS = 1_700_000_000_000

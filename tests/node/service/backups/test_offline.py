@@ -17,7 +17,6 @@ from raftlog.base.interface import Role
 from raftlog.offline import StoreUnusable
 from raftlog.process import data_dir_locked
 from raftlog.storage.damage import pending_damage, report_damage
-from tests.support.statemachine.driver import versioned_machine
 from statemachine.machine import Machine
 from statemachine.model.limits import FENCING_TOKENS_SKIPPED
 from statemachine.model.records import BackupStatus, Scheduling
@@ -25,6 +24,7 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ClaimBackup, PauseCluster, ReportBackup, ResumeCluster
 from statemachine.reader import StateReader
 from tests.support.raftlog.bench import Bench
+from tests.support.statemachine.driver import versioned_machine
 
 REASON = "written-before-the-disaster"
 
