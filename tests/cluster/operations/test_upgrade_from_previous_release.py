@@ -156,7 +156,7 @@ async def wipe_and_restart_on(cluster: LocalCluster, name: str, build: Mapping[s
 
 
 async def wait_indexed(api: Api, node: str) -> None:
-    """Wait until a node of release 0.4.0 has indexed the older jobs and dead runs, as the runbook says."""
+    """Wait until a node of release 0.4.0 has indexed the older jobs and dead runs."""
 
     async def is_indexed() -> bool:
         labels, groups = [await api.call("GET", path, node=node) for path in ("/v1/labels", "/v1/dead-run-groups")]
