@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import click
 
 from horae.cli.support.completers import complete_contexts
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
 from horae.cli.support.output import Json, cell, output_option, show, table
-
-if TYPE_CHECKING:
-    pass
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
