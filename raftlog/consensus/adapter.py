@@ -41,10 +41,13 @@ _ROLES: Final = {
     syncobj._RAFT_STATE.CANDIDATE: Role.CANDIDATE,
     _LEADER: Role.LEADER,
 }
+ATTRIBUTES: Final = ["_SyncObj__raftState", "_SyncObj__otherNodes"]
+"""The private attributes in use, which `verify_library` checks. `_alias` adds the others."""
 
 
 def _alias(name: str) -> Any:
     """Return a property that reads and writes a private attribute of SyncObj."""
+    ATTRIBUTES.append(name)
     return property(attrgetter(name), lambda self, value: setattr(self, name, value))
 
 
@@ -393,40 +396,23 @@ _install()
 
 # The check at startup that the library has every name used above.
 
-_P: Final = "_SyncObj"
 OVERRIDDEN: Final = {
-    f"{_P}__connectedToAnyone": "_onTick",
-    f"{_P}__applyLogEntries": "_onTick",
-    f"{_P}__onBecomeLeader": "_onTick",
-    f"{_P}__sendAppendEntries": "_onTick",
-    f"{_P}__tryLogCompaction": "_onTick",
+    "_SyncObj__connectedToAnyone": "_onTick",
+    "_SyncObj__applyLogEntries": "_onTick",
+    "_SyncObj__onBecomeLeader": "_onTick",
+    "_SyncObj__sendAppendEntries": "_onTick",
+    "_SyncObj__tryLogCompaction": "_onTick",
     "_checkCommandsToApply": "_onTick",
-    f"{_P}__setState": f"{_P}__onMessageReceived",
-    f"{_P}__sendNextNodeIdx": f"{_P}__onMessageReceived",
+    "_SyncObj__setState": "_SyncObj__onMessageReceived",
+    "_SyncObj__sendNextNodeIdx": "_SyncObj__onMessageReceived",
 }
 """Each overridden method, mapped to a PySyncObj method that must call it. `verify_library` checks these calls."""
 
 CALLED: Final = (
-    f"{_P}__onMessageReceived",
-    f"{_P}__setCurrentTerm",
-    f"{_P}__generateRaftTimeout",
+    "_SyncObj__onMessageReceived",
+    "_SyncObj__setCurrentTerm",
+    "_SyncObj__generateRaftTimeout",
     "_onTick",
-)
-ATTRIBUTES: Final = (
-    f"{_P}__connectedNodes",
-    f"{_P}__lastResponseTime",
-    f"{_P}__newAppendEntriesTime",
-    f"{_P}__noopIDx",
-    f"{_P}__otherNodes",
-    f"{_P}__raftCommitIndex",
-    f"{_P}__raftElectionDeadline",
-    f"{_P}__raftLastApplied",
-    f"{_P}__raftLeader",
-    f"{_P}__raftCurrentTerm",
-    f"{_P}__raftMatchIndex",
-    f"{_P}__raftNextIndex",
-    f"{_P}__raftState",
-    f"{_P}__readonlyNodes",
 )
 MODULE_GLOBALS: Final = (
     "monotonicTime",
@@ -458,7 +444,9 @@ def _missing_methods() -> list[str]:
 
 
 def _missing_attributes() -> list[str]:
-    assigned = _names_in(syncobj.SyncObj.__init__) | _names_in(getattr(syncobj.SyncObj, f"{_P}__onBecomeLeader", None))
+    assigned = _names_in(syncobj.SyncObj.__init__) | _names_in(
+        getattr(syncobj.SyncObj, "_SyncObj__onBecomeLeader", None)
+    )
     return [name for name in ATTRIBUTES if name not in assigned]
 
 

@@ -6,14 +6,14 @@ and flow control window, so lanes do not block each other here.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final
+from collections import OrderedDict
+from collections.abc import Hashable, Iterator, Sequence
+from itertools import chain
+from typing import Any, Final, Generic, TypeVar
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import CommandTooLarge, LogOverloaded
 from raftlog.base.interface import Lane
-from raftlog.ipc.fair_queue import FairQueue
-from raftlog.ipc.flow_control import FlowControlWindow
 
 HEADER_BYTES: Final = 512
 """Bytes reserved in each log entry for the proposal's ID and other header fields."""
@@ -21,6 +21,84 @@ COMMAND_HEADER_BYTES: Final = 5
 BUSY_COMMANDS: Final = 3
 """Concurrent client commands from which it pays to wait for more."""
 FLOW_TURN_BYTES: Final = 16 * 1024
+GROWTH_BYTES: Final = 8 * 1024
+"""Bytes added to the window when a proposal meets the latency target while more commands are queued."""
+SHRINK_FACTOR: Final = 0.7
+
+T = TypeVar("T", bound=Hashable)
+
+
+class FairQueue(Generic[T]):
+    """A queue that serves flows (senders) round-robin, each in FIFO order and for `quantum` of item cost per turn."""
+
+    def __init__(self, quantum: int) -> None:
+        self._quantum = quantum
+        self._flows: OrderedDict[str, OrderedDict[T, int]] = OrderedDict()
+        self._spent = 0
+        self._length = 0
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[T]:
+        """Iterate over all items, starting with the one that `pop` returns next."""
+        return chain.from_iterable(self._flows.values())
+
+    def push(self, flow: str, item: T, cost: int = 1) -> None:
+        """Append an item that is not yet queued."""
+        if flow not in self._flows:
+            self._flows[flow] = OrderedDict()
+        self._flows[flow][item] = cost
+        self._length += 1
+
+    def pop(self) -> T:
+        """Remove and return the next item. The queue must not be empty."""
+        flow, items = next(iter(self._flows.items()))
+        item, cost = items.popitem(last=False)
+        self._length -= 1
+        self._spent += cost
+        if not items:
+            del self._flows[flow]
+            self._spent = 0
+        elif self._spent >= self._quantum:
+            self._flows.move_to_end(flow)
+            self._spent = 0
+        return item
+
+    def discard(self, flow: str, item: T) -> bool:
+        """Remove an item. Return whether it was queued."""
+        items = self._flows.get(flow)
+        if items is None or items.pop(item, None) is None:
+            return False
+        self._length -= 1
+        if not items:
+            del self._flows[flow]
+        return True
+
+
+class FlowControlWindow:
+    """The number of bytes that a lane may have in flight. `target_s` is the target latency from send to result.
+
+    The log is processed in order, so one lane's in-flight proposals delay every other lane. The window uses additive
+    increase and multiplicative decrease (Chiu and Jain, 1989), so nodes that share a leader converge on fair shares
+    without coordination.
+    """
+
+    def __init__(self, *, target_s: float, bytes_min: int, bytes_max: int) -> None:
+        self.bytes = bytes_max // 4
+        self._target_s = target_s
+        self._bytes_min = bytes_min
+        self._bytes_max = bytes_max
+        self._shrunk_s = float("-inf")
+
+    def on_result(self, *, sent_s: float, now_s: float, has_backlog: bool) -> None:
+        """Adjust the window to a proposal's latency. Proposals sent before the last decrease cannot shrink it again."""
+        if now_s - sent_s <= self._target_s:
+            if has_backlog:
+                self.bytes = min(self.bytes + GROWTH_BYTES, self._bytes_max)
+        elif sent_s >= self._shrunk_s:
+            self.bytes = max(int(self.bytes * SHRINK_FACTOR), self._bytes_min)
+            self._shrunk_s = now_s
 
 
 class PendingCommand:

@@ -17,7 +17,6 @@ from raftlog.base.interface import EventListener, Lane, LogStatus, Role, StatusL
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, WireError, frame, pack
 from raftlog.ipc import protocol
 from raftlog.ipc.batcher import Batcher, PendingCommand
-from raftlog.ipc.unix_socket import short_address
 
 logger = logging.getLogger(__name__)
 
@@ -25,17 +24,6 @@ HELLO_TIMEOUT_S: Final = 10.0
 TIMER_RESOLUTION_S: Final = 0.001
 READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
-
-SHAPES: Final[dict[str, tuple[type, ...]]] = {
-    protocol.HELLO: (int, int, dict),
-    protocol.REPLY: (int, list),
-    protocol.REJECTED: (int, str, str),
-    protocol.READ_INDEX: (int, int),
-    protocol.READ_INDEX_REJECTED: (int, str),
-    protocol.MEMBER: (str, str),
-    protocol.EVENTS: (int, str, list),
-    protocol.STATUS: (dict,),
-}
 
 
 class LogClient(asyncio.Protocol):
@@ -75,7 +63,7 @@ class LogClient(asyncio.Protocol):
         """Connect to the Raft process of a data directory. Raises LogClosed if it is absent or does not respond."""
         client = cls(config)
         try:
-            with short_address(protocol.socket_path(data_dir)) as address:
+            with protocol.short_address(protocol.socket_path(data_dir)) as address:
                 await client._loop.create_unix_connection(lambda: client, address)
             client._send(protocol.HELLO, protocol.VERSION)
             async with asyncio.timeout(HELLO_TIMEOUT_S):
@@ -316,8 +304,8 @@ class LogClient(asyncio.Protocol):
         self._parser.feed(data)
         try:
             while (content := self._parser.next_frame()) is not None:
-                kind, fields = protocol.parse(content, SHAPES)
-                _HANDLERS[kind](self, *fields)
+                kind, fields = protocol.parse(content, _HANDLERS)
+                _HANDLERS[kind][0](self, *fields)
         except WireError as error:
             logger.critical("invalid message from the Raft process: %s", error)
             if self._transport is not None:
@@ -371,13 +359,13 @@ def _fail(futures: list[asyncio.Future[Any]], error: Callable[[], Exception]) ->
             future.exception()  # mark it as retrieved, since there may be no waiter
 
 
-_HANDLERS: Final[dict[str, Callable[..., None]]] = {
-    protocol.HELLO: LogClient._on_hello,
-    protocol.REPLY: LogClient._reply,
-    protocol.REJECTED: LogClient._on_rejected,
-    protocol.READ_INDEX: LogClient._on_read_index,
-    protocol.READ_INDEX_REJECTED: LogClient._on_read_rejected,
-    protocol.MEMBER: LogClient._on_member_response,
-    protocol.EVENTS: LogClient._events,
-    protocol.STATUS: LogClient._on_status,
+_HANDLERS: Final[protocol.Handlers] = {
+    protocol.HELLO: (LogClient._on_hello, (int, int, dict)),
+    protocol.REPLY: (LogClient._reply, (int, list)),
+    protocol.REJECTED: (LogClient._on_rejected, (int, str, str)),
+    protocol.READ_INDEX: (LogClient._on_read_index, (int, int)),
+    protocol.READ_INDEX_REJECTED: (LogClient._on_read_rejected, (int, str)),
+    protocol.MEMBER: (LogClient._on_member_response, (str, str)),
+    protocol.EVENTS: (LogClient._events, (int, str, list)),
+    protocol.STATUS: (LogClient._on_status, (dict,)),
 }

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX
-from raftlog.ipc.service import LogNode, LogService
-from raftlog.ipc.unix_socket import short_address
+from raftlog.ipc.protocol import short_address
+from raftlog.ipc.service import LogService
+from raftlog.replica.disk_pressure import DiskMonitor
 from raftlog.transport.framed_socket import FramedSocket
 
 logger = logging.getLogger(__name__)
@@ -27,7 +28,7 @@ class LogServer(LogService):
     """A `LogService` on a Unix socket. Raises OSError if the socket cannot be created."""
 
     def __init__(
-        self, path: Path, *, node: LogNode, selector: selectors.BaseSelector, clock: Callable[[], float]
+        self, path: Path, *, node: DiskMonitor, selector: selectors.BaseSelector, clock: Callable[[], float]
     ) -> None:
         self.finished: str | None = None
         """The reason for the Raft process to exit, or None while it should keep running."""

@@ -10,6 +10,8 @@ from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, Member
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import WireError, pack
 from raftlog.ipc import protocol
+from raftlog.replica.disk_pressure import DiskMonitor
+from raftlog.replica.node import RaftNode
 from raftlog.replica.ready import Ready
 
 logger = logging.getLogger(__name__)
@@ -21,37 +23,6 @@ CLIENT_SILENCE_S: Final = 3.0
 """Time without a request after which the leader's node process counts as hung and leadership is transferred. A healthy
 node process sends a request every second; a hung one cannot expire sessions or move buckets.
 """
-
-SHAPES: Final[dict[str, tuple[type, ...]]] = {
-    protocol.HELLO: (int,),
-    protocol.PROPOSE: (int, int, list),
-    protocol.CANCEL: (int,),
-    protocol.READ_INDEX: (int,),
-    protocol.TRANSFER: (str,),
-    protocol.MEMBER: (str, str),
-    protocol.SUBSCRIBE: (str,),
-    protocol.UNSUBSCRIBE: (str,),
-}
-
-
-class LogNode(Protocol):
-    """The part of `RaftNode` that the service uses."""
-
-    @property
-    def incarnation(self) -> int: ...
-
-    @property
-    def status(self) -> LogStatus: ...
-
-    def propose(self, proposal: Proposal) -> None: ...
-
-    def cancel(self, *, incarnation: int, seq: int) -> None: ...
-
-    def request_read_index(self, read_id: int) -> None: ...
-
-    def transfer(self, peer: str | None = None) -> None: ...
-
-    def change_member(self, node: str, address: str | None) -> None: ...
 
 
 class FrameWriter(Protocol):
@@ -65,7 +36,7 @@ class FrameWriter(Protocol):
 class LogService:
     """The server for one client. Requests arrive through `frame_received`, and results leave through `deliver`."""
 
-    def __init__(self, *, node: LogNode, clock: Callable[[], float]) -> None:
+    def __init__(self, *, node: DiskMonitor | RaftNode, clock: Callable[[], float]) -> None:
         self._node = node
         self._clock = clock
         self._writer: FrameWriter | None = None
@@ -121,11 +92,11 @@ class LogService:
             self._writer.write(pack(message))
 
     def frame_received(self, content: bytes) -> None:
-        kind, fields = protocol.parse(content, SHAPES)
+        kind, fields = protocol.parse(content, _HANDLERS)
         if (kind == protocol.HELLO) == self._greeted:
             raise WireError("a local client must send hello first, and only once")
         self._heard_s = self._clock()
-        _HANDLERS[kind](self, *fields)
+        _HANDLERS[kind][0](self, *fields)
 
     def _hello(self, version: int) -> None:
         if version != protocol.VERSION:
@@ -178,13 +149,13 @@ class LogService:
         self._topics.discard(topic)
 
 
-_HANDLERS: Final[dict[str, Callable[..., None]]] = {
-    protocol.HELLO: LogService._hello,
-    protocol.PROPOSE: LogService._propose,
-    protocol.CANCEL: LogService._cancel,
-    protocol.READ_INDEX: LogService._read_index,
-    protocol.TRANSFER: LogService._transfer,
-    protocol.MEMBER: LogService._change_member,
-    protocol.SUBSCRIBE: LogService._subscribe,
-    protocol.UNSUBSCRIBE: LogService._unsubscribe,
+_HANDLERS: Final[protocol.Handlers] = {
+    protocol.HELLO: (LogService._hello, (int,)),
+    protocol.PROPOSE: (LogService._propose, (int, int, list)),
+    protocol.CANCEL: (LogService._cancel, (int,)),
+    protocol.READ_INDEX: (LogService._read_index, (int,)),
+    protocol.TRANSFER: (LogService._transfer, (str,)),
+    protocol.MEMBER: (LogService._change_member, (str, str)),
+    protocol.SUBSCRIBE: (LogService._subscribe, (str,)),
+    protocol.UNSUBSCRIBE: (LogService._unsubscribe, (str,)),
 }

@@ -18,7 +18,7 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,6 +27,7 @@ from raftlog.base.errors import DiskFull
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.messages import DiskReport, Message
 from raftlog.consensus.outbox import Outgoing
+from raftlog.replica.node import RaftNode
 from raftlog.replica.ready import Ready
 
 logger = logging.getLogger(__name__)
@@ -87,40 +88,14 @@ class DiskLimits:
         return Level.OK
 
 
-class WatchedNode(Protocol):
-    """The part of `RaftNode` that peers and the node process use."""
-
-    @property
-    def incarnation(self) -> int: ...
-
-    @property
-    def status(self) -> LogStatus: ...
-
-    def peer_connected(self, peer: str) -> int: ...
-
-    def peer_disconnected(self, peer: str, *, connection: int) -> None: ...
-
-    def receive(self, peer: str, message: Message, *, connection: int) -> None: ...
-
-    def propose(self, proposal: Proposal) -> None: ...
-
-    def cancel(self, *, incarnation: int, seq: int) -> None: ...
-
-    def request_read_index(self, read_id: int) -> None: ...
-
-    def transfer(self, peer: str | None = None) -> None: ...
-
-    def change_member(self, node: str, address: str | None) -> None: ...
-
-
 class DiskMonitor:
-    """A wrapper around `RaftNode` that enforces the disk pressure levels. It implements PeerInput and LogNode.
+    """A wrapper around `RaftNode` that enforces the disk pressure levels.
 
     `measure` is called from `turn`, between transactions.
     """
 
     def __init__(
-        self, node: WatchedNode, *, measure: Callable[[], DiskSpace], clock: Callable[[], float], limits: DiskLimits
+        self, node: RaftNode, *, measure: Callable[[], DiskSpace], clock: Callable[[], float], limits: DiskLimits
     ) -> None:
         limits.validate()
         self._node = node

@@ -56,7 +56,7 @@ from raftlog.storage.disk import Disk
 from raftlog.storage.entry_codec import Entry
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import LmdbJournal
-from raftlog.storage.meta import MetaStore
+from raftlog.storage.meta import INCARNATIONS_SKIPPED, MetaStore
 
 logger = logging.getLogger(__name__)
 
@@ -64,8 +64,6 @@ RECOVERABLE_ERRORS = (CommandTooLarge, LogOverloaded, MembershipChangeBusy, Memb
 """Errors that leave the node unchanged and usable."""
 TIMER_SLACK_S = 0.001
 """Delay added to each deadline, because PySyncObj's timers fire only after their deadline has passed."""
-INCARNATIONS_SKIPPED = 1000
-"""Amount by which the incarnation (restart counter) jumps after a disk loss, so that proposal IDs are not reused."""
 
 
 class CallGuard:

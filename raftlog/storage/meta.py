@@ -19,6 +19,8 @@ FORMAT_VERSION = 3
 this release would take it for damage.
 """
 STORE_ID_BYTES = 8
+INCARNATIONS_SKIPPED = 1000
+"""Amount by which the incarnation jumps after a disk loss or a restore, so that proposal IDs are not reused."""
 
 _FORMAT = b"format"
 _CLUSTER = b"cluster_id"

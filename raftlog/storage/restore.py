@@ -8,10 +8,7 @@ from __future__ import annotations
 
 from raftlog.storage.disk import Disk
 from raftlog.storage.journal import LmdbJournal
-from raftlog.storage.meta import MetaStore
-
-INCARNATIONS_SKIPPED = 1000
-"""Amount by which a restore advances the incarnation (restart counter), so that proposal IDs are not reused."""
+from raftlog.storage.meta import INCARNATIONS_SKIPPED, MetaStore
 
 
 def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int, origin: str) -> None:

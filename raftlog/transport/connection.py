@@ -10,37 +10,45 @@ import selectors
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
+from typing import Any
 
 from raftlog.base.messages import Message, decode_message, encode_message
-from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, pack, unpack
+from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, WireError, pack, unpack
 from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake, SecretRejected, Session
 from raftlog.transport.framed_socket import FramedSocket
 from raftlog.transport.tls import TlsLayer
 from raftlog.transport.tls_socket import TlsFramedSocket
-from raftlog.transport.versions import Versions, check_versions
 
 OUTGOING_BYTES_MAX = 16 * 1024 * 1024
 """Maximum bytes buffered for a slow peer. Beyond this the connection is closed, and Raft resends later."""
 
+Versions = tuple[int, int, int]
+"""The oldest and newest cluster version that a node supports, and the version of its state (0 if it has none)."""
 
-class ConnectionOwner(Protocol):
-    """The receiver of connection events."""
 
-    def established(self, connection: Connection) -> None:
-        """Handle a completed handshake."""
+def check_versions(own: Versions, peer: str, message: Any) -> None:
+    """Raise WireError unless the nodes share a version and each supports the newer of their states' versions.
 
-    def received(self, connection: Connection, message: Message) -> None:
-        """Handle an authenticated message. Raise WireError or MessageRejected to close the connection."""
-
-    def closed(self, connection: Connection, reason: str, *, rejected: bool) -> None:
-        """Handle closure, exactly once. `rejected` is true if the peer violated the protocol."""
+    `message` holds the peer's versions. Both sides reach the same verdict, so both log the reason.
+    """
+    if type(message) is not list or len(message) != len(own) or any(type(number) is not int for number in message):
+        raise WireError("expected the peer's cluster versions")
+    (own_min, own_max, own_state), (peer_min, peer_max, peer_state) = own, message
+    if max(own_min, peer_min, own_state, peer_state) > min(own_max, peer_max):
+        current = max(own_state, peer_state) or "not set"
+        raise WireError(
+            f"incompatible cluster versions: this node supports {own_min} to {own_max}, node {peer} supports "
+            f"{peer_min} to {peer_max}, and the cluster version is {current}; "
+            f"upgrade {'this node' if own_max < peer_max else f'node {peer}'} (docs/runbooks/upgrade.md)"
+        )
 
 
 class Connection:
     """A peer connection, established once `session` is set. It runs over TLS if `layer` is given.
 
     With `versions`, the first authenticated frame in each direction lists the sender's cluster versions.
+    `on_message` may raise MessageRejected to close the connection. `on_closed` is called exactly once, with the reason
+    and whether the peer violated the protocol.
     """
 
     def __init__(
@@ -48,9 +56,11 @@ class Connection:
         sock: socket.socket,
         selector: selectors.BaseSelector,
         handshake: DialerHandshake | AcceptorHandshake,
-        owner: ConnectionOwner,
         clock: Callable[[], float],
         *,
+        on_established: Callable[[Connection], None],
+        on_message: Callable[[Connection, Message], None],
+        on_closed: Callable[[Connection, str, bool], None],
         remote: str,
         layer: TlsLayer | None = None,
         versions: Callable[[], Versions] | None = None,
@@ -59,7 +69,9 @@ class Connection:
         self.opened_s = self.sent_s = self._heard_s = clock()
         self._handshake = handshake
         self._versions = versions
-        self._owner = owner
+        self._on_established = on_established
+        self._on_message = on_message
+        self._on_closed = on_closed
         self._clock = clock
         self._remote = remote
         socket_factory = FramedSocket if layer is None else partial(TlsFramedSocket, layer=layer)
@@ -119,10 +131,10 @@ class Connection:
         if self.session is None:
             self._advance_handshake(content)
         elif body := self.session.verifier.verify(content):
-            self._owner.received(self, decode_message(body))
+            self._on_message(self, decode_message(body))
 
     def socket_closed(self, reason: str, *, rejected: bool) -> None:
-        self._owner.closed(self, reason, rejected=rejected)
+        self._on_closed(self, reason, rejected)
 
     def _send_hello(self) -> None:
         assert isinstance(self._handshake, DialerHandshake)
@@ -154,7 +166,7 @@ class Connection:
     def _establish(self) -> None:
         self.session = self._handshake.session
         self._socket.raise_frame_limit(FRAME_BYTES_MAX)
-        self._owner.established(self)
+        self._on_established(self)
 
     def _send_body(self, body: bytes) -> None:
         assert self.session is not None, "the peer must be authenticated"

@@ -21,12 +21,11 @@ from raftlog.base.members import NODE_ID_LENGTH_MAX, Members
 from raftlog.base.messages import Message
 from raftlog.base.wire import FrameTooLarge
 from raftlog.transport.auth import NONCE_BYTES, AcceptorHandshake, Credentials, DialerHandshake
-from raftlog.transport.connection import Connection
+from raftlog.transport.connection import Connection, Versions
 from raftlog.transport.link import PING_PERIOD_S, Link
 from raftlog.transport.listener import Listener
 from raftlog.transport.log_throttle import ThrottledLog
-from raftlog.transport.tls import RaftTls
-from raftlog.transport.versions import Versions
+from raftlog.transport.tls import RaftTls, TlsLayer
 
 logger = logging.getLogger(__name__)
 
@@ -37,7 +36,7 @@ LEARNERS_MAX = 256
 
 
 class PeerInput(Protocol):
-    """The receiver of peer events, normally the Raft node."""
+    """The receiver of peer events: a `RaftNode` or its `DiskMonitor`, which this layer may not import."""
 
     def peer_connected(self, peer: str) -> int: ...
 
@@ -209,7 +208,7 @@ class Peers:
 
     # --- connection callbacks ----------------------------------------------------------------------------------------
 
-    def established(self, connection: Connection) -> None:
+    def _on_established(self, connection: Connection) -> None:
         assert connection.peer is not None
         link = self._link_to(connection.peer)
         self._unauthenticated.pop(connection, None)
@@ -219,13 +218,13 @@ class Peers:
         link.established(connection, self._node.peer_connected(link.peer))
         logger.info("connected %s", connection)
 
-    def received(self, connection: Connection, message: Message) -> None:
+    def _on_message(self, connection: Connection, message: Message) -> None:
         assert connection.peer is not None
         link = self._links[connection.peer]
         if link.connection is connection and link.epoch is not None:
             self._node.receive(link.peer, message, connection=link.epoch)
 
-    def closed(self, connection: Connection, reason: str, *, rejected: bool) -> None:
+    def _on_closed(self, connection: Connection, reason: str, rejected: bool) -> None:
         self._unauthenticated.pop(connection, None)
         link = next((link for link in self._links.values() if link.connection is connection), None)
         repeated = link is not None and connection.session is None and reason == link.failure
@@ -284,13 +283,20 @@ class Peers:
         sock.connect_ex(target.address)
         handshake = DialerHandshake(self._credentials, link.peer, self._nonce(NONCE_BYTES))
         layer = None if self._tls is None else self._tls.dialing(link.address.host)
-        link.connection = Connection(
+        link.connection = self._open(sock, handshake, str(link.address), layer)
+
+    def _open(
+        self, sock: socket.socket, handshake: DialerHandshake | AcceptorHandshake, remote: str, layer: TlsLayer | None
+    ) -> Connection:
+        return Connection(
             sock,
             self._selector,
             handshake,
-            self,
             self._clock,
-            remote=str(link.address),
+            on_established=self._on_established,
+            on_message=self._on_message,
+            on_closed=self._on_closed,
+            remote=remote,
             layer=layer,
             versions=self._versions,
         )
@@ -319,9 +325,6 @@ class Peers:
             return
         handshake = AcceptorHandshake(self._credentials, self._may_dial, self._nonce(NONCE_BYTES))
         layer = None if self._tls is None else self._tls.accepting()
-        connection = Connection(
-            sock, self._selector, handshake, self, self._clock, remote=host, layer=layer, versions=self._versions
-        )
-        self._unauthenticated[connection] = None
+        self._unauthenticated[self._open(sock, handshake, host, layer)] = None
         if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
             next(iter(self._unauthenticated)).close("too many unauthenticated connections", rejected=True)

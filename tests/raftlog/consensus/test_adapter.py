@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import ast
 import random
 import re
 from collections.abc import Iterator
@@ -61,7 +62,10 @@ def test_missing_attribute_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_every_private_name_in_use_is_verified() -> None:
-    used = set(re.findall(r"_SyncObj__\w+", ADAPTER.read_text()))
+    nodes = list(ast.walk(ast.parse(ADAPTER.read_text())))
+    names = [getattr(node, "attr", None) or getattr(node, "name", None) for node in nodes]
+    names += [node.args[0].value for node in nodes if isinstance(node, ast.Call) and ast.unparse(node.func) == "_alias"]
+    used = {name for name in names if name and name.startswith("_SyncObj__")}
     listed = {*adapter.OVERRIDDEN, *adapter.CALLED, *adapter.ATTRIBUTES}
     assert used
     assert used <= listed

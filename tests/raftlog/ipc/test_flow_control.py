@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlog.ipc.flow_control import SHRINK_FACTOR, FlowControlWindow
+from raftlog.ipc.batcher import SHRINK_FACTOR, FlowControlWindow
 
 MIN, MAX = 1_000, 100_000
 

@@ -17,9 +17,9 @@ from raftlog.base.errors import CommandTooLarge, LogOverloaded
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
 from raftlog.ipc import protocol
+from raftlog.ipc.protocol import short_address
 from raftlog.ipc.server import CLIENT_WAIT_S, LogServer
 from raftlog.ipc.service import CLIENT_SILENCE_S, STATUS_PERIOD_S
-from raftlog.ipc.unix_socket import short_address
 from raftlog.replica.proposals import Result
 from raftlog.replica.read_index import ReadState
 from raftlog.replica.ready import AppliedEvents, Ready

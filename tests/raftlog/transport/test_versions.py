@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.wire import WireError
-from raftlog.transport.versions import Versions, check_versions
+from raftlog.transport.connection import Versions, check_versions
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
 from raftlog.ipc import protocol
 from raftlog.ipc.client import LogClient
-from raftlog.ipc.unix_socket import short_address
+from raftlog.ipc.protocol import short_address
 from tests.support.raftlog.sample_status import STATUS
 
 INCARNATION = 7
