@@ -110,6 +110,6 @@ def no_leaked_threads() -> Iterator[None]:
     for thread in set(threading.enumerate()) - before:
         # Native threads cannot be joined, and a child watcher may belong to a fixture that outlives the test.
         # gRPC has one idle polling thread per process, which runs until its last object is garbage collected.
-        if thread.daemon and not thread.name.startswith(("Dummy", "asyncio-waitpid")) and "_poll_" not in thread.name:
+        if thread.daemon and not any(part in thread.name for part in ("Dummy", "waitpid", "_poll_")):
             thread.join(THREAD_EXIT_TIMEOUT_S)
             assert not thread.is_alive(), f"the test leaked the thread {thread.name}"

@@ -92,7 +92,9 @@ class HelperProcess:
         self.pid = self._child.pid
         self._exit_code: concurrent.futures.Future[int] = concurrent.futures.Future()
         self._exit_code.set_running_or_notify_cancel()  # A cancelled `wait` must not cancel it.
-        threading.Thread(target=lambda: self._exit_code.set_result(self._child.wait()), daemon=True).start()
+        threading.Thread(
+            target=lambda: self._exit_code.set_result(self._child.wait()), name=f"waitpid-{self.pid}", daemon=True
+        ).start()
 
     def has_exited(self) -> bool:
         return self._exit_code.done()
