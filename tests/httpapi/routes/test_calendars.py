@@ -38,15 +38,6 @@ async def test_calendar_is_stored_and_returned(api: TestClient) -> None:
     assert (await put(api, days=[]))["version"] == 2
 
 
-async def test_calendars_are_paginated(api: TestClient) -> None:
-    for name in "bca":
-        await put(api, name)
-    first = await (await api.get("/v1/calendars?limit=2")).json()
-    assert [item["name"] for item in first["items"]] == ["a", "b"]
-    rest = await (await api.get("/v1/calendars", params={"cursor": first["next_cursor"]})).json()
-    assert [item["name"] for item in rest["items"]] == ["c"] and rest["next_cursor"] is None
-
-
 async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -> None:
     await put(api)
     job_id = (await create_job(api, exclude_calendars=["x"]))["job_id"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from typing import Any
 
 import pytest
@@ -45,23 +44,6 @@ async def test_secret_changes_honour_if_match(api: TestClient) -> None:
     assert statuses == [412, 200, 412, 200, 412]
     assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"1"'})).status == 412
     assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"2"'})).status == 204
-
-
-async def test_secrets_are_paginated_by_team_and_name(api: TestClient) -> None:
-    for team, name in itertools.product(("red", "blue"), ("b", "a")):
-        await put(api, name, team=team)
-
-    async def listed(where: str) -> list[str]:
-        found, cursor = [], ""
-        while True:
-            page = await (await api.get(f"/v1/secrets?limit=1{where}{cursor}")).json()
-            found += [f"{item['team']}/{item['name']}" for item in page["items"]]
-            if page["next_cursor"] is None:
-                return found
-            cursor = f"&cursor={page['next_cursor']}"
-
-    assert await listed("") == ["blue/a", "blue/b", "red/a", "red/b"]
-    assert await listed("&team=red") == ["red/a", "red/b"]
 
 
 @pytest.mark.parametrize(

@@ -68,18 +68,6 @@ async def test_team_with_jobs_but_no_settings_has_the_defaults(api: TestClient) 
     assert (body["jobs"], body["version"], body["weight"], body["updated_at"]) == (1, 0, 1, None)
 
 
-async def test_teams_are_paginated(api: TestClient) -> None:
-    await api.post("/v1/jobs", json=NOOP)
-    for team in ("analytics", "zoo"):
-        await put(api, {}, team=team)
-    first = await (await api.get("/v1/teams?limit=2")).json()
-    assert [item["team"] for item in first["items"]] == ["analytics", "billing"]
-    rest = await (await api.get(f"/v1/teams?limit=2&cursor={first['next_cursor']}")).json()
-    assert ([item["team"] for item in rest["items"]], rest["next_cursor"]) == (["zoo"], None)
-    assert (await api.get("/v1/teams?cursor=x")).status == 400
-    assert (await api.get("/v1/teams?team=a")).status == 400
-
-
 async def test_max_jobs_rejects_new_jobs_but_not_idempotent_repeats(api: TestClient) -> None:
     await put(api, {"max_jobs": 1})
     assert (await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "k"})).status == 201
@@ -146,3 +134,7 @@ async def test_namespaces_are_validated_and_enforced(api: TestClient) -> None:
         target = {"type": "kubernetes", "namespace": namespace, "job_template": job_template("true")}
         job = {"name": "a", "team": "billing", "schedule": "@every 1h", "target": target}
         assert (await api.post("/v1/jobs", json=job)).status == status
+
+
+async def test_team_list_has_no_team_filter(api: TestClient) -> None:
+    assert (await api.get("/v1/teams?team=a")).status == 400

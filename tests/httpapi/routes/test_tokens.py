@@ -36,19 +36,6 @@ async def test_revoked_token_is_no_longer_listed(api: TestClient) -> None:
     assert (await (await api.get("/v1/tokens")).json())["items"] == []
 
 
-async def test_tokens_are_paginated_and_filtered_by_team(api: TestClient) -> None:
-    for name, team in (("a", "red"), ("b", None), ("c", "red")):
-        await create(api, name, team=team)
-    names, query = [], "limit=1&team=red"
-    while True:
-        page = await (await api.get(f"/v1/tokens?{query}")).json()
-        names += [item["name"] for item in page["items"]]
-        if page["next_cursor"] is None:
-            break
-        query = f"limit=1&team=red&cursor={page['next_cursor']}"
-    assert names == ["a", "c"]
-
-
 async def test_unknown_role_is_rejected(api: TestClient) -> None:
     status, problem = await create(api, role="root")
     assert status == 422

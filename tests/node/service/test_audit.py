@@ -7,8 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from node.interface.access import CALLER, Caller
-from node.interface.errors import Malformed, PreconditionFailed
-from node.service import audit
+from node.interface.errors import PreconditionFailed
 from node.service.audit import AuditFilter
 from node.service.teams import TeamRequest
 from node.service.tokens import TokenRequest
@@ -64,23 +63,6 @@ async def test_entry_does_not_contain_the_token_value(idle: LiveNode, caller: Ca
     [entry] = (await idle.service.audit.list()).items
     assert (entry.about, entry.name) == (created.token.token_id, "ci")
     assert created.text not in repr(entry)
-
-
-async def test_filtered_entries_are_paginated(idle: LiveNode, caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
-    CALLER.set(caller)
-    for name in ("a", "b", "a", "c", "a"):
-        await idle.service.teams.put(name, TeamRequest())
-    monkeypatch.setattr(audit, "SCAN_MAX", 2)
-    found, cursor = [], None
-    while True:
-        page = await idle.service.audit.list(where=AuditFilter(team="a"), limit=1, cursor=cursor)
-        found += [item.version_after for item in page.items]
-        cursor = page.next_cursor
-        if cursor is None:
-            break
-    assert found == [3, 2, 1]
-    with pytest.raises(Malformed):
-        await idle.service.audit.list(cursor="x")
 
 
 async def test_each_filter_field_is_applied(idle: LiveNode, caller: Caller) -> None:

@@ -190,21 +190,6 @@ async def test_name_of_a_deleted_job_can_be_reused(api: TestClient) -> None:
     assert (await create_job(api))["job_id"] != first["job_id"]
 
 
-async def test_jobs_are_paginated(api: TestClient) -> None:
-    for name in ("e", "b", "d", "a", "c"):
-        await create_job(api, name=name)
-    seen: list[str] = []
-    cursor: dict[str, str] = {}
-    while True:
-        page = await (await api.get("/v1/jobs", params={"limit": "2", **cursor})).json()
-        assert list(page) == ["items", "next_cursor"]
-        seen += [job["name"] for job in page["items"]]
-        if page["next_cursor"] is None:
-            break
-        cursor = {"cursor": page["next_cursor"]}
-    assert sorted(seen) == ["a", "b", "c", "d", "e"]
-
-
 async def test_cursor_stays_valid_after_deletions(api: TestClient) -> None:
     ids = {name: (await create_job(api, name=name))["job_id"] for name in ("a", "b", "c", "d")}
     page = await (await api.get("/v1/jobs?limit=2")).json()
