@@ -15,7 +15,7 @@ from node.base.clock import rfc3339
 from node.interface.dead_runs import DeadFilter, DeadGroups
 from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
-from node.interface.runs import Redriven, RunCancelled, RunPage
+from node.interface.runs import Redriven, RunCancelled
 from node.service.backfills import BackfillPlan, BackfillView
 from node.service.calendars import CalendarRequest
 from node.service.teams import TeamRequest
@@ -128,11 +128,11 @@ class _Runs(_Service):
         body, headers = await self._http.request("GET", f"/v1/runs/{run_id}?consistency={consistency}")
         return _run(body), _read(headers)
 
-    async def list(self, job_id: str, *, states: Sequence[RunState]) -> RunPage:
+    async def list(self, job_id: str, *, states: Sequence[RunState]) -> Page[Run]:
         wanted = "".join(f"&state={state.value}" for state in states)
         body, headers = await self._http.request("GET", f"/v1/jobs/{job_id}/runs?limit={LIMIT}{wanted}")
         items = [_run(item) for item in body["items"]]
-        return RunPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
+        return Page(items=items, next_cursor=body["next_cursor"], read=_read(headers))
 
     async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
         body, _ = await self._http.request("POST", f"/v1/runs/{run_id}:cancel", body={"reason": reason})

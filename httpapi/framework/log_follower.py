@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from httpapi.formats.problem import PeerUnreachable
 from httpapi.formats.sse import Event, PieceEncoder, Position, piece_of, read_events
 from httpapi.framework.forwarding import Peers
-from node.interface.errors import HoraeError, LogElsewhere, LogOnMembers, LogStoreUnavailable, NotFound, Unavailable
+from node.interface.errors import HoraeError, LogElsewhere, LogOnMembers, LogStoreUnavailable, NotFound
 from node.interface.runs import LogPiece
 from node.service.scheduler import Scheduler
 from statemachine.model.records import FINAL_STATES, Run, RunState
@@ -38,7 +38,7 @@ class LogFollower:
         self._incomplete: list[int] = []
 
     async def events(self) -> AsyncIterator[Event]:
-        run = await self._read_run()
+        run = await self._scheduler.logs.get_run(self._run_id)
         number = self._first_attempt(run)
         offset = self._start.offset if self._start.attempt in (None, number) else 0
         while True:
@@ -59,13 +59,6 @@ class LogFollower:
                 yield _end(run, number, self._incomplete)
                 return
             run = polled
-
-    async def _read_run(self) -> Run:
-        """Prefer a linearizable read, because the local replica may not have a new run yet."""
-        try:
-            return (await self._scheduler.runs.get(self._run_id))[0]
-        except Unavailable:
-            return (await self._scheduler.runs.get(self._run_id, consistency="local"))[0]
 
     async def _poll_run(self, run: Run) -> Run | None:
         """Return the run from the local replica, the previous `run` on a transient error, or None if it was deleted."""

@@ -15,7 +15,6 @@ from aiohttp import web
 from httpapi.formats.decode import build, shorten
 from httpapi.formats.problem import TooSlow, UnsupportedMediaType, unreadable_body
 from node.interface.errors import FieldError, Invalid, Malformed, NotFound, PreconditionFailed, TooLarge
-from node.interface.runs import REASON_LENGTH_MAX
 from statemachine.model.limits import TEAM_LENGTH_MAX
 
 BODY_BYTES_MAX = 1024 * 1024
@@ -39,16 +38,20 @@ _IDENTIFIER = re.compile(r"[0-9A-Za-z_-]+")
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
 _ENTITY_TAG = re.compile(r'"?([0-9]{1,15})"?')
 _KEY = re.compile(r"[\x21-\x7e](?:[\x20-\x7e]*[\x21-\x7e])?")
+REASON_LENGTH_MAX = 500
+"""Length limit for the reason given for a pause or cancellation."""
 
 
 async def read_json(request: web.Request, kind: type[T]) -> T:
-    """Decode the body as `kind`. Raise TooLarge, TooSlow, UnsupportedMediaType, Malformed (not JSON) or Invalid."""
-    return build(kind, decode_json(await _read_declared_json(request)))
+    """Decode the body as `kind`. Raise the errors of `read_any_json`, or Invalid."""
+    return build(kind, await read_any_json(request))
 
 
 async def read_any_json(request: web.Request) -> Any:
-    """Decode the body as any JSON value. Raise the errors of `read_json`, except Invalid."""
-    return decode_json(await _read_declared_json(request))
+    """Decode the body as any JSON value. Raise TooLarge, TooSlow, UnsupportedMediaType or Malformed (not JSON)."""
+    # Browsers send cross-site forms without a preflight request, but never with this content type.
+    _require_json_type(request)
+    return decode_json(await read_body(request))
 
 
 async def read_json_or_empty(request: web.Request, kind: type[T]) -> T:
@@ -60,12 +63,6 @@ async def read_json_or_empty(request: web.Request, kind: type[T]) -> T:
         return kind()
     _require_json_type(request)
     return build(kind, decode_json(body))
-
-
-async def _read_declared_json(request: web.Request) -> bytes:
-    # Browsers send cross-site forms without a preflight request, but never with this content type.
-    _require_json_type(request)
-    return await read_body(request)
 
 
 def _require_json_type(request: web.Request) -> None:

@@ -34,6 +34,7 @@ from httpapi.framework.parameters import (
 )
 from httpapi.framework.parsing import (
     IDEMPOTENCY_KEY_LENGTH_MAX,
+    REASON_LENGTH_MAX,
     checked_reason,
     has_undecoded_body,
     merge_idempotency_keys,
@@ -53,7 +54,6 @@ from httpapi.framework.routing import Routes
 from httpapi.framework.time_slices import SLICES
 from node.interface.errors import FieldError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
 from node.interface.jobs import JobChanged, JobFilter, JobSort, JobState, ResumeFrom
-from node.interface.runs import REASON_LENGTH_MAX
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc

@@ -5,16 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from node.interface.paging import Page
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.events import RunChange
 
-RunPage = Page[Run]
 CompletionOutcome = Literal["succeeded", "failed"]
 COMPLETION_TEXT_LENGTH_MAX = 1000
 """A completion's detail and a heartbeat's progress are truncated to this length."""
-REASON_LENGTH_MAX = 500
-"""Length limit for the reason given for a pause or cancellation."""
 ENTRY_END = 2**62
 """An `EventPlace.number` above all real ones, which marks the position after a whole Raft log entry."""
 

@@ -9,7 +9,6 @@ from typing import Any, Unpack
 from node.cron.schedule import instant_text
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound
 from node.interface.paging import Page, PageOptions
-from node.interface.runs import REASON_LENGTH_MAX
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of, make_plan
 from node.policy.validation import parse_args
@@ -128,9 +127,6 @@ class Backfills(BaseService):
 
     async def cancel(self, backfill_id: str, *, reason: str | None = None) -> BackfillView:
         """Stop a backfill and cancel its unfinished runs. Raise Conflict if it has completed."""
-        if len(reason or "") > REASON_LENGTH_MAX or not (reason or "").isprintable():
-            message = f"must be at most {REASON_LENGTH_MAX} printable characters"
-            raise Invalid(errors=[FieldError(path="reason", message=message)])
         command = CancelBackfill(now_ms=self._clock.wall_ms(), backfill_id=backfill_id, reason=reason)
         reply = await self._proposer.propose(command)
         if reply.code in ("unknown_backfill", "malformed"):

@@ -126,8 +126,7 @@ class Jobs(BaseService):
         async with self._reads.scan_at(index) as (view, read):
             found = await find_jobs(view, where, sort, after, limit)
             items = [_job_view(view, job) async for job in in_turns(found.jobs)]
-        cursor = None if found.place is None else encode_cursor(listing_of(sort), found.place)
-        return JobPage(items=items, next_cursor=cursor, read=read)
+        return JobPage(items=items, next_cursor=encode_cursor(listing_of(sort), found.place), read=read)
 
     async def labels(
         self, *, team: str | None = None, consistency: Consistency = "linearizable"

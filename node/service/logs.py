@@ -37,7 +37,7 @@ class Logs(BaseService):
         self, run_id: str, *, attempt: int | None = None, archived: bool = False, local: bool = False
     ) -> RunLog:
         """Return an attempt's output. The default is the running attempt, or else the latest."""
-        run = await self._run(run_id)
+        run = await self.get_run(run_id)
         latest = run.attempts[-1].attempt if run.attempts and run.state is not RunState.RUNNING else run.attempt
         attempt = attempt or latest
         log = await self._stored_log(run, attempt, archived=archived, local=local)
@@ -49,7 +49,7 @@ class Logs(BaseService):
         self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False, local: bool = False
     ) -> AsyncIterator[LogPiece]:
         """Yield an attempt's output from byte `offset` until it ends. Errors are raised before the first piece."""
-        run = await self._run(run_id)
+        run = await self.get_run(run_id)
         is_live = False
         if not archived and (self._logs.is_live(run_id, attempt) or not self._ran_on_worker(run, attempt)):
             async for piece in self._logs.follow(run_id, attempt, offset):
@@ -59,7 +59,7 @@ class Logs(BaseService):
         for piece in iter_pieces(log, offset) if log is not None else ():
             yield piece
 
-    async def _run(self, run_id: str) -> Run:
+    async def get_run(self, run_id: str) -> Run:
         """Return the run from a linearizable read or, without a quorum, a local one, so that logs stay readable."""
         try:
             return (await self._history.get(run_id))[0]

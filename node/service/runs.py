@@ -20,15 +20,7 @@ from node.archive.selection import END, Newest, Selection, bound_at
 from node.interface.dead_runs import DeadFilter
 from node.interface.errors import Conflict, Fenced, FieldError, HoraeError, Invalid, NotFound, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions, Read
-from node.interface.runs import (
-    COMPLETION_TEXT_LENGTH_MAX,
-    REASON_LENGTH_MAX,
-    Completion,
-    Heartbeat,
-    Redriven,
-    RunCancelled,
-    RunFilter,
-)
+from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX, Completion, Heartbeat, Redriven, RunCancelled, RunFilter
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
@@ -109,7 +101,7 @@ class Runs(BaseService):
             before_id=self._end_of(where),
         )
         (runs, cut_at), read = await self._history.fill_page(before_cursor(selection, before_id), limit, index)
-        return Page(items=runs, next_cursor=cut_at and encode_cursor("runs", cut_at), read=read)
+        return Page(items=runs, next_cursor=encode_cursor("runs", cut_at), read=read)
 
     def _end_of(self, where: RunFilter) -> str:
         """Return the id that a list ends before. Runs that were created ahead of time would fill its first pages."""
@@ -128,14 +120,12 @@ class Runs(BaseService):
     async def _page(self, listing: str, selection: Selection, page: PageOptions) -> Page[Run]:
         index, before_id, limit = await self._reads.start_page(listing, page)
         (runs, cut_at), read = await self._history.newest(before_cursor(selection, before_id), limit, index)
-        return Page(items=runs, next_cursor=cut_at and encode_cursor(listing, cut_at), read=read)
+        return Page(items=runs, next_cursor=encode_cursor(listing, cut_at), read=read)
 
     # --- Cancellation
 
     async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
         """Cancel a run and wait briefly for it to stop. Idempotent. Raise Conflict if it has finished otherwise."""
-        if reason is not None and len(reason) > REASON_LENGTH_MAX:
-            raise Invalid(errors=[FieldError(path="reason", message=f"must be at most {REASON_LENGTH_MAX} characters")])
         reply = await self._proposer.propose(CancelRun(now_ms=self._clock.wall_ms(), run_id=run_id, reason=reason))
         if reply.code == "unknown_run":
             run, _ = await self.get(run_id)
@@ -213,7 +203,7 @@ class Runs(BaseService):
             await self._restore_relatives(run)
         replies = await in_slices(self._propose_redrive, [run.run_id for run in dead])
         redriven = sum(reply.code == "ok" for reply in replies)
-        next_cursor = cut_at and encode_cursor(listing, cut_at)
+        next_cursor = encode_cursor(listing, cut_at)
         return Redriven(
             redriven=redriven, refused=len(dead) - redriven, remaining=bool(cut_at), next_cursor=next_cursor
         )

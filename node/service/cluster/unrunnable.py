@@ -54,5 +54,5 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:
             unrunnable=len(found),
             examples=found[:EXAMPLES_MAX],
             queued_runs=unplaceable(view),
-            next_cursor=encode_cursor(LISTING, after) if has_more and after else None,
+            next_cursor=encode_cursor(LISTING, after) if has_more else None,
         )

@@ -66,8 +66,10 @@ def invalid_cursor() -> Malformed:
     return Malformed("The cursor is not valid.", errors=[error])
 
 
-def encode_cursor(listing: str, last: str) -> str:
-    """Return the cursor after the item with key `last` in the list named `listing`."""
+def encode_cursor(listing: str, last: str | None) -> str | None:
+    """Return the cursor after the item with key `last` in the list named `listing`, or None without a key."""
+    if last is None:
+        return None
     return base64.urlsafe_b64encode(_check(listing, last) + last.encode()).decode().rstrip("=")
 
 
