@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, PreparingExecutor
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
 from node.worker import worker
@@ -58,6 +58,7 @@ def cluster(
     with closing(MemoryCluster(tmp_path)) as started:
         started.run(2)
         yield started
+    PreparingExecutor._abc_caches_clear()  # isinstance() would remember that Target has `prepare`
 
 
 def create(cluster: MemoryCluster, count: int, url: str = "http://target/200", **fields: Any) -> list[str]:
