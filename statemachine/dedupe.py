@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from statemachine.model.limits import INT_MAX, NODE_LENGTH_MAX, PROPOSAL_COMMANDS_MAX, RESULTS_KEPT_MAX
 from statemachine.model.records import Proposer
 from statemachine.protocol.codec import decode_proposer, decode_replies, encode
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR, U64, session_prefix
 from statemachine.store.tables import Tables
 
@@ -34,7 +35,7 @@ class Proposal(Protocol):
     def commands(self) -> Sequence[bytes]: ...
 
 
-def rejection_code(transaction: Any, tables: Tables, proposal: Proposal) -> str | None:
+def rejection_code(transaction: Transaction, tables: Tables, proposal: Proposal) -> str | None:
     """Return the error code that rejects the whole proposal, or None if it is acceptable."""
     if not _is_wellformed(proposal):
         return "malformed"
@@ -46,25 +47,24 @@ def rejection_code(transaction: Any, tables: Tables, proposal: Proposal) -> str 
     return "stale_proposal" if proposal.seq <= last.acknowledged else None
 
 
-def last_incarnation(transaction: Any, tables: Tables, node: str) -> int:
+def last_incarnation(transaction: Transaction, tables: Tables, node: str) -> int:
     """Return the node's latest incarnation that has proposed anything, or 0."""
     last = _proposer(transaction, tables, node)
     return 0 if last is None else last.incarnation
 
 
-def newest_incarnation(transaction: Any, tables: Tables) -> int:
+def newest_incarnation(transaction: Transaction, tables: Tables) -> int:
     """Return the highest incarnation of any proposer, or 0."""
     proposers = (decode_proposer(value) for _, value in transaction.cursor(db=tables.proposers))
     return max((proposer.incarnation for proposer in proposers), default=0)
 
 
-def stored_result(transaction: Any, tables: Tables, proposal: Proposal) -> Sequence[bytes] | None:
+def stored_result(transaction: Transaction, tables: Tables, proposal: Proposal) -> Sequence[bytes] | None:
     """Return the stored replies, or None if the proposal has not been applied."""
-    value = transaction.get(_result_key(proposal, proposal.seq), db=tables.results)
-    return None if value is None else decode_replies(value)
+    return transaction.read(_result_key(proposal, proposal.seq), tables.results, decode_replies)
 
 
-def store_result(transaction: Any, tables: Tables, proposal: Proposal, replies: Sequence[bytes]) -> None:
+def store_result(transaction: Transaction, tables: Tables, proposal: Proposal, replies: Sequence[bytes]) -> None:
     """Store the replies, and delete those that the proposer has acknowledged."""
     last = _proposer(transaction, tables, proposal.node)
     now = Proposer(incarnation=proposal.incarnation, acknowledged=_floor(proposal, last))
@@ -80,7 +80,7 @@ def _floor(proposal: Proposal, last: Proposer | None) -> int:
     return max(floor, last.acknowledged) if last is not None and last.incarnation == proposal.incarnation else floor
 
 
-def _delete_results(transaction: Any, tables: Tables, node: str, until: bytes) -> None:
+def _delete_results(transaction: Transaction, tables: Tables, node: str, until: bytes) -> None:
     """Delete the node's results up to this key, including those of older incarnations."""
     cursor = transaction.cursor(db=tables.results)
     found = cursor.set_range(node.encode() + SEPARATOR)
@@ -88,9 +88,8 @@ def _delete_results(transaction: Any, tables: Tables, node: str, until: bytes) -
         found = cursor.delete()
 
 
-def _proposer(transaction: Any, tables: Tables, node: str) -> Proposer | None:
-    value = transaction.get(node.encode(), db=tables.proposers)
-    return None if value is None else decode_proposer(value)
+def _proposer(transaction: Transaction, tables: Tables, node: str) -> Proposer | None:
+    return transaction.read(node.encode(), tables.proposers, decode_proposer)
 
 
 def _result_key(proposal: Proposal, seq: int) -> bytes:

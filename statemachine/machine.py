@@ -236,7 +236,7 @@ class Machine:
         transaction.save()
         return applied
 
-    def _apply_once(self, transaction: Any, tables: Tables, index: int, proposal: Proposal) -> Applied:
+    def _apply_once(self, transaction: Transaction, tables: Tables, index: int, proposal: Proposal) -> Applied:
         code = rejection_code(transaction, tables, proposal)
         if code is not None:
             return Applied([encode_reply(c.PlainReply(code=code))] * len(proposal.commands))

@@ -227,7 +227,7 @@ def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
     """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
     held, used = (
         count_of(ctx.transaction, ctx.tables.audit_counts, team),
-        ctx.transaction.stat(ctx.tables.audit)["entries"],
+        ctx.transaction.count(ctx.tables.audit),
     )
     excess = len(
         list(takewhile(lambda removed: not _is_within_share(team, held - removed, used - removed), range(limit)))
@@ -271,7 +271,7 @@ def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
         return oldest
     held, used = (
         count_of(ctx.transaction, ctx.tables.audit_counts, team),
-        ctx.transaction.stat(ctx.tables.audit)["entries"],
+        ctx.transaction.count(ctx.tables.audit),
     )
     if _is_within_share(team, held, used):
         return oldest if used > AUDIT_ENTRIES_MAX else None

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from statemachine.model.records import Job
 from statemachine.model.targets import KubernetesTarget, TargetType
 from statemachine.protocol.codec import decode_team
+from statemachine.store.checksums import Transaction
 from statemachine.store.tables import TOKENS_REQUIRED_KEY, Tables
 
 DEFAULT_TARGET_TYPES: tuple[TargetType, ...] = ("http",)
@@ -19,12 +18,12 @@ _NAMESPACE_DENIED = "may not use the namespace"
 GrantKey = tuple[str, type, str | None]
 
 
-def requires_tokens(transaction: Any, tables: Tables) -> bool:
+def requires_tokens(transaction: Transaction, tables: Tables) -> bool:
     """Return whether every node must authenticate its callers."""
     return transaction.get(TOKENS_REQUIRED_KEY, db=tables.meta) is not None
 
 
-def require_tokens(transaction: Any, tables: Tables) -> None:
+def require_tokens(transaction: Transaction, tables: Tables) -> None:
     """Turn authentication on for the whole cluster. Restarting a node with other flags does not turn it off."""
     transaction.put(TOKENS_REQUIRED_KEY, b"1", db=tables.meta)
 
@@ -40,7 +39,7 @@ def denied_field(denial: str) -> str:
     return "target.namespace" if _NAMESPACE_DENIED in denial else "target.type"
 
 
-def missing_grant(transaction: Any, tables: Tables, job: Job) -> str | None:
+def missing_grant(transaction: Transaction, tables: Tables, job: Job) -> str | None:
     """Return an error message if the job's team may not use its target, else None. `noop` needs no grant."""
     target_type = job.target_type
     if target_type == "noop":

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Any
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
 from statemachine.model.records import IdempotencyEntry
 from statemachine.protocol.codec import decode_idempotency, encode
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64, pair_key
 from statemachine.store.tables import Tables
 
@@ -24,13 +24,11 @@ def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> Ide
     return entry if entry is not None and entry.created_ms + IDEMPOTENCY_KEPT_MS > ctx.now_ms else None
 
 
-def read_idempotency_entry(transaction: Any, tables: Tables, team: str, key: str) -> IdempotencyEntry | None:
+def read_idempotency_entry(transaction: Transaction, tables: Tables, team: str, key: str) -> IdempotencyEntry | None:
     """Return the key's record, even if it has expired."""
     line_key = _line_key(team, key)
-    value = None if line_key is None else transaction.get(line_key, db=tables.idempotency)
-    if value is None:
-        value = transaction.get(pair_key(team, key), db=tables.idempotency)
-    return None if value is None else decode_idempotency(value)
+    entry = None if line_key is None else transaction.read(line_key, tables.idempotency, decode_idempotency)
+    return entry or transaction.read(pair_key(team, key), tables.idempotency, decode_idempotency)
 
 
 @lru_cache(maxsize=1)  # A key is looked up and then stored.

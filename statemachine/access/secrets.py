@@ -76,17 +76,13 @@ def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
 
 def secret_of(ctx: ApplyContext, team: str, name: str) -> Secret | None:
     """Return a team's secret, or None if it does not exist."""
-    value = ctx.transaction.get(secret_key(team, name), db=ctx.tables.secrets)
-    return None if value is None else decode_secret(value)
+    return ctx.transaction.read(secret_key(team, name), ctx.tables.secrets, decode_secret)
 
 
 def _limit_error(ctx: ApplyContext, team: str) -> str | None:
     """Return an error message if the team cannot add a secret, else None."""
-    prefix = team_prefix(team)
-    cursor = ctx.transaction.cursor(db=ctx.tables.secrets)
-    keys = [key for key, _ in islice(cursor, SECRETS_TEAM_MAX)] if cursor.set_range(prefix) else []
-    own = sum(1 for key in keys if key.startswith(prefix))
-    if not within_share(held=own, used=ctx.transaction.stat(ctx.tables.secrets)["entries"], capacity=SECRETS_MAX):
+    own = sum(1 for _ in islice(ctx.transaction.rows(team_prefix(team), db=ctx.tables.secrets), SECRETS_TEAM_MAX))
+    if not within_share(held=own, used=ctx.transaction.count(ctx.tables.secrets), capacity=SECRETS_MAX):
         return f"team {team} has used its share of the cluster's {SECRETS_MAX} secrets"
     return f"team {team} has reached its limit of {SECRETS_TEAM_MAX} secrets" if own == SECRETS_TEAM_MAX else None
 

@@ -24,7 +24,7 @@ def put_team(ctx: ApplyContext, command: PutTeam) -> TeamReply:
     version = 0 if before is None else before.version
     if command.expected_version not in (None, version):
         return TeamReply(code="version_conflict", version=version)
-    if before is None and ctx.transaction.stat(ctx.tables.teams)["entries"] >= TEAMS_MAX:
+    if before is None and ctx.transaction.count(ctx.tables.teams) >= TEAMS_MAX:
         return TeamReply(code="teams_limit")
     team = msgspec.structs.replace(command.team, version=version + 1, updated_ms=ctx.now_ms)
     ctx.transaction.put(name.encode(), encode(team), db=ctx.tables.teams)

@@ -36,7 +36,7 @@ def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
         return TokenReply(code="token_name_taken")
     held, used = (
         count_of(ctx.transaction, tables.token_counts, token.team),
-        ctx.transaction.stat(tables.tokens)["entries"],
+        ctx.transaction.count(tables.tokens),
     )
     if not within_share(held=held, used=used, capacity=TOKENS_MAX, use_reserve=token.team is None):
         return TokenReply(code="tokens_limit")
@@ -63,8 +63,7 @@ def _name_key(token: Token) -> bytes:
 
 
 def find_token(ctx: ApplyContext, token_id: str) -> Token | None:
-    value = ctx.transaction.get(token_id.encode(), db=ctx.tables.tokens)
-    return None if value is None else decode_token(value)
+    return ctx.transaction.read(token_id.encode(), ctx.tables.tokens, decode_token)
 
 
 def is_worker_token(ctx: ApplyContext, token_id: str) -> bool:

@@ -11,6 +11,7 @@ from statemachine.model.records import BackupStatus
 from statemachine.protocol.codec import decode_backup_status, decode_session, encode
 from statemachine.protocol.commands import ClaimBackup, PlainReply, Reply, ReportBackup
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.tables import BACKUPS_KEY, Tables
 
 
@@ -32,7 +33,7 @@ def report_backup(ctx: ApplyContext, command: ReportBackup) -> Reply:
     return _update(ctx, **changes)
 
 
-def forget_backups(transaction: Any, tables: Tables) -> None:
+def forget_backups(transaction: Transaction, tables: Tables) -> None:
     """Delete the backup status that a new cluster inherited from its predecessor. No node may be using the state."""
     transaction.delete(BACKUPS_KEY, db=tables.meta)
 
@@ -43,12 +44,11 @@ def _update(ctx: ApplyContext, **changes: Any) -> Reply:
     return PlainReply()
 
 
-def read_backup_status(transaction: Any, tables: Tables) -> BackupStatus:
-    value = transaction.get(BACKUPS_KEY, db=tables.meta)
-    return BackupStatus() if value is None else decode_backup_status(value)
+def read_backup_status(transaction: Transaction, tables: Tables) -> BackupStatus:
+    return transaction.read(BACKUPS_KEY, tables.meta, decode_backup_status) or BackupStatus()
 
 
-def may_claim_backup(transaction: Any, tables: Tables, node: str, due_ms: int, now_ms: int) -> bool:
+def may_claim_backup(transaction: Transaction, tables: Tables, node: str, due_ms: int, now_ms: int) -> bool:
     """Return whether the backup due at `due_ms` is missing and no other node is taking one.
 
     A claim ends with its node's session or after BACKUP_MS_MAX. A backup dated in the future by a wrong clock does not

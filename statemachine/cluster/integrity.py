@@ -7,13 +7,12 @@ therefore stay equal, and no history of digests is needed. node/session/divergen
 
 from __future__ import annotations
 
-from typing import Any
-
 from statemachine.model.limits import ALARMS_MAX
 from statemachine.model.records import Alarm, DigestReport, ReplicaCheck
 from statemachine.protocol.codec import decode_alarms, decode_checkpoints, decode_replica_check, encode
 from statemachine.protocol.commands import ClearAlarm, PlainReply, RaiseAlarm, Reply
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.tables import ALARMS_KEY, CHECKPOINTS_KEY, Tables, read_applied_index
 
 CHECKPOINTS_KEPT = 8
@@ -28,8 +27,7 @@ def record_report(ctx: ApplyContext, node: str, report: DigestReport) -> None:
     if checkpoints:
         if report.index < min(checkpoints):
             return
-        value = transaction.get(node.encode(), db=tables.replica_checks)
-        last = None if value is None else decode_replica_check(value)
+        last = transaction.read(node.encode(), tables.replica_checks, decode_replica_check)
         check = ReplicaCheck(
             report=report,
             matches=checkpoints.get(report.index) == report.digest,
@@ -43,13 +41,13 @@ def record_report(ctx: ApplyContext, node: str, report: DigestReport) -> None:
     transaction.put(CHECKPOINTS_KEY, encode(sorted(checkpoints.items())[-CHECKPOINTS_KEPT:]), db=tables.meta)
 
 
-def read_checkpoints(transaction: Any, tables: Tables) -> dict[int, bytes]:
+def read_checkpoints(transaction: Transaction, tables: Tables) -> dict[int, bytes]:
     """Return this replica's digests at the latest checkpoints, by log index."""
     value = transaction.get(CHECKPOINTS_KEY, db=tables.meta)
     return {} if value is None else dict(decode_checkpoints(value))
 
 
-def own_report(transaction: Any, tables: Tables) -> DigestReport:
+def own_report(transaction: Transaction, tables: Tables) -> DigestReport:
     """Return what this node reports in its next renewal."""
     index, digest = max(read_checkpoints(transaction, tables).items(), default=(0, b""))
     return DigestReport(index=index, digest=digest, scrubbed_ms=transaction.ledger.scrubbed_ms)
@@ -70,10 +68,9 @@ def clear_alarm(ctx: ApplyContext, command: ClearAlarm) -> Reply:
     return PlainReply()
 
 
-def read_alarms(transaction: Any, tables: Tables) -> tuple[Alarm, ...]:
+def read_alarms(transaction: Transaction, tables: Tables) -> tuple[Alarm, ...]:
     """Return the alarms, least recently changed first."""
-    value = transaction.get(ALARMS_KEY, db=tables.meta)
-    return () if value is None else decode_alarms(value)
+    return transaction.read(ALARMS_KEY, tables.meta, decode_alarms) or ()
 
 
 def _put(ctx: ApplyContext, alarms: list[Alarm]) -> None:

@@ -8,7 +8,7 @@ therefore renews all its attempt leases. See "Attempt leases" in DESIGN.md.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice, takewhile
+from itertools import islice
 from typing import NamedTuple
 
 from statemachine.dispatch.capacity import CapacityWithWorkers, takes_claims
@@ -69,10 +69,7 @@ def expire_leases(ctx: ApplyContext, command: ExpireLeases) -> Reply:
 
 def claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
     """Return the run ids of up to one batch of claims, plus one to show that more remain."""
-    cursor = ctx.transaction.cursor(db=ctx.tables.claims)
-    if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
-        return []
-    rows = takewhile(lambda row: row[0].startswith(prefix), cursor)
+    rows = ctx.transaction.rows(prefix, db=ctx.tables.claims)
     return [key[len(prefix) :].decode() for key, _ in islice(rows, REAP_SLICE_MAX + 1)]
 
 

@@ -6,8 +6,6 @@ misfire policy applies to them, as after an outage.
 
 from __future__ import annotations
 
-from typing import Any
-
 from msgspec.structs import replace
 
 from statemachine.model.limits import FENCING_TOKENS_SKIPPED
@@ -16,6 +14,7 @@ from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import PauseCluster, PlainReply, Reply, ResumeCluster
 from statemachine.protocol.events import ClusterPaused
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_clock_ms, read_scheduling
+from statemachine.store.checksums import Transaction
 from statemachine.store.interruptions import read_cluster_pauses, with_interruption
 from statemachine.store.tables import INTERRUPTIONS_KEY, SCHEDULING_KEY, Tables
 
@@ -46,13 +45,13 @@ def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
     return PlainReply()
 
 
-def pause_restored(transaction: Any, tables: Tables, reason: str) -> None:
+def pause_restored(transaction: Transaction, tables: Tables, reason: str) -> None:
     """Pause a state that no node is using. The result depends only on the state and `reason`."""
     pause = ClusterPause(since_ms=read_clock_ms(transaction, tables) or 0, reason=reason, restored=True)
     transaction.put(SCHEDULING_KEY, encode(replace(read_scheduling(transaction, tables), pause=pause)), db=tables.meta)
 
 
-def skip_fencing_tokens(transaction: Any, tables: Tables) -> None:
+def skip_fencing_tokens(transaction: Transaction, tables: Tables) -> None:
     """Skip the fencing tokens that the lost part of the history may have issued. No node may be using the state."""
     scheduling = read_scheduling(transaction, tables)
     skipped = replace(scheduling, token_floor=scheduling.token_floor + FENCING_TOKENS_SKIPPED)

@@ -150,8 +150,7 @@ def _is_idle_worker(ctx: ApplyContext, node_state: NodeState) -> bool:
     session = node_state.session
     if session.live or session.raft or session.takes_buckets:
         return False
-    prefix, cursor = session.node.encode() + SEPARATOR, ctx.transaction.cursor(db=ctx.tables.claims)
-    return not (cursor.set_range(prefix) and cursor.key().startswith(prefix))
+    return not ctx.transaction.has_prefix(session.node.encode() + SEPARATOR, db=ctx.tables.claims)
 
 
 def _limit_error(ctx: ApplyContext, pool: WorkerPool, *, is_new_worker: bool) -> str | None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain, islice, takewhile
-from typing import Any
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.dead.changes import dead_list, remove, remove_through
@@ -13,6 +12,7 @@ from statemachine.model.limits import DISMISS_COST_MAX, DISMISS_GROUP_COST
 from statemachine.model.records import Job, RunState
 from statemachine.protocol.commands import DismissReply, DismissRun, DismissRuns, PlainReply, Reply
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR, U64, parse_run_id
 from statemachine.store.manifest import read_history_status
 from statemachine.store.tables import Tables
@@ -50,7 +50,9 @@ def dismiss_runs(ctx: ApplyContext, command: DismissRuns) -> Reply:
 # Retention. Archived runs expire without a command of their own, so their rows here are deleted by age.
 
 
-def count_expired(transaction: Any, tables: Tables, job: Job, before_ms: int, limit: int = DISMISS_COST_MAX) -> int:
+def count_expired(
+    transaction: Transaction, tables: Tables, job: Job, before_ms: int, limit: int = DISMISS_COST_MAX
+) -> int:
     """Return the number of rows that `delete_expired` would delete, up to `limit`."""
     index, stamp = DeadList(transaction, tables), before_ms * 1000
     groups = index.group_keys(groups_prefix(job.team, job.job_id))

@@ -11,6 +11,7 @@ from statemachine.dead.causes import dead_run_of, is_summary
 from statemachine.model.dead_list import DeadListStatus, DeadRun, DeadSlice
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.codec import decoder_of
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import LANE_END, SEPARATOR, U64, job_id_of, team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY, Tables
 
@@ -87,7 +88,7 @@ def dismissal_key(run: DeadRun) -> bytes:
 class DeadList:
     """The dead list in one transaction. A team of None stands for all teams, and a job requires its team."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
 

@@ -55,7 +55,7 @@ _PARENT_COST = 4
 
 def fan_out(ctx: ApplyContext) -> None:
     """Continue the pending work of parent runs."""
-    if not ctx.transaction.stat(ctx.tables.fan_outs)["entries"]:
+    if not ctx.transaction.count(ctx.tables.fan_outs):
         return
     budget, served = FAN_OUT_MAX, set[bytes]()
     start = ctx.transaction.get(_TURN, b"", db=ctx.tables.rotation)
@@ -152,11 +152,10 @@ def _nodes(ctx: ApplyContext, job: Job, after: str) -> Iterator[str]:
 
 def _node_run_ids(ctx: ApplyContext, parent: Run, after: str) -> Iterator[str]:
     """Yield the ids of the parent's stored node runs that follow `after`, in order."""
-    prefix, cursor = node_runs_prefix(parent.run_id), ctx.transaction.cursor(db=ctx.tables.job_runs)
+    prefix = node_runs_prefix(parent.run_id)
     first = parse_run_id(after or prefix)
     assert first is not None
-    rows = cursor if cursor.set_range(row_key(first) + SEPARATOR) else ()
-    own = takewhile(lambda row: row[0].startswith(parent.job_id.encode() + SEPARATOR), rows)
+    own = ctx.transaction.rows(parent.job_id.encode() + SEPARATOR, row_key(first) + SEPARATOR, db=ctx.tables.job_runs)
     return takewhile(lambda run_id: run_id.startswith(prefix), (row_run_id(parent.job_id, key) for key, _ in own))
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,6 +22,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import Record, RollupEntry, RunState
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64, split_waiting_key
 from statemachine.store.tables import QUEUE_SAMPLED_KEY, Tables
 
@@ -164,13 +165,13 @@ def sample_queue(ctx: ApplyContext) -> None:
         _prune(ctx, resolution)
 
 
-def count_queued(transaction: Any, tables: Tables, now_ms: int) -> tuple[int, Counter[str] | None]:
+def count_queued(transaction: Transaction, tables: Tables, now_ms: int) -> tuple[int, Counter[str] | None]:
     """Count the due runs in the ready queue, in total and by team.
 
     A queue above QUEUE_SAMPLE_MAX is not read: the total then includes runs that are about to be due, and the teams are
     None.
     """
-    length = transaction.stat(tables.waiting)["entries"]
+    length = transaction.count(tables.waiting)
     if length > QUEUE_SAMPLE_MAX:
         return length, None
     places = [split_waiting_key(key) for key, _ in transaction.cursor(db=tables.waiting)]
@@ -178,7 +179,9 @@ def count_queued(transaction: Any, tables: Tables, now_ms: int) -> tuple[int, Co
     return teams.total(), teams
 
 
-def read_series(transaction: Any, tables: Tables, resolution: Resolution, team: str, now_ms: int) -> list[Interval]:
+def read_series(
+    transaction: Transaction, tables: Tables, resolution: Resolution, team: str, now_ms: int
+) -> list[Interval]:
     """Return the kept intervals of a team, or of all teams for NO_TEAM, oldest first."""
     series = []
     for start_ms in resolution.starts(now_ms):
@@ -225,6 +228,5 @@ def _key(resolution: Resolution, start_ms: int, team: str) -> bytes:
     return _INTERVAL.pack(resolution.step_ms, start_ms) + team.encode()
 
 
-def _read(transaction: Any, tables: Tables, key: bytes) -> Activity | None:
-    value = transaction.get(key, db=tables.activity)
-    return None if value is None else _decode(value)
+def _read(transaction: Transaction, tables: Tables, key: bytes) -> Activity | None:
+    return transaction.read(key, tables.activity, _decode)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -22,6 +22,7 @@ from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 from statemachine.protocol.codec import decode_run, encode
 from statemachine.protocol.commands import ArchiveRuns, ChangeHistoryFiles, PlainReply, RestoreRun
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     dead_key,
     job_id_of,
@@ -50,16 +51,16 @@ class StoredRun(NamedTuple):
 # Scanning, outside apply
 
 
-def stored_runs(transaction: Any, tables: Tables, after_id: str, before_ms: int) -> Iterator[StoredRun]:
+def stored_runs(transaction: Transaction, tables: Tables, after_id: str, before_ms: int) -> Iterator[StoredRun]:
     """Yield the runs with ids above `after_id` that were due before `before_ms`, in order of id."""
-    cursor, end = transaction.cursor(db=tables.runs), b"%012x" % max(before_ms, 0)
-    for key, value in cursor if cursor.set_range(after_id.encode() + b"\0") else ():
+    end = b"%012x" % max(before_ms, 0)
+    for key, value in transaction.rows(b"", after_id.encode() + b"\0", db=tables.runs):
         if key >= end:
             return
         yield StoredRun(decode_run(value), crc32(value), len(value))
 
 
-def is_archivable(transaction: Any, tables: Tables, job: Job, run: Run, ended_before_ms: int) -> bool:
+def is_archivable(transaction: Transaction, tables: Tables, job: Job, run: Run, ended_before_ms: int) -> bool:
     """Return whether ArchiveRuns would delete a run of this job that ended before `ended_before_ms`."""
     if job.quarantine is not None or run.state not in FINAL_STATES or ended_ms(run) >= ended_before_ms:
         return False

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from struct import Struct
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -36,6 +35,7 @@ from statemachine.model.records import (
 from statemachine.protocol.codec import decode_notification, decode_notification_failures, encode
 from statemachine.protocol.commands import PlainReply, ReportNotification
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import outbox_key
 from statemachine.store.tables import OUTBOX_KEY, Tables
 from statemachine.store.usage import add_to_count, count_of
@@ -143,7 +143,7 @@ def backoff_ms(tries: int) -> int:
     return min(NOTIFICATION_BACKOFF_MS << (tries - 1), NOTIFICATION_BACKOFF_MAX_MS)
 
 
-def read_outbox(transaction: Any, tables: Tables) -> tuple[int, int]:
+def read_outbox(transaction: Transaction, tables: Tables) -> tuple[int, int]:
     """Return the next sequence number and the number of pending notifications."""
     value = transaction.get(OUTBOX_KEY, db=tables.meta)
     if value is None:
@@ -152,10 +152,9 @@ def read_outbox(transaction: Any, tables: Tables) -> tuple[int, int]:
     return int(number), int(pending)
 
 
-def read_failures(transaction: Any, tables: Tables, job_id: str) -> list[NotificationFailure]:
+def read_failures(transaction: Transaction, tables: Tables, job_id: str) -> list[NotificationFailure]:
     """Return the last failure of each destination that the job's notifications do not reach, newest first."""
-    value = transaction.get(job_id.encode(), db=tables.notification_failures)
-    return [] if value is None else decode_notification_failures(value)
+    return transaction.read(job_id.encode(), tables.notification_failures, decode_notification_failures) or []
 
 
 def _is_failing(ctx: ApplyContext, notification: Notification) -> bool:

@@ -33,6 +33,7 @@ from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
 from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
 from statemachine.protocol.events import RunsPruned
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
     LANE_END,
@@ -87,7 +88,12 @@ def retention_rule(job: Job, team: Team | None, keep_days: float, now_ms: int) -
 
 
 def find_expired(
-    transaction: Any, tables: Tables, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
+    transaction: Transaction,
+    tables: Tables,
+    job: Job,
+    keep: RetentionRule,
+    now_ms: int,
+    runs_max: int = PRUNED_RUNS_MAX,
 ) -> ExpiredRecords:
     """Return a job's expired records, with at most `runs_max` runs. `now_ms` is the cluster clock."""
     if transaction.get(job.job_id.encode(), db=tables.quarantine) is not None:
@@ -123,7 +129,7 @@ def find_expired(
     return ExpiredRecords(item, scanned + len(backfills) + dead_rows)
 
 
-def _last_kept(transaction: Any, tables: Tables, job_id: str, keep: RetentionRule) -> RunKey | None:
+def _last_kept(transaction: Transaction, tables: Tables, job_id: str, keep: RetentionRule) -> RunKey | None:
     """Return the oldest run that `keep_runs` keeps, or None if the job has fewer runs or no such limit."""
     if not keep.runs:
         return None
@@ -133,7 +139,7 @@ def _last_kept(transaction: Any, tables: Tables, job_id: str, keep: RetentionRul
 
 
 def _expiry_candidates(
-    transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, last_kept: RunKey | None, latest_ms: int
+    transaction: Transaction, tables: Tables, job_id: str, keep: RetentionRule, last_kept: RunKey | None, latest_ms: int
 ) -> Iterator[tuple[str, int]]:
     """Yield (run id, cutoff) for runs beyond the age or count limit. A run expires if it ended before its cutoff."""
     expired = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
@@ -144,7 +150,9 @@ def _expiry_candidates(
     return chain(expired, ((run_id, latest_ms) for run_id in surplus))
 
 
-def _expired_backfills(transaction: Any, tables: Tables, job: Job, keep: RetentionRule, now_ms: int) -> list[str]:
+def _expired_backfills(
+    transaction: Transaction, tables: Tables, job: Job, keep: RetentionRule, now_ms: int
+) -> list[str]:
     """Return the ids of the job's oldest expired backfills."""
     before_ms = _backfills_before_ms(transaction, tables, job, now_ms)
     if job.deleted_ms is not None and job.deleted_ms >= keep.after_ms:
@@ -155,18 +163,17 @@ def _expired_backfills(transaction: Any, tables: Tables, job: Job, keep: Retenti
     ][:PRUNED_BACKFILLS_MAX]
 
 
-def _oldest(transaction: Any, tables: Tables, job_id: str, before_ms: int) -> Iterator[str]:
+def _oldest(transaction: Transaction, tables: Tables, job_id: str, before_ms: int) -> Iterator[str]:
     """Yield the runs due before `before_ms`, oldest first: scheduled runs, then the others."""
     for scheduled in (True, False):
         prefix = row_prefix(job_id, scheduled=scheduled)
-        cursor = transaction.cursor(db=tables.job_runs)
-        found = cursor.set_range(prefix)
-        while found and cursor.key().startswith(prefix) and row_due_ms(cursor.key(), prefix) < before_ms:
-            yield row_run_id(job_id, cursor.key())
-            found = cursor.next()
+        for key, _ in transaction.rows(prefix, db=tables.job_runs):
+            if row_due_ms(key, prefix) >= before_ms:
+                break
+            yield row_run_id(job_id, key)
 
 
-def _newest(transaction: Any, tables: Tables, job_id: str, before: bytes, *, node_runs: bool) -> Iterator[str]:
+def _newest(transaction: Transaction, tables: Tables, job_id: str, before: bytes, *, node_runs: bool) -> Iterator[str]:
     """Yield the job's runs whose `row_suffix` precedes `before`, newest first."""
 
     def rows(scheduled: bool) -> Iterator[str]:
@@ -183,7 +190,7 @@ def _newest(transaction: Any, tables: Tables, job_id: str, before: bytes, *, nod
 
 
 def jobs_to_check(
-    transaction: Any, tables: Tables, after_id: str, *, only_deleted: bool
+    transaction: Transaction, tables: Tables, after_id: str, *, only_deleted: bool
 ) -> Iterator[tuple[str, Job | None]]:
     """Yield (id, last version) for the jobs that may have expired records, in order of id.
 
@@ -202,7 +209,7 @@ def jobs_to_check(
         yield job_id, job
 
 
-def _jobs_in(transaction: Any, tables: Tables, table: Any, after_id: str) -> Iterator[tuple[bytes, bool]]:
+def _jobs_in(transaction: Transaction, tables: Tables, table: Any, after_id: str) -> Iterator[tuple[bytes, bool]]:
     """Yield the id of each job that has rows in the table, and whether they may expire.
 
     Most jobs have only the row of their last tick. It can expire only after an update or a delete, and then the job
@@ -221,7 +228,7 @@ def _jobs_in(transaction: Any, tables: Tables, table: Any, after_id: str) -> Ite
 # Checks shared by the scan and apply
 
 
-def needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
+def needed_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return the time from which the job's scheduled runs must be kept, or None if none must be."""
     if job.deleted_ms is None and job.paused_ms is not None:
         # A resume or an update can fire again any tick whose jitter delay had not passed when the pause began.
@@ -247,7 +254,7 @@ def _is_prunable(run_id: str, run: Run | None, needed_ms: int | None, ended_befo
     return run.kind is not RunKind.SCHEDULED or needed_ms is None or run.due_ms < needed_ms
 
 
-def _old_versions(transaction: Any, tables: Tables, job: Job) -> Iterator[bytes]:
+def _old_versions(transaction: Transaction, tables: Tables, job: Job) -> Iterator[bytes]:
     """Yield the keys of archived versions that have no runs left.
 
     A version's runs are due at most FIRE_AHEAD_MAX_MS after it was replaced, so only the oldest run must be checked.
@@ -260,16 +267,12 @@ def _old_versions(transaction: Any, tables: Tables, job: Job) -> Iterator[bytes]
             yield key
 
 
-def _archived(transaction: Any, tables: Tables, job_id: str) -> Iterator[tuple[bytes, Job]]:
-    prefix = job_id.encode() + SEPARATOR
-    cursor = transaction.cursor(db=tables.job_archive)
-    found = cursor.set_range(prefix)
-    while found and cursor.key().startswith(prefix):
-        yield cursor.key(), decode_job(cursor.value())
-        found = cursor.next()
+def _archived(transaction: Transaction, tables: Tables, job_id: str) -> Iterator[tuple[bytes, Job]]:
+    rows = transaction.rows(job_id.encode() + SEPARATOR, db=tables.job_archive)
+    return ((key, decode_job(value)) for key, value in rows)
 
 
-def _oldest_due_ms(transaction: Any, tables: Tables, job_id: str) -> int | None:
+def _oldest_due_ms(transaction: Transaction, tables: Tables, job_id: str) -> int | None:
     """Return the due time of the job's oldest run, or None if it has no runs."""
     due_times = []
     for scheduled in (True, False):
@@ -280,17 +283,14 @@ def _oldest_due_ms(transaction: Any, tables: Tables, job_id: str) -> int | None:
     return min(due_times, default=None)
 
 
-def _backfills_of(transaction: Any, tables: Tables, job_id: str) -> Iterator[Backfill]:
+def _backfills_of(transaction: Transaction, tables: Tables, job_id: str) -> Iterator[Backfill]:
     """Yield the job's backfills, oldest first."""
     prefix = job_backfill_key(job_id, "")
-    cursor = transaction.cursor(db=tables.job_backfills)
-    found = cursor.set_range(prefix)
-    while found and cursor.key().startswith(prefix):
-        yield decode_backfill(transaction.get(cursor.key()[len(prefix) :], db=tables.backfills))
-        found = cursor.next()
+    for key, _ in transaction.rows(prefix, db=tables.job_backfills):
+        yield decode_backfill(transaction.get(key[len(prefix) :], db=tables.backfills))
 
 
-def _backfills_before_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int:
+def _backfills_before_ms(transaction: Transaction, tables: Tables, job: Job, now_ms: int) -> int:
     """Return the time before which a backfill must have finished to expire.
 
     Backfills expire sooner if the job is deleted and has no runs left.
@@ -299,7 +299,7 @@ def _backfills_before_ms(transaction: Any, tables: Tables, job: Job, now_ms: int
     return now_ms - (PRUNE_AFTER_MS if is_gone else BACKFILLS_KEPT_MS)
 
 
-def _is_backfill_expired(transaction: Any, tables: Tables, backfill: Backfill, before_ms: int) -> bool:
+def _is_backfill_expired(transaction: Transaction, tables: Tables, backfill: Backfill, before_ms: int) -> bool:
     """Return whether a backfill has expired. If it has args, it is kept while its runs exist, for redrives."""
     if backfill.finished_ms is None or backfill.finished_ms >= before_ms:
         return False
@@ -312,7 +312,7 @@ def _is_backfill_expired(transaction: Any, tables: Tables, backfill: Backfill, b
     )
 
 
-def _is_tombstone_expired(transaction: Any, tables: Tables, job: Job, before_ms: int) -> bool:
+def _is_tombstone_expired(transaction: Transaction, tables: Tables, job: Job, before_ms: int) -> bool:
     """Return whether a job was deleted before `before_ms` and has no runs or backfills left."""
     if job.deleted_ms is None or job.deleted_ms >= before_ms or count_expired(transaction, tables, job, TIME_MS_MAX, 1):
         return False
@@ -358,8 +358,7 @@ def _prune_backfills(ctx: ApplyContext, job: Job, item: PruneItem) -> None:
     before_ms = _backfills_before_ms(ctx.transaction, ctx.tables, job, ctx.now_ms)
     for backfill_id in item.backfills:
         key = backfill_id.encode()
-        value = ctx.transaction.get(key, db=ctx.tables.backfills)
-        backfill = None if value is None else decode_backfill(value)
+        backfill = ctx.transaction.read(key, ctx.tables.backfills, decode_backfill)
         if (
             backfill
             and backfill.job_id == job.job_id

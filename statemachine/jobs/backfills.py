@@ -8,7 +8,7 @@ overlap policy, backfill runs default to `queue_all`, so that none is skipped.
 from __future__ import annotations
 
 import re
-from itertools import pairwise
+from itertools import islice, pairwise
 
 import msgspec
 
@@ -105,13 +105,8 @@ def cancel_backfill(ctx: ApplyContext, command: CancelBackfill) -> BackfillReply
 def outstanding(ctx: ApplyContext, backfill_id: str, count_max: int) -> list[str]:
     """Return the ids of up to `count_max` unfinished runs of a backfill."""
     prefix = backfill_id.encode() + SEPARATOR
-    cursor = ctx.transaction.cursor(db=ctx.tables.backfill_runs)
-    found = cursor.set_range(prefix)
-    run_ids: list[str] = []
-    while found and len(run_ids) < count_max and cursor.key().startswith(prefix):
-        run_ids.append(cursor.key()[len(prefix) :].decode())
-        found = cursor.next()
-    return run_ids
+    rows = ctx.transaction.rows(prefix, db=ctx.tables.backfill_runs)
+    return [key[len(prefix) :].decode() for key, _ in islice(rows, count_max)]
 
 
 def _create(ctx: ApplyContext, job: Job, command: StartBackfill) -> None:
@@ -180,8 +175,7 @@ def _is_wellformed(backfill: Backfill, command: StepBackfill) -> bool:
 
 
 def _backfill(ctx: ApplyContext, backfill_id: str) -> Backfill | None:
-    value = ctx.transaction.get(backfill_id.encode(), db=ctx.tables.backfills)
-    return None if value is None else decode_backfill(value)
+    return ctx.transaction.read(backfill_id.encode(), ctx.tables.backfills, decode_backfill)
 
 
 def _put(ctx: ApplyContext, backfill: Backfill) -> None:

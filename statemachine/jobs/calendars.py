@@ -32,7 +32,7 @@ def put_calendar(ctx: ApplyContext, command: PutCalendar) -> CalendarReply:
     version = 0 if before is None else before.version
     if command.expected_version not in (None, version):
         return CalendarReply(code="version_conflict", version=version)
-    if before is None and ctx.transaction.stat(ctx.tables.calendars)["entries"] >= CALENDARS_MAX:
+    if before is None and ctx.transaction.count(ctx.tables.calendars) >= CALENDARS_MAX:
         return CalendarReply(code="calendars_limit")
     calendar = msgspec.structs.replace(command.calendar, version=version + 1, updated_ms=ctx.now_ms)
     ctx.transaction.put(name.encode(), encode(calendar), db=ctx.tables.calendars)
@@ -71,16 +71,13 @@ def remove_calendar_refs(ctx: ApplyContext, job: Job) -> None:
 
 
 def _calendar(ctx: ApplyContext, name: str) -> Calendar | None:
-    value = ctx.transaction.get(name.encode(), db=ctx.tables.calendars)
-    return None if value is None else decode_calendar(value)
+    return ctx.transaction.read(name.encode(), ctx.tables.calendars, decode_calendar)
 
 
 def _first_job_using(ctx: ApplyContext, name: str) -> str | None:
     prefix = _ref_key(name, "")
-    cursor = ctx.transaction.cursor(db=ctx.tables.calendar_jobs)
-    if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
-        return None
-    return str(cursor.key()[len(prefix) :].decode())
+    rows = ctx.transaction.rows(prefix, db=ctx.tables.calendar_jobs)
+    return next((key[len(prefix) :].decode() for key, _ in rows), None)
 
 
 def _ref_key(name: str, job_id: str) -> bytes:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR, label_prefix, name_key, pair_prefix, team_prefix
 from statemachine.store.tables import Tables
 
@@ -31,7 +31,7 @@ def team_name_key(team: str, name: str) -> bytes:
     return team_prefix(team) + name_key(name)
 
 
-def job_id_by_name(transaction: Any, tables: Tables, team: str, name: str) -> bytes | None:
+def job_id_by_name(transaction: Transaction, tables: Tables, team: str, name: str) -> bytes | None:
     """Return the id of the team's live job with this name."""
     job_id: bytes | None = transaction.get(team_name_key(team, name), db=tables.team_names)
     return job_id

@@ -64,8 +64,7 @@ def _is_completed(ctx: ApplyContext, job: Job) -> bool:
 def _is_backfilled(ctx: ApplyContext, job: Job) -> bool:
     """Return whether the job has a running backfill."""
     prefix = job_backfill_key(job.job_id, "")
-    own = ctx.transaction.cursor(db=ctx.tables.job_backfills)
-    if not (own.set_range(prefix) and own.key().startswith(prefix)):
+    if not ctx.transaction.has_prefix(prefix, db=ctx.tables.job_backfills):
         return False
     active = ctx.transaction.cursor(db=ctx.tables.active_backfills)
     return any(ctx.transaction.get(prefix + key, db=ctx.tables.job_backfills) is not None for key, _ in active)

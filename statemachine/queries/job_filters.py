@@ -12,6 +12,7 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job
 from statemachine.store.apply_context import read_counters
+from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import INDEXED_HEALTHS, read_health_counts
 from statemachine.store.keys import (
     LABEL_DIGEST_BYTES,
@@ -35,7 +36,7 @@ MERGED_VALUES_MAX = 256
 class JobFilters:
     """Queries on the indexes by health and label. A `team` of None means all teams."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
 

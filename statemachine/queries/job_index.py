@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import takewhile
 from typing import Any
 
 from statemachine.jobs.indexes import decode_indexed_fields, job_id_by_name
@@ -36,7 +35,7 @@ class JobIndex(JobFilters):
         return self._ids(self._tables.paused_jobs, b"", after_id)
 
     def paused_count(self) -> int:
-        return int(self._transaction.stat(self._tables.paused_jobs)["entries"])
+        return self._transaction.count(self._tables.paused_jobs)
 
     def named(self, team: str | None, name: str) -> list[str]:
         """Return the sorted ids of the jobs with exactly this name."""
@@ -71,9 +70,7 @@ class JobIndex(JobFilters):
         return (key[len(prefix) :].decode() for key, _ in self._rows(table, prefix, start))
 
     def _rows(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        cursor = self._transaction.cursor(db=table)
-        if cursor.set_range(max(prefix, start)[:KEY_BYTES_MAX]):
-            yield from takewhile(lambda row: row[0].startswith(prefix), cursor)
+        return self._transaction.rows(prefix[:KEY_BYTES_MAX], start[:KEY_BYTES_MAX], db=table)
 
     def _rows_before(self, table: Any, prefix: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         yield from self._transaction.rows_before(prefix, min(prefix + _AFTER_ALL, end)[:KEY_BYTES_MAX], db=table)

@@ -84,7 +84,8 @@ from statemachine.protocol.commands import RepairTable
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RunIndex
 from statemachine.repair.defects import RepairScan, find_stuck
-from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters, read_scheduling
+from statemachine.store.apply_context import NO_OWNER, ApplyContext, read_clock_ms, read_counters, read_scheduling
+from statemachine.store.checksums import Transaction
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
@@ -175,7 +176,7 @@ class RunsPage(NamedTuple):
 class ReadView:
     """A consistent view of the state, valid until its transaction ends. Malformed ids are treated as not found."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
 
@@ -192,7 +193,7 @@ class ReadView:
         """Return a job. A deleted job is returned in its last version, with `deleted_ms` set."""
         if not 1 <= len(job_id) <= JOB_ID_LENGTH_MAX:
             return None
-        value = self._get(self._tables.jobs, job_id.encode())
+        value = self._transaction.get(job_id.encode(), db=self._tables.jobs)
         if value is not None:
             return decode_job(value)
         return last_version(self._transaction, self._tables, job_id)
@@ -218,7 +219,7 @@ class ReadView:
     def quarantined_jobs(self, after_id: str | None = None) -> Iterator[Job]:
         """Yield the live quarantined jobs in order of id, starting after `after_id`."""
         start = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
-        for key, _ in self._scan_prefix(self._tables.quarantine, b"", start):
+        for key, _ in self._transaction.rows(b"", start, db=self._tables.quarantine):
             value = self._transaction.get(key, db=self._tables.jobs)
             if value is not None:
                 yield decode_job(value)
@@ -228,8 +229,7 @@ class ReadView:
         job = self.job(job_id)
         if job is None or job.version == version:
             return job
-        value = self._get(self._tables.job_archive, archive_key(job_id, version))
-        return None if value is None else decode_job(value)
+        return self._transaction.read(archive_key(job_id, version), self._tables.job_archive, decode_job)
 
     def next_run_ms(self, job_id: str) -> int | None:
         """Return the job's next unfired tick, or None if it has none."""
@@ -262,39 +262,37 @@ class ReadView:
     def backfill(self, backfill_id: str) -> Backfill | None:
         if not 1 <= len(backfill_id) <= NONCE_LENGTH_MAX:
             return None
-        value = self._get(self._tables.backfills, backfill_id.encode())
-        return None if value is None else decode_backfill(value)
+        return self._transaction.read(backfill_id.encode(), self._tables.backfills, decode_backfill)
 
     def backfills_of(self, job_id: str, after: str | None = None) -> Iterator[Backfill]:
         """Yield the job's backfills, oldest first, starting after `after`."""
         prefix = job_backfill_key(job_id[:JOB_ID_LENGTH_MAX], "")
         start = prefix if after is None else prefix + after[:NONCE_LENGTH_MAX].encode() + SEPARATOR
-        for key, _ in self._scan_prefix(self._tables.job_backfills, prefix, start):
+        for key, _ in self._transaction.rows(prefix, start, db=self._tables.job_backfills):
             found = self.backfill(key[len(prefix) :].decode())
             assert found is not None, "a listed backfill must exist"
             yield found
 
     def active_backfills(self) -> Iterator[Backfill]:
         """Yield the running backfills of all jobs."""
-        for key, _ in self._scan_prefix(self._tables.active_backfills, b""):
+        for key, _ in self._transaction.cursor(db=self._tables.active_backfills):
             found = self.backfill(key.decode())
             assert found is not None, "an active backfill must exist"
             yield found
 
     def backfill_outstanding(self, backfill_id: str) -> int:
         """Return the number of unfinished runs of a backfill."""
-        return sum(1 for _ in self._scan_prefix(self._tables.backfill_runs, backfill_id.encode() + SEPARATOR))
+        return sum(1 for _ in self._transaction.rows(backfill_id.encode() + SEPARATOR, db=self._tables.backfill_runs))
 
     def calendar(self, name: str) -> Calendar | None:
         if not 1 <= len(name) <= CALENDAR_NAME_LENGTH_MAX:
             return None
-        value = self._get(self._tables.calendars, name.encode())
-        return None if value is None else decode_calendar(value)
+        return self._transaction.read(name.encode(), self._tables.calendars, decode_calendar)
 
     def calendars(self, after: str | None = None) -> Iterator[Calendar]:
         """Yield calendars in order of name, starting after `after`."""
         start = b"" if after is None else after[:CALENDAR_NAME_LENGTH_MAX].encode() + SEPARATOR
-        for _, value in self._scan_prefix(self._tables.calendars, b"", start):
+        for _, value in self._transaction.rows(b"", start, db=self._tables.calendars):
             yield decode_calendar(value)
 
     def idempotency_entry(self, team: str, key: str) -> IdempotencyEntry | None:
@@ -352,8 +350,7 @@ class ReadView:
     def run(self, run_id: str) -> Run | None:
         if parse_run_id(run_id) is None:
             return None
-        value = self._get(self._tables.runs, run_id.encode())
-        return None if value is None else decode_run(value)
+        return self._transaction.read(run_id.encode(), self._tables.runs, decode_run)
 
     def run_index(self) -> RunIndex:
         return RunIndex(self._transaction, self._tables)
@@ -397,7 +394,8 @@ class ReadView:
         """Return the oldest active run in the scope of a parked run."""
         prefix = parked_prefix(overlap_scope(run))
         return next(
-            (key[len(prefix) :].decode() for key, _ in self._scan_prefix(self._tables.active_by_job, prefix)), None
+            (key[len(prefix) :].decode() for key, _ in self._transaction.rows(prefix, db=self._tables.active_by_job)),
+            None,
         )
 
     @property
@@ -407,7 +405,7 @@ class ReadView:
     def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims, in order of due time."""
         prefix = session_prefix(node, incarnation)
-        for key, value in self._scan_prefix(self._tables.claims, prefix):
+        for key, value in self._transaction.rows(prefix, db=self._tables.claims):
             yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
 
     def disconnected_claims(self, node: str) -> int:
@@ -417,12 +415,12 @@ class ReadView:
     def stops_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims that must be stopped."""
         prefix = session_prefix(node, incarnation)
-        for key, value in self._scan_prefix(self._tables.stops, prefix):
+        for key, value in self._transaction.rows(prefix, db=self._tables.stops):
             yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
 
     def claimed_run_ids(self) -> Iterator[str]:
         """Yield the run ids of all claims, including those of ended sessions."""
-        for key, _ in self._scan_prefix(self._tables.claims, b""):
+        for key, _ in self._transaction.cursor(db=self._tables.claims):
             yield key[key.index(SEPARATOR) + 1 + U64.size :].decode()
 
     def claims_of_job(self, job_id: str) -> Iterator[str | None]:
@@ -431,7 +429,7 @@ class ReadView:
         This scans all claims and yields None for those of other jobs, so that the caller can let other tasks run.
         """
         middle = b"-" + job_id.encode()
-        for key, _ in self._scan_prefix(self._tables.claims, b""):
+        for key, _ in self._transaction.cursor(db=self._tables.claims):
             run_id = key[key.index(SEPARATOR) + 1 + U64.size :]
             is_jobs = run_id[12:].startswith(middle) and run_id[12 + len(middle) :][:1] in (b"", b"-")
             yield run_id.decode() if is_jobs else None
@@ -440,7 +438,7 @@ class ReadView:
 
     def waiting_run_ids(self) -> Iterator[str]:
         """Yield the ids of the runs in the ready queue, in key order."""
-        for key, _ in self._scan_prefix(self._tables.waiting, b""):
+        for key, _ in self._transaction.cursor(db=self._tables.waiting):
             yield split_waiting_key(key)[3]
 
     def needs_waiting(self) -> Iterator[tuple[bytes, Run]]:
@@ -448,30 +446,30 @@ class ReadView:
         cursor = self._transaction.cursor(db=self._tables.waiting)
         found = cursor.first()
         while found and (key := cursor.key()) < UNMATCHED_START:
-            value = self._get(self._tables.runs, split_waiting_key(key)[3].encode())
+            value = self._transaction.get(split_waiting_key(key)[3].encode(), db=self._tables.runs)
             assert value is not None, "a waiting run must exist"
             yield need_of(key), decode_run(value)
             found = cursor.set_range(need_of(key) + LANE_END)
 
     def need_depth(self, need: bytes, limit: int) -> int:
         """Count the runs that wait with this need, up to the limit."""
-        return sum(1 for _ in islice(self._scan_prefix(self._tables.waiting, need), limit))
+        return sum(1 for _ in islice(self._transaction.rows(need, db=self._tables.waiting), limit))
 
     def unmatched_depth(self, limit: int) -> int:
         """Count the runs that wait for a tag that no node has, up to the limit."""
-        rows = islice(self._scan_prefix(self._tables.waiting, b"", UNMATCHED_START), limit)
+        rows = islice(self._transaction.rows(b"", UNMATCHED_START, db=self._tables.waiting), limit)
         return sum(key < PINNED_START for key, _ in rows)
 
     def slow_targets(self) -> list[str]:
         """Return the names of slow targets, once per team, among the first RUNS_SCAN_MAX scores."""
-        rows = islice(self._scan_prefix(self._tables.targets, b""), RUNS_SCAN_MAX)
+        rows = islice(self._transaction.cursor(db=self._tables.targets), RUNS_SCAN_MAX)
         scores = [decode_target_score(value) for _, value in rows]
         return sorted(score.target for score in scores if score.slow)
 
     def outstanding_runs(self) -> int:
         """Count the runs that are in the ready queue, held by a session, or waiting to create node runs."""
         tables = (self._tables.waiting, self._tables.claims, self._tables.fan_outs)
-        return sum(self._transaction.stat(table)["entries"] for table in tables)
+        return sum(self._transaction.count(table) for table in tables)
 
     def rollup_backlog(self) -> int:
         """Count the run results that job statistics and notifications do not reflect yet."""
@@ -492,17 +490,17 @@ class ReadView:
         """Return the node's latest session, live or not."""
         if not 1 <= len(node) <= NODE_LENGTH_MAX:
             return None
-        value = self._get(self._tables.sessions, node.encode())
+        value = self._transaction.get(node.encode(), db=self._tables.sessions)
         return read_worker(self._transaction, self._tables, node) if value is None else decode_session(value)
 
     def sessions(self) -> list[Session]:
         """Return the latest session, live or not, of each node that has a replica, in order of node id."""
-        return [decode_session(value) for _, value in self._scan_prefix(self._tables.sessions, b"")]
+        return [decode_session(value) for _, value in self._transaction.cursor(db=self._tables.sessions)]
 
     def workers(self, after: str = "", prefix: str = "") -> Iterator[WorkerSession]:
         """Yield the latest session, live or not, of each stateless worker whose id follows `after`, in order of id."""
         start = after[:NODE_LENGTH_MAX].encode() + SEPARATOR
-        rows = self._scan_prefix(self._tables.workers, prefix[: NODE_LENGTH_MAX + 1].encode(), start)
+        rows = self._transaction.rows(prefix[: NODE_LENGTH_MAX + 1].encode(), start, db=self._tables.workers)
         return (decode_worker(value) for _, value in rows)
 
     def worker_pools(self) -> list[WorkerPool]:
@@ -513,7 +511,7 @@ class ReadView:
 
     def ended_sessions(self) -> list[tuple[str, int]]:
         """Return (node, incarnation) for ended sessions that still have claims to revoke."""
-        return [split_session_key(key) for key, _ in self._scan_prefix(self._tables.ended_sessions, b"")]
+        return [split_session_key(key) for key, _ in self._transaction.cursor(db=self._tables.ended_sessions)]
 
     def buckets(self) -> list[BucketOwner]:
         """Return the owners of all buckets, indexed by bucket."""
@@ -521,7 +519,7 @@ class ReadView:
         decoded = {value: decode_bucket(value) for value in dict.fromkeys(rows.values())}
         if len(rows) == BUCKETS:
             return [decoded[value] for value in rows.values()]
-        return [decoded.get(rows.get(U16.pack(bucket)), NO_OWNER) for bucket in range(BUCKETS)]
+        return [decoded.get(rows.get(U16.pack(bucket), b""), NO_OWNER) for bucket in range(BUCKETS)]
 
     def owned_buckets(self, node: str) -> dict[int, int]:
         """Return the epoch of each bucket that the node owns."""
@@ -555,7 +553,9 @@ class ReadView:
         return read_outages(self._transaction, self._tables)
 
     def counters(self) -> Counters:
-        dead = {key.decode(): U64.unpack(value)[0] for key, value in self._scan_prefix(self._tables.dead_counts, b"")}
+        dead = {
+            key.decode(): U64.unpack(value)[0] for key, value in self._transaction.cursor(db=self._tables.dead_counts)
+        }
         return replace(read_counters(self._transaction, self._tables), dead_by_team=dead)
 
     def digest_report(self) -> DigestReport:
@@ -564,7 +564,7 @@ class ReadView:
 
     def replica_checks(self) -> dict[str, ReplicaCheck]:
         """Return each node's latest digest report, compared with this replica."""
-        rows = self._scan_prefix(self._tables.replica_checks, b"")
+        rows = self._transaction.cursor(db=self._tables.replica_checks)
         return {key.decode(): decode_replica_check(value) for key, value in rows}
 
     # Teams and access
@@ -573,8 +573,7 @@ class ReadView:
         """Return the team's settings, or None if it uses the defaults."""
         if not 1 <= len(team) <= TEAM_LENGTH_MAX:
             return None
-        value = self._get(self._tables.teams, team.encode())
-        return None if value is None else decode_team(value)
+        return self._transaction.read(team.encode(), self._tables.teams, decode_team)
 
     def team_use(self, team: str) -> TeamUse:
         return read_use(self._transaction, self._tables, team[:TEAM_LENGTH_MAX] or " ")
@@ -584,7 +583,7 @@ class ReadView:
         start = b"" if after is None else team_prefix(after[:TEAM_LENGTH_MAX])
         tables = (self._tables.teams, self._tables.team_use)
         last = None
-        for key, _ in merge(*(self._scan_prefix(table, b"", start) for table in tables)):
+        for key, _ in merge(*(self._transaction.rows(b"", start, db=table) for table in tables)):
             if key != last:
                 yield key.decode()
             last = key
@@ -601,21 +600,19 @@ class ReadView:
         """Return a token, even if it has expired. None if it is unknown or revoked."""
         if not 1 <= len(token_id) <= TOKEN_ID_LENGTH_MAX:
             return None
-        value = self._get(self._tables.tokens, token_id.encode())
-        return None if value is None else decode_token(value)
+        return self._transaction.read(token_id.encode(), self._tables.tokens, decode_token)
 
     def tokens(self, after: str | None = None) -> Iterator[Token]:
         """Yield tokens in order of id, starting after `after`."""
         start = b"" if after is None else after[:TOKEN_ID_LENGTH_MAX].encode() + SEPARATOR
-        for _, value in self._scan_prefix(self._tables.tokens, b"", start):
+        for _, value in self._transaction.rows(b"", start, db=self._tables.tokens):
             yield decode_token(value)
 
     def secret(self, team: str, name: str) -> Secret | None:
         """Return a team's secret, still encrypted."""
         if not (1 <= len(team) <= TEAM_LENGTH_MAX and 1 <= len(name) <= SECRET_NAME_LENGTH_MAX):
             return None
-        value = self._get(self._tables.secrets, secret_key(team, name))
-        return None if value is None else decode_secret(value)
+        return self._transaction.read(secret_key(team, name), self._tables.secrets, decode_secret)
 
     def secrets(self, team: str | None = None, after: tuple[str, str] | None = None) -> Iterator[Secret]:
         """Yield the secrets of one team or of all, in order of (team, name), starting after `after`."""
@@ -623,21 +620,18 @@ class ReadView:
         start = b""
         if after is not None:
             start = secret_key(after[0][:TEAM_LENGTH_MAX], after[1][:SECRET_NAME_LENGTH_MAX]) + SEPARATOR
-        for _, value in self._scan_prefix(self._tables.secrets, prefix, start):
+        for _, value in self._transaction.rows(prefix, start, db=self._tables.secrets):
             yield decode_secret(value)
 
     def secrets_by_key(self) -> dict[str, int]:
         """Return the number of stored secrets for each encryption key fingerprint."""
-        rows = self._scan_prefix(self._tables.secret_keys, b"", b"")
+        rows = self._transaction.cursor(db=self._tables.secret_keys)
         return {key[:-1].decode(): U64.unpack(value)[0] for key, value in rows}
 
     def audit_entries(self, before: int = INT_MAX) -> Iterator[AuditEntry]:
         """Yield audit entries numbered below `before`, newest first."""
-        cursor = self._transaction.cursor(db=self._tables.audit)
-        found = cursor.prev() if cursor.set_range(U64.pack(before)) else cursor.last()
-        while found:
-            yield decode_audit_entry(cursor.value())
-            found = cursor.prev()
+        rows = self._transaction.rows_before(b"", U64.pack(before), db=self._tables.audit)
+        return (decode_audit_entry(value) for _, value in rows)
 
     # History, retention and repair
 
@@ -712,22 +706,10 @@ class ReadView:
 
         In a table ordered by time, the scan ends at `until_ms`.
         """
-        return find_stuck(self._transaction, self._tables, table, after_key, rows_max, keys_max, until_ms)
+        ctx = ApplyContext(self._transaction, self._tables, proposer="")
+        return find_stuck(ctx, table, after_key, rows_max, keys_max, until_ms)
 
     # Helpers
-
-    def _get(self, table: Any, key: bytes) -> bytes | None:
-        value: bytes | None = self._transaction.get(key, db=table)
-        return value
-
-    def _scan_prefix(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows whose keys start with `prefix`, in order, from the key `start`."""
-        cursor = self._transaction.cursor(db=table)
-        if cursor.set_range(max(prefix, start)):
-            for entry in cursor:
-                if not entry[0].startswith(prefix):
-                    return
-                yield entry
 
     def _job_bytes(self, job_id: str) -> bytes:
         value: bytes | None = self._transaction.get(job_id.encode(), db=self._tables.jobs)

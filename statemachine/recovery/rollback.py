@@ -18,6 +18,7 @@ from statemachine.recovery.quarantine import quarantine_job, unschedule
 from statemachine.runs.abort import abort_run
 from statemachine.runs.overlap import abort_parked
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step, read_counters
+from statemachine.store.checksums import Transaction
 from statemachine.store.errors import is_local_error
 from statemachine.store.keys import U64, job_id_of
 from statemachine.store.tables import LAST_FAILURE_KEY, Tables
@@ -47,7 +48,9 @@ class ApplyFailure(NamedTuple):
 class Entry:
     """One log entry being applied. Collects the events of the steps that commit."""
 
-    def __init__(self, environment: Any, transaction: Any, tables: Tables, *, index: int, proposer: str) -> None:
+    def __init__(
+        self, environment: Any, transaction: Transaction, tables: Tables, *, index: int, proposer: str
+    ) -> None:
         self._environment = environment
         self._transaction = transaction
         self._tables = tables
@@ -146,13 +149,13 @@ def _record_failures(ctx: ApplyContext, *, index: int, count: int) -> None:
     ctx.count("commands_failed", count)
 
 
-def last_confirmed_failure(transaction: Any, tables: Tables, after: int) -> int | None:
+def last_confirmed_failure(transaction: Transaction, tables: Tables, after: int) -> int | None:
     """Return the index of the last failed entry if it is above `after` and confirmed, else None.
 
     A failure is confirmed once all live members report the same failure count. Until then, it may be caused by
     corruption of this replica, whose state must not be sent to others in a snapshot.
     """
-    index = int(U64.unpack(transaction.get(LAST_FAILURE_KEY, U64.pack(0), db=tables.meta))[0])
+    index = transaction.number(LAST_FAILURE_KEY, tables.meta)
     if index <= after:
         return None
     sessions = (decode_session(value) for _, value in transaction.cursor(db=tables.sessions))

@@ -56,5 +56,5 @@ def _verify_table(transaction: Transaction, table: Table) -> None:
     while (rows := transaction.scan(table, after, STEP_BYTES)).pairs:
         after, total, count = rows.pairs[-2], total + rows.total, count + len(rows.pairs) // 2
     transaction.ledger.check(table, total)
-    if count != transaction.stat(table)["entries"]:
+    if count != transaction.count(table):
         raise table.corrupt("LMDB's row count is wrong")

@@ -6,16 +6,14 @@ uses the normal state transition, so fencing tokens, counts and indexes stay con
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from statemachine.cluster.sessions import reap
-from statemachine.model.records import BucketOwner, Job, Run, Session
+from statemachine.model.records import BucketOwner, Run
 from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairReply
 from statemachine.protocol.events import BucketsMoved, StopRequested
-from statemachine.repair.defects import Defect, Inspector, find_defect, subject_of
+from statemachine.repair.defects import Defect, find_defect, has_row, subject_of
 from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import enforce
-from statemachine.runs.lifecycle import RUN_ID_AT, count_detached, hold, is_held, rows_of
+from statemachine.runs.lifecycle import count_detached, hold, is_held, rows_of
 from statemachine.runs.losses import revoke_claim
 from statemachine.runs.overlap import promote_freed
 from statemachine.runs.release import release_run
@@ -30,80 +28,52 @@ def repair(ctx: ApplyContext, command: Repair) -> RepairReply:
 
 
 def _repair_item(ctx: ApplyContext, item: RepairItem) -> str:
-    clock_ms = ctx.clock_ms
-    if clock_ms is None:
+    if ctx.clock_ms is None:
         return HEALTHY
-    inspector = _inspector_of(ctx, clock_ms)
-    is_job_row = item.table != "ended_sessions" and inspector.has(item.table, item.key)
+    is_job_row = item.table != "ended_sessions" and has_row(ctx, item.table, item.key)
     ctx.subject = subject_of(item.table, item.key) if is_job_row else None
-    defect = find_defect(inspector, item.table, item.key)
-    if defect is None or not _REPAIRS[defect](ctx, item):
-        return HEALTHY
+    match defect := find_defect(ctx, item.table, item.key):
+        case None:
+            return HEALTHY
+        case Defect.BUCKET:
+            if not _reassign_bucket(ctx, item):
+                return HEALTHY
+        case Defect.SESSION:
+            reap(ctx, *split_session_key(item.key))  # One batch of claims, as in ExpireSession.
+        case Defect.STRAY:
+            _remove(ctx, item)
+        case Defect.MISSING if item.table == "jobs":
+            _reindex_job(ctx, item.key.decode())
+        case _:
+            _repair_run(ctx, subject_of(item.table, item.key), defect)
     ctx.count_repair(defect.value)
     promote_freed(ctx)  # Now, so that a later item does not report these parked runs as stuck.
     return defect.value
 
 
-def _inspector_of(ctx: ApplyContext, clock_ms: int) -> Inspector:
-    def session(node: str) -> Session | None:
-        node_state = ctx.node(node)
-        return None if node_state is None else node_state.current()
-
-    return Inspector(
-        transaction=ctx.transaction,
-        tables=ctx.tables,
-        clock_ms=clock_ms,
-        run=ctx.run,
-        job=ctx.job,
-        session=session,
-        owner=ctx.bucket,
-        is_waiting=ctx.waiting.holds,
-    )
-
-
-def _run_at(ctx: ApplyContext, item: RepairItem) -> Run:
-    run = ctx.run(RUN_ID_AT[item.table](item.key))
+def _repair_run(ctx: ApplyContext, run_id: str, defect: Defect) -> None:
+    run = ctx.run(run_id)
     assert run is not None, "find_defect loaded it"
-    return run
-
-
-def _release(ctx: ApplyContext, item: RepairItem) -> bool:
-    run = _run_at(ctx, item)
-    if run.lease is not None:
-        expire_lease(ctx, run)
-    else:
-        release_run(ctx, run)
-    return True
-
-
-def _enforce(ctx: ApplyContext, item: RepairItem) -> bool:
-    enforce(ctx, _run_at(ctx, item))
-    return True
-
-
-def _revoke(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Revoke the claim as if its session had ended, and ask a live holder to stop."""
-    run = _run_at(ctx, item)
-    assert run.node is not None
-    ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
-    revoke_claim(ctx, run)
-    return True
-
-
-def _reap(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Revoke one batch of the session's claims, as ExpireSession does."""
-    reap(ctx, *split_session_key(item.key))
-    return True
-
-
-def _unpark(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Mark the run's job so that `promote_freed` queues its parked runs after this repair."""
-    ctx.freed.add(overlap_scope(_run_at(ctx, item)))
-    return True
+    match defect:
+        case Defect.TIMER if run.lease is not None:
+            expire_lease(ctx, run)
+        case Defect.TIMER:
+            release_run(ctx, run)
+        case Defect.DEADLINE:
+            enforce(ctx, run)
+        case Defect.PARKED:
+            ctx.freed.add(overlap_scope(run))  # `promote_freed` queues the job's parked runs.
+        case Defect.MISSING:
+            _reindex_run(ctx, run)
+        case _:
+            # Revoke the claim as if its session had ended, and ask a live holder to stop.
+            assert defect in (Defect.STOP, Defect.CLAIM) and run.node is not None
+            ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
+            revoke_claim(ctx, run)
 
 
 def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Move the bucket to the next eligible node. If only its owner is eligible, the new epoch forces a reload."""
+    """Move the bucket to the next eligible node, or return False. If that is its owner, the epoch forces a reload."""
     _, bucket, _ = split_due_key(item.key)
     owner = ctx.bucket(bucket)
     eligible = [
@@ -117,27 +87,16 @@ def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
     return True
 
 
-def _remove(ctx: ApplyContext, item: RepairItem) -> bool:
+def _remove(ctx: ApplyContext, item: RepairItem) -> None:
     """Delete an orphaned index row, which may have blocked parked runs."""
     ctx.transaction.delete(item.key, db=getattr(ctx.tables, item.table))
     if item.table in ("active_by_job", "parked"):
         ctx.freed.add(item.key.partition(b"\0")[0].decode())
-    return True
 
 
-def _reindex(ctx: ApplyContext, item: RepairItem) -> bool:
-    if item.table == "jobs":
-        job = ctx.job(item.key.decode())
-        assert job is not None, "find_defect loaded it"
-        _reindex_job(ctx, job)
-    else:
-        run = ctx.run(item.key.decode())
-        assert run is not None, "find_defect loaded it"
-        _reindex_run(ctx, run)
-    return True
-
-
-def _reindex_job(ctx: ApplyContext, job: Job) -> None:
+def _reindex_job(ctx: ApplyContext, job_id: str) -> None:
+    job = ctx.job(job_id)
+    assert job is not None, "find_defect loaded it"
     due_ms = next_tick(ctx.transaction, ctx.tables, job)
     assert due_ms is not None, "find_defect found a next tick"
     set_next_due(ctx, job, due_ms)
@@ -167,23 +126,5 @@ def _is_counted(ctx: ApplyContext, run: Run) -> bool:
     node_state = ctx.holder_of(run)
     if node_state is None:
         return bool(ctx.usage[run.team].held)
-    prefix = session_prefix(run.node, run.session)
-    cursor = ctx.transaction.cursor(db=ctx.tables.claims)
-    found, rows = cursor.set_range(prefix), 0
-    while found and cursor.key().startswith(prefix):
-        found, rows = cursor.next(), rows + 1
-    return node_state.held_due + node_state.held_ahead >= rows
-
-
-_REPAIRS: dict[Defect, Callable[[ApplyContext, RepairItem], bool]] = {
-    Defect.TIMER: _release,
-    Defect.DEADLINE: _enforce,
-    Defect.STOP: _revoke,
-    Defect.CLAIM: _revoke,
-    Defect.SESSION: _reap,
-    Defect.PARKED: _unpark,
-    Defect.BUCKET: _reassign_bucket,
-    Defect.STRAY: _remove,
-    Defect.MISSING: _reindex,
-}
-"""The repair function for each defect. A function returns False if it changed nothing."""
+    rows = ctx.transaction.rows(session_prefix(run.node, run.session), db=ctx.tables.claims)
+    return node_state.held_due + node_state.held_ahead >= sum(1 for _ in rows)

@@ -16,7 +16,6 @@ from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
 from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.checksums import Table
 from statemachine.store.keys import parked_prefix, row_prefix, row_run_id
 from statemachine.store.schedule_cursor import rows_before
 
@@ -45,7 +44,7 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
             break  # Ticks are released in order, so none waits before this one.
     if first is None or first.token or first.job_version != job.version or first.release_ms <= ctx.now_ms:
         return
-    if _is_eligible(ctx, job, first) and not _has_rows(ctx, ctx.tables.parked, job):
+    if _is_eligible(ctx, job, first) and not ctx.transaction.has_prefix(parked_prefix(job_id), db=ctx.tables.parked):
         change(ctx, activate(ctx, first), Transition.RELEASE, rearm_release_ms=first.release_ms)
 
 
@@ -53,12 +52,7 @@ def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_in_order = run.catch_up or job.misfire_policy == "catch_up"
     if is_in_order or job.all_nodes or run.release_ms - ctx.now_ms > FIRE_AHEAD_MAX_MS:
         return False
-    return not _has_rows(ctx, ctx.tables.active_by_job, job)
-
-
-def _has_rows(ctx: ApplyContext, table: Table, job: Job) -> bool:
-    prefix, cursor = parked_prefix(job.job_id), ctx.transaction.cursor(db=table)
-    return bool(cursor.set_range(prefix) and cursor.key().startswith(prefix))
+    return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
 
 
 def _newest_ticks(ctx: ApplyContext, job: Job) -> Iterator[Run | None]:

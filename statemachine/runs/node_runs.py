@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,6 +18,7 @@ from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
 from statemachine.model.targets import REMOTE_TYPES
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import fan_out_key, parent_id_of
 from statemachine.store.sessions import WorkerState
 from statemachine.store.tables import Tables
@@ -44,7 +45,7 @@ def write_use(ctx: ApplyContext, team: str, use: NodeRunUse) -> None:
     ctx.transaction.put(team.encode(), _USE.pack(*use), db=ctx.tables.node_run_use)
 
 
-def has_unfinished_node_runs(transaction: Any, tables: Tables) -> bool:
+def has_unfinished_node_runs(transaction: Transaction, tables: Tables) -> bool:
     return any(NodeRunUse(*_USE.unpack(value)).unfinished for _, value in transaction.cursor(db=tables.node_run_use))
 
 

@@ -111,8 +111,7 @@ def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
     job = ctx.job(job_id)
     if job is None or version >= job.version:
         return job
-    value = ctx.transaction.get(archive_key(job_id, version), db=ctx.tables.job_archive)
-    return None if value is None else decode_job(value)
+    return ctx.transaction.read(archive_key(job_id, version), ctx.tables.job_archive, decode_job)
 
 
 def is_rearmed_by(run: Run, job: Job) -> bool:

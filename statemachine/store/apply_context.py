@@ -41,6 +41,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
 from statemachine.store.outages import note_clock_step
 from statemachine.store.ready_queue import Targets, Topology, WaitingQueue
@@ -73,7 +74,7 @@ class Event(NamedTuple):
 class ApplyContext:
     """The reads and writes of one apply. `proposer` is the node that proposed the entry."""
 
-    def __init__(self, transaction: Any, tables: Tables, proposer: str) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables, proposer: str) -> None:
         self.transaction = transaction
         self.tables = tables
         self.proposer = proposer
@@ -87,7 +88,7 @@ class ApplyContext:
         """Batch items processed so far: the work that a rollback discards."""
         self.deferred: list[Step] | None = None
         """Set during recovery: maintenance is added here to run in its own steps, so it cannot fail a command."""
-        self._has_quarantine = transaction.stat(tables.quarantine)["entries"] > 0
+        self._has_quarantine = transaction.count(tables.quarantine) > 0
         self._proposer_ms = NO_TIME
         self._now_ms = NO_TIME
         self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
@@ -379,8 +380,7 @@ class ApplyContext:
     def count_dead(self, team: str) -> None:
         """Increment the team's dead-run count. It is kept out of `Counters`, which nearly every apply rewrites."""
         key, table = team.encode(), self.tables.dead_counts
-        (count,) = U64.unpack(self.transaction.get(key, bytes(U64.size), db=table))
-        self.transaction.put(key, U64.pack(count + 1), db=table)
+        self.transaction.put(key, U64.pack(self.transaction.number(key, table) + 1), db=table)
 
     def count_skip(self, reason: str, ticks: int) -> None:
         self.count("runs_skipped")
@@ -449,17 +449,17 @@ def _sum(counts: dict[str, int], changes: dict[str, int]) -> dict[str, int]:
     return {name: counts.get(name, 0) + changes.get(name, 0) for name in sorted(counts.keys() | changes.keys())}
 
 
-def read_clock_ms(transaction: Any, tables: Tables) -> int | None:
+def read_clock_ms(transaction: Transaction, tables: Tables) -> int | None:
     """Return the cluster clock as of the last command, or None before the first session."""
     value = transaction.get(CLOCK_KEY, db=tables.meta)
     return None if value is None else int(U64.unpack(value)[0])
 
 
-def read_scheduling(transaction: Any, tables: Tables) -> Scheduling:
+def read_scheduling(transaction: Transaction, tables: Tables) -> Scheduling:
     value = transaction.get(SCHEDULING_KEY, db=tables.meta)
     return NEVER_PAUSED if value is None else decode_scheduling(value)
 
 
-def read_counters(transaction: Any, tables: Tables) -> Counters:
+def read_counters(transaction: Transaction, tables: Tables) -> Counters:
     value = transaction.get(COUNTERS_KEY, db=tables.meta)
     return Counters() if value is None else decode_counters(value)

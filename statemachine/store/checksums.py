@@ -17,12 +17,14 @@ from contextlib import contextmanager
 from hashlib import blake2b
 from itertools import compress
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from zlib import crc32
 
 import msgspec
 
 from statemachine.store.errors import CorruptState
+
+T = TypeVar("T")
 
 CHECKSUM_BYTES = 4
 SUM_MODULUS = 2**64
@@ -160,6 +162,15 @@ class Transaction:
             raise db.corrupt("wrong checksum", key)
         return stored[:-CHECKSUM_BYTES]
 
+    def read(self, key: bytes, db: Table, decode: Callable[[bytes], T]) -> T | None:
+        """Return the decoded value of a row, or None."""
+        value = self.get(key, db=db)
+        return None if value is None else decode(value)
+
+    def number(self, key: bytes, db: Table) -> int:
+        """Return the value of a row that holds a big-endian number, or 0."""
+        return int.from_bytes(self.get(key, b"", db=db))
+
     def load(self, key: bytes, db: Table, decode: Callable[[bytes], Any]) -> Any:
         """Return the decoded record of a row, or None. Use one `decode` per table, and never modify the record.
 
@@ -252,6 +263,20 @@ class Transaction:
     def cursor(self, *, db: Table) -> Cursor:
         return Cursor(self, db)
 
+    def has_prefix(self, prefix: bytes, *, db: Table) -> bool:
+        """Return whether any key starts with `prefix`."""
+        cursor = Cursor(self, db)
+        return cursor.set_range(prefix) and cursor.key().startswith(prefix)
+
+    def rows(self, prefix: bytes, start: bytes = b"", *, db: Table) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows under a prefix in order, from the key `start`."""
+        cursor = Cursor(self, db)
+        if cursor.set_range(max(prefix, start)):
+            for row in cursor:
+                if not row[0].startswith(prefix):
+                    return
+                yield row
+
     def rows_before(self, prefix: bytes, end: bytes, *, db: Table) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows under a prefix that precede the key `end`, last first."""
         cursor = self.cursor(db=db)
@@ -262,6 +287,10 @@ class Transaction:
 
     def stat(self, db: Table) -> Any:
         return self.raw.stat(db.handle)
+
+    def count(self, db: Table) -> int:
+        """Return the number of rows in a table."""
+        return int(self.raw.stat(db.handle)["entries"])
 
     def scan(self, db: Table, after: bytes, bytes_max: int, row_overhead_bytes: int = 0) -> Rows:
         """Return the rows after the key `after`, until their size reaches `bytes_max` or the table ends."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Literal
 
 from statemachine.model.limits import INTERRUPTION_REASON_LENGTH_MAX, INTERRUPTIONS_KEPT_MAX
 from statemachine.model.records import Interruption
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.tables import INTERRUPTIONS_KEY, Tables
 
 _decode = decoder_of(tuple[Interruption, ...])
@@ -28,7 +29,7 @@ def with_interruption(
     return (*earlier, ended)[-INTERRUPTIONS_KEPT_MAX:]
 
 
-def read_cluster_pauses(transaction: Any, tables: Tables) -> tuple[Interruption, ...]:
+def read_cluster_pauses(transaction: Transaction, tables: Tables) -> tuple[Interruption, ...]:
     """Return the cluster's recent pauses that have ended, oldest first."""
     value = transaction.get(INTERRUPTIONS_KEY, db=tables.meta)
     pauses: tuple[Interruption, ...] = () if value is None else _decode(value)

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from struct import Struct
-from typing import Any
 
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, health_of
 from statemachine.model.job_spec import LATE_DEFAULT_S
 from statemachine.model.records import Job, JobError, JobStats
 from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Table, Transaction
 from statemachine.store.keys import health_prefix, team_prefix
 from statemachine.store.tables import Tables
 
@@ -30,24 +30,23 @@ HealthChange = tuple[Job, Health, Health]
 """A job with its health before and after. A job enters and leaves the index as `new`."""
 
 
-def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
+def read_stats(transaction: Transaction, tables: Tables, job_id: str) -> JobStats:
     """Return the job's statistics as of the last rollup."""
     value = transaction.get(job_id.encode(), db=tables.job_stats)
     return JobStats() if value is None else decode_stats(value)
 
 
-def read_error(transaction: Any, table: Any, job_id: str) -> JobError | None:
+def read_error(transaction: Transaction, table: Table, job_id: str) -> JobError | None:
     """Return the job's row in `last_failures` or `late_jobs`."""
-    value = transaction.get(job_id.encode(), db=table)
-    return None if value is None else _decode_error(value)
+    return transaction.read(job_id.encode(), table, _decode_error)
 
 
-def read_health(transaction: Any, tables: Tables, job: Job) -> Health:
+def read_health(transaction: Transaction, tables: Tables, job: Job) -> Health:
     is_late = transaction.get(job.job_id.encode(), db=tables.late_jobs) is not None
     return health_of(job, read_stats(transaction, tables, job.job_id), is_late=is_late)
 
 
-def read_health_counts(transaction: Any, tables: Tables, team: str | None) -> dict[Health, int]:
+def read_health_counts(transaction: Transaction, tables: Tables, team: str | None) -> dict[Health, int]:
     """Return the numbers of indexed jobs in COUNTED_HEALTHS, of one team or of all."""
     value = transaction.get(team_prefix(team or ""), bytes(_COUNTS.size), db=tables.health_counts)
     return dict(zip(COUNTED_HEALTHS, _COUNTS.unpack(value), strict=True))

@@ -18,6 +18,7 @@ from statemachine.model.limits import SLOW_FROM, SLOW_UNTIL, TARGET_POINTS_MAX, 
 from statemachine.model.records import Job, TargetScore
 from statemachine.model.workers import WorkerPool
 from statemachine.protocol.codec import decode_depth, decode_target_score, encode
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     LANE_END,
     LANE_TAGGED,
@@ -36,7 +37,7 @@ Tag = tuple[str, str]
 class WaitingQueue:
     """One apply's view of the `waiting` table and its depth per priority."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
         self._depth = read_depth(transaction, tables)
@@ -68,7 +69,7 @@ class WaitingQueue:
 
     def restore(self, key: bytes, priority: int) -> None:
         """Put a missing key back into `waiting`, and increment the queue depth unless it still counts that key."""
-        if self._transaction.stat(self._tables.waiting)["entries"] >= self._stored:
+        if self._transaction.count(self._tables.waiting) >= self._stored:
             self._stored += 1
             self._depth[priority] += 1
         self._transaction.put(key, b"", db=self._tables.waiting)
@@ -111,7 +112,7 @@ class WaitingQueue:
         return self._cursor.key() if self._cursor.set_range(key) else None
 
 
-def read_depth(transaction: Any, tables: Tables) -> list[int]:
+def read_depth(transaction: Transaction, tables: Tables) -> list[int]:
     """Return the number of waiting runs, indexed by priority."""
     value = transaction.get(DEPTH_KEY, db=tables.meta)
     return [0] * PRIORITIES if value is None else decode_depth(value)
@@ -180,7 +181,7 @@ class Targets:
     limited share of the slots. Scores are per team: a team can make any target time out by choosing a tiny timeout.
     """
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
         self._scores: dict[tuple[str, str], TargetScore] = {}
@@ -190,7 +191,7 @@ class Targets:
     def has_any(self) -> bool:
         """Return whether any target has a score."""
         if self._has_any is None:
-            self._has_any = self._transaction.stat(self._tables.targets)["entries"] > 0
+            self._has_any = self._transaction.count(self._tables.targets) > 0
         return self._has_any
 
     def is_slow(self, job: Job) -> bool:

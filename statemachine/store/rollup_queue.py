@@ -7,10 +7,10 @@ their count follows in the key and the value is a list.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from statemachine.model.records import RollupEntry
 from statemachine.protocol.codec import decode_rollup_entry, decoder_of, encode
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U16, U64
 from statemachine.store.tables import Tables
 
@@ -20,7 +20,7 @@ ROW_ENTRIES_MAX = 24
 _decode_entries = decoder_of(list[RollupEntry])
 
 
-def push_entries(transaction: Any, tables: Tables, entries: Sequence[RollupEntry]) -> None:
+def push_entries(transaction: Transaction, tables: Tables, entries: Sequence[RollupEntry]) -> None:
     """Append entries to the queue."""
     cursor, size = transaction.cursor(db=tables.ended), ROW_ENTRIES_MAX
     first = _numbers(cursor.key()).stop if cursor.last() else 0
@@ -28,7 +28,7 @@ def push_entries(transaction: Any, tables: Tables, entries: Sequence[RollupEntry
     transaction.put_all(rows, db=tables.ended)
 
 
-def pop_entries(transaction: Any, tables: Tables, limit: int) -> list[RollupEntry]:
+def pop_entries(transaction: Transaction, tables: Tables, limit: int) -> list[RollupEntry]:
     """Remove and return the oldest entries, at most `limit`."""
     cursor = transaction.cursor(db=tables.ended)
     entries: list[RollupEntry] = []
@@ -41,7 +41,7 @@ def pop_entries(transaction: Any, tables: Tables, limit: int) -> list[RollupEntr
     return entries[:limit]
 
 
-def backlog_of(transaction: Any, tables: Tables) -> int:
+def backlog_of(transaction: Transaction, tables: Tables) -> int:
     """Count the queued entries."""
     cursor = transaction.cursor(db=tables.ended)
     if not cursor.first():

@@ -55,8 +55,7 @@ def unindex_state(transaction: Transaction, tables: Tables, run: Run) -> None:
 
 def drop_empty_periods(transaction: Transaction, tables: Tables, periods: Iterable[str]) -> None:
     for period in map(str.encode, periods):
-        cursor = transaction.cursor(db=tables.runs)
-        if not (cursor.set_range(period) and cursor.key().startswith(period)):
+        if not transaction.has_prefix(period, db=tables.runs):
             transaction.delete(period, db=tables.run_nodes)
 
 

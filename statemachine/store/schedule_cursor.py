@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, takewhile
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX
 from statemachine.model.records import DueEntry, Job, Run, RunState, SkipReason
@@ -44,7 +44,7 @@ class TickRow(NamedTuple):
     next_ms: int | None
 
 
-def next_tick(transaction: Any, tables: Tables, job: Job) -> int | None:
+def next_tick(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return a live job's next tick, or None if it is paused or has no further ticks."""
     if job.paused_ms is not None:
         return None
@@ -52,7 +52,7 @@ def next_tick(transaction: Any, tables: Tables, job: Job) -> int | None:
     return job.first_due_ms if row is None else row.next_ms
 
 
-def tick_row(transaction: Any, tables: Tables, job: Job) -> TickRow | None:
+def tick_row(transaction: Transaction, tables: Tables, job: Job) -> TickRow | None:
     """Return the row of the current version's last fired tick, or None if it has fired none.
 
     The scan skips the few rows that earlier versions fired ahead of time.
@@ -77,7 +77,7 @@ def rows_before(
     return transaction.rows_before(prefix, prefix + b"\xff" if before is None else before, db=tables.job_runs)
 
 
-def first_unrecorded(transaction: Any, tables: Tables, job: Job) -> int | None:
+def first_unrecorded(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return a live job's first tick that has neither a run nor a skip record, or None."""
     return job.first_due_ms if job.paused_ms is not None else next_tick(transaction, tables, job)
 
@@ -95,7 +95,7 @@ def is_archived_tick(ctx: ApplyContext, job_id: str, due_ms: int) -> bool:
     return ctx.transaction.get(tick_row_key(job_id, due_ms), db=ctx.tables.job_runs) is not None
 
 
-def skipped_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
+def skipped_until(transaction: Transaction, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
     """Return the end of the job's last skipped range, or None if it ends before `from_ms`."""
     newest_ms = 0
     prefix = row_prefix(job_id, scheduled=True)
@@ -112,14 +112,14 @@ def skipped_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, 
     return None
 
 
-def recorded_ticks(transaction: Any, tables: Tables, job_id: str, from_ms: int) -> frozenset[int]:
+def recorded_ticks(transaction: Transaction, tables: Tables, job_id: str, from_ms: int) -> frozenset[int]:
     """Return the due times of the job's scheduled records from `from_ms` on, of any version."""
     prefix = row_prefix(job_id, scheduled=True)
     newest_first = (row_due_ms(key, prefix) for key, _ in rows_before(transaction, tables, prefix, None))
     return frozenset(takewhile(lambda due_ms: due_ms >= from_ms, newest_first))
 
 
-def last_version(transaction: Any, tables: Tables, job_id: str) -> Job | None:
+def last_version(transaction: Transaction, tables: Tables, job_id: str) -> Job | None:
     """Return the newest archived version: the last one of a deleted job, or the previous one of a live job."""
     prefix = job_id.encode() + SEPARATOR
     cursor = transaction.cursor(db=tables.job_archive)
@@ -188,19 +188,14 @@ def is_over_budget(ctx: ApplyContext, team: str) -> bool:
     return ctx.history_reads.get(team, 0) >= HISTORY_READS_MAX
 
 
-def upcoming_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int | None:
+def upcoming_ms(transaction: Transaction, tables: Tables, job: Job, now_ms: int) -> int | None:
     """Return the due time of the job's first unstarted future run, or else its next tick. None if it has neither."""
     if job.paused_ms is not None or job.quarantine is not None:
         return None
     prefix = row_prefix(job.job_id, scheduled=True)
-    cursor = transaction.cursor(db=tables.job_runs)
-    found = cursor.set_range(tick_row_key(job.job_id, now_ms + 1))
-    for _ in range(RUNS_AHEAD_MAX):
-        if not found or not cursor.key().startswith(prefix):
-            break
-        value = transaction.get(row_run_id(job.job_id, cursor.key()).encode(), db=tables.runs)
-        run: Run | None = value and decode_run(value)
+    rows = transaction.rows(prefix, tick_row_key(job.job_id, now_ms + 1), db=tables.job_runs)
+    for key, _ in islice(rows, RUNS_AHEAD_MAX):
+        run = transaction.read(row_run_id(job.job_id, key).encode(), tables.runs, decode_run)
         if run is not None and run.job_version == job.version and run.state in _UNSTARTED:
             return run.due_ms
-        found = cursor.next()
     return next_tick(transaction, tables, job)

@@ -14,7 +14,6 @@ from functools import lru_cache
 from hashlib import blake2b
 from heapq import merge
 from operator import add, attrgetter, sub
-from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +23,7 @@ from statemachine.model.records import Run, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
 from statemachine.protocol.codec import decoder_of, encode
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import kind_of_lane
 from statemachine.store.tables import Tables
 from statemachine.store.usage import count_claim, without_empty
@@ -139,7 +139,7 @@ class WorkerState(NodeState):
 class Workers:
     """One apply's view of the tables `workers`, `worker_pools` and `free_workers`."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
         self._loaded: dict[str, WorkerState] = {}
@@ -160,8 +160,8 @@ class Workers:
 
     def ids_after(self, after: str) -> Iterator[str]:
         """Yield the ids of all workers that follow `after`, in order."""
-        cursor = self._transaction.cursor(db=self._tables.workers)
-        stored = (key.decode() for key, _ in cursor) if cursor.set_range(after.encode() + b"\0") else ()
+        rows = self._transaction.rows(b"", after.encode() + b"\0", db=self._tables.workers)
+        stored = (key.decode() for key, _ in rows)
         unstored = sorted(node for node, worker in self._loaded.items() if worker.stored is None and node > after)
         return merge(stored, unstored)
 
@@ -290,10 +290,9 @@ def _rooms(slots: int, ahead: int, held_due: int, held_ahead: int) -> _Rooms:
     return room(slots, held_due), room(ahead, held_ahead)
 
 
-def read_worker(transaction: Any, tables: Tables, node: str) -> WorkerSession | None:
-    value = transaction.get(node.encode(), db=tables.workers)
-    return None if value is None else decode_worker(value)
+def read_worker(transaction: Transaction, tables: Tables, node: str) -> WorkerSession | None:
+    return transaction.read(node.encode(), tables.workers, decode_worker)
 
 
-def read_pools(transaction: Any, tables: Tables) -> dict[str, WorkerPool]:
+def read_pools(transaction: Transaction, tables: Tables) -> dict[str, WorkerPool]:
     return {key.decode(): _decode_pool(value) for key, value in transaction.cursor(db=tables.worker_pools)}

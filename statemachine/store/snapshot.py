@@ -115,7 +115,7 @@ def clear_tables(standby: Transaction) -> bool:
     pages = 0
     for name in TABLE_NAMES:
         table = getattr(standby.tables, name)
-        if standby.stat(table)["entries"] == 0:
+        if standby.count(table) == 0:
             continue
         size = pages_of(standby, table)
         if size > CLEARED_PAGES_MAX:
@@ -136,11 +136,11 @@ def _clear_entries(transaction: Any, handle: Any) -> None:
                 return
 
 
-def digest_of(transaction: Any, tables: Tables) -> str:
+def digest_of(transaction: Transaction, tables: Tables) -> str:
     """Return a hex digest of every row of every table. Replicas at the same applied index have the same digest."""
     digest = blake2b(digest_size=16)
     for name in TABLE_NAMES:
-        if transaction.stat(getattr(tables, name))["entries"]:  # A newer build may have more tables, which are empty.
+        if transaction.count(getattr(tables, name)):  # A newer build may have more tables, which are empty.
             digest.update(name.encode() + b"\n")
         for key, value in transaction.cursor(db=getattr(tables, name)):
             digest.update(_LENGTHS.pack(len(key), len(value)) + key + value)

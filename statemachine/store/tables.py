@@ -111,7 +111,7 @@ class Tables:
     sessions: Any  # node → Session
     workers: Any  # node → WorkerSession
     worker_pools: Any  # pool id → WorkerPool
-    free_workers: Any  # kind, ahead, room, pool id, node → nothing (workers.py)
+    free_workers: Any  # kind, ahead, room, pool id, node → nothing (sessions.py)
     ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke
     replica_checks: Any  # node → ReplicaCheck
     buckets: Any  # bucket → BucketOwner
@@ -234,7 +234,6 @@ def pages_of(transaction: Transaction, table: Table) -> int:
     return int(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
 
 
-def read_applied_index(transaction: Any, tables: Tables) -> int:
+def read_applied_index(transaction: Transaction, tables: Tables) -> int:
     """Return the index of the last applied entry, or 0 for an empty store."""
-    value = transaction.get(APPLIED_KEY, db=tables.meta)
-    return 0 if value is None else int(U64.unpack(value)[0])
+    return transaction.number(APPLIED_KEY, tables.meta)

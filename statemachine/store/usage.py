@@ -12,6 +12,7 @@ import msgspec
 
 from statemachine.model.records import ClaimCounts, Run
 from statemachine.protocol.codec import decoder_of, encode
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64, team_prefix
 from statemachine.store.tables import TURN_KEY, Tables
 
@@ -84,7 +85,7 @@ _decode_use = decoder_of(TeamUse)
 class Usage(dict[str, TeamUse]):
     """The counts of the teams that one apply touches, loaded on first use."""
 
-    def __init__(self, transaction: Any, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         super().__init__()
         self._transaction = transaction
         self._tables = tables
@@ -98,9 +99,7 @@ class Usage(dict[str, TeamUse]):
         """Count a claim against the team's turn. After `weight` claims, the team loses ties to all other teams."""
         use.turn_claims += 1
         if use.turn_claims >= weight:
-            if not self._turn:
-                (self._turn,) = U64.unpack(self._transaction.get(TURN_KEY, bytes(U64.size), db=self._tables.meta))
-            self._turn += 1
+            self._turn = (self._turn or self._transaction.number(TURN_KEY, self._tables.meta)) + 1
             use.turn, use.turn_claims = self._turn, 0
 
     def flush(self) -> None:
@@ -117,18 +116,16 @@ class Usage(dict[str, TeamUse]):
             transaction.put(TURN_KEY, U64.pack(self._turn), db=self._tables.meta)
 
 
-def read_use(transaction: Any, tables: Tables, team: str) -> TeamUse:
-    value = transaction.get(team.encode(), db=tables.team_use)
-    return TeamUse() if value is None else _decode_use(value)
+def read_use(transaction: Transaction, tables: Tables, team: str) -> TeamUse:
+    return transaction.read(team.encode(), tables.team_use, _decode_use) or TeamUse()
 
 
-def count_of(transaction: Any, counts: Any, team: str | None) -> int:
+def count_of(transaction: Transaction, counts: Any, team: str | None) -> int:
     """Return a team's entry in the table `counts`. None stands for rows that belong to no team."""
-    value = transaction.get(team_prefix(team or ""), db=counts)
-    return 0 if value is None else int(U64.unpack(value)[0])
+    return transaction.number(team_prefix(team or ""), counts)
 
 
-def add_to_count(transaction: Any, counts: Any, team: str | None, change: int) -> None:
+def add_to_count(transaction: Transaction, counts: Any, team: str | None, change: int) -> None:
     """Change a team's entry in the table `counts`; zero is not stored."""
     key = team_prefix(team or "")
     if count := count_of(transaction, counts, team) + change:

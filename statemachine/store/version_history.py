@@ -2,29 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from statemachine.model import cluster_version
 from statemachine.model.dead_list import DeadListStatus
 from statemachine.protocol.codec import decoder_of, encode
+from statemachine.store.checksums import Transaction
 from statemachine.store.tables import DEAD_LIST_KEY, VERSIONS_KEY, Tables
 
 _decode_history = decoder_of(list[tuple[int, int]])
 
 
-def read_history(transaction: Any, tables: Tables) -> list[tuple[int, int]]:
+def read_history(transaction: Transaction, tables: Tables) -> list[tuple[int, int]]:
     """Return (cluster version, log index) pairs, oldest first. It is empty before the first session."""
     value = transaction.get(VERSIONS_KEY, db=tables.meta)
     return [] if value is None else _decode_history(value)
 
 
-def read_version(transaction: Any, tables: Tables) -> int:
+def read_version(transaction: Transaction, tables: Tables) -> int:
     """Return the cluster version, or 0 in a new cluster that has had no session yet."""
     history = read_history(transaction, tables)
     return history[-1][0] if history else 0
 
 
-def check_state(transaction: Any, tables: Tables, source: str) -> None:
+def check_state(transaction: Transaction, tables: Tables, source: str) -> None:
     """Raise UnsupportedVersion unless this build can use the state. `source` names it, as in "the snapshot"."""
     if version := read_version(transaction, tables):
         cluster_version.check_supported(version, source)
@@ -35,22 +34,22 @@ def check_state(transaction: Any, tables: Tables, source: str) -> None:
         )
 
 
-def _is_migrated(transaction: Any, tables: Tables) -> bool:
+def _is_migrated(transaction: Transaction, tables: Tables) -> bool:
     """Return whether release 0.4.0 has added the jobs and dead runs of older cluster versions to its indexes."""
     if transaction.get(b"indexed_until", db=tables.meta) != b"\xff" or "job_names" in transaction.ledger.sums:
         return False
     if (status := transaction.get(DEAD_LIST_KEY, db=tables.meta)) is None:
-        return not transaction.stat(tables.dead_counts)["entries"]
+        return not transaction.count(tables.dead_counts)
     return not decoder_of(DeadListStatus)(status).indexed_from
 
 
-def write_version(transaction: Any, tables: Tables, version: int, *, index: int) -> None:
+def write_version(transaction: Transaction, tables: Tables, version: int, *, index: int) -> None:
     """Set the cluster version for the entries after `index`. Raise UnsupportedVersion if this build lacks it."""
     cluster_version.check_supported(version, f"Raft log entry {index}")
     transaction.put(VERSIONS_KEY, encode([*read_history(transaction, tables), (version, index)]), db=tables.meta)
 
 
-def last_unsupported_index(transaction: Any, tables: Tables) -> int:
+def last_unsupported_index(transaction: Transaction, tables: Tables) -> int:
     """Return the index of the last entry that was applied under a version too old for this build, or 0."""
     history = read_history(transaction, tables)
     supported = [index for version, index in history if version >= cluster_version.VERSION_MIN]
