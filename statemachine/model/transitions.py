@@ -93,11 +93,3 @@ TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
     (_S.DEAD, Transition.REDRIVE): _S.SCHEDULED,
     (_S.DEAD, Transition.FAN_OUT): _S.RUNNING,
 }
-
-
-def diagram() -> str:
-    """Return the table as a Mermaid state diagram. A test compares it with the one in DESIGN.md."""
-    initial = [f"    [*] --> {state}" for state in INITIAL_STATES]
-    moves = [f"    {state} --> {end}: {move}" for (state, move), end in TRANSITIONS.items()]
-    ends = [f"    {state} --> [*]" for state in (_S.SUCCEEDED, _S.DEAD, _S.CANCELLED, _S.SKIPPED)]
-    return "\n".join(["stateDiagram-v2", *initial, *moves, *ends])

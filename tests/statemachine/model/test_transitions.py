@@ -8,7 +8,7 @@ import pytest
 
 from statemachine.model import transitions
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
-from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition, diagram
+from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
 from statemachine.runs.lifecycle import allows, change, create
 from statemachine.store.apply_context import ApplyContext
 from tests.support.statemachine.driver import Driver
@@ -35,8 +35,18 @@ def a_run(state: RunState, **fields: object) -> Run:
     return Run(state=state, lane=bytes((4, 0)), **(usual | fields))  # type: ignore[arg-type]
 
 
+def diagram() -> str:
+    """Return the table as a Mermaid state diagram."""
+    initial = [f"    [*] --> {state}" for state in INITIAL_STATES]
+    moves = [f"    {state} --> {end}: {move}" for (state, move), end in TRANSITIONS.items()]
+    ends = [
+        f"    {state} --> [*]" for state in (RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED)
+    ]
+    return "\n".join(["stateDiagram-v2", *initial, *moves, *ends])
+
+
 def test_the_design_page_shows_the_table() -> None:
-    assert f"```mermaid\n{diagram()}\n```" in DESIGN.read_text(), "paste transitions.diagram() into DESIGN.md"
+    assert f"```mermaid\n{diagram()}\n```" in DESIGN.read_text(), "paste diagram() into DESIGN.md"
 
 
 def test_every_state_is_reachable_and_can_reach_a_terminal_state() -> None:
