@@ -51,6 +51,7 @@ from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_v
 from statemachine.recovery.quarantine import release_quarantine
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
+from statemachine.recovery.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.repair.handler import repair
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.attempts import OK, abandon, complete, detach, finish, heartbeat, start, withdraw
@@ -62,7 +63,6 @@ from statemachine.runs.release import release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64
-from statemachine.store.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
 from statemachine.store.version_history import check_state, last_unsupported_index, read_version, write_version
 

@@ -14,7 +14,7 @@ import lmdb
 from statemachine.model.records import DiskUsage
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.scrub import verify_tables
-from statemachine.store.snapshot import StateCopy
+from statemachine.recovery.snapshot import StateCopy
 from statemachine.store.tables import MAP_SIZE_BYTES, State, open_environment
 from statemachine.store.version_history import check_state
 

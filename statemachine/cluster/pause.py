@@ -37,9 +37,10 @@ def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
         # The cluster clock of a restored cluster starts at the time of the backup, so too few ticks would be skipped.
         return PlainReply(code="clock_off")
     earlier = read_cluster_pauses(ctx.transaction, ctx.tables)
-    past = with_interruption(ctx, earlier, "cluster_paused", since_ms=pause.since_ms, by=pause.by, reason=pause.reason)
-    if past:
-        ctx.transaction.put(INTERRUPTIONS_KEY, encode(past), db=ctx.tables.meta)
+    past = with_interruption(
+        earlier, "cluster_paused", since_ms=pause.since_ms, until_ms=ctx.now_ms, by=pause.by, reason=pause.reason
+    )
+    ctx.transaction.put(INTERRUPTIONS_KEY, encode(past), db=ctx.tables.meta)
     skip_until_ms = ctx.now_ms if command.skip_missed else ctx.scheduling.skip_until_ms
     _put(ctx, replace(ctx.scheduling, pause=None, skip_until_ms=skip_until_ms))
     return PlainReply()

@@ -79,7 +79,12 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     due_ms = command.first_due_ms
     assert job.paused_ms is not None
     past = with_interruption(
-        ctx, job.interruptions, "job_paused", since_ms=job.paused_ms, by=job.paused_by, reason=job.pause_reason
+        job.interruptions,
+        "job_paused",
+        since_ms=job.paused_ms,
+        until_ms=ctx.now_ms,
+        by=job.paused_by,
+        reason=job.pause_reason,
     )
     resumed = _put_next_version(
         ctx, job, paused_ms=None, pause_reason=None, paused_by=None, interruptions=past, first_due_ms=due_ms

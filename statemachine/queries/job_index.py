@@ -8,8 +8,7 @@ from typing import Any
 from statemachine.jobs.indexes import decode_indexed_fields, job_id_by_name
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.queries.job_filters import JobFilters
-from statemachine.store.keys import SEPARATOR, bounded_team, name_key, pair_prefix, team_prefix
-from statemachine.store.snapshot import KEY_BYTES_MAX
+from statemachine.store.keys import KEY_BYTES_MAX, SEPARATOR, bounded_team, name_key, pair_prefix, team_prefix
 
 NameEntry = tuple[bytes, str]
 """A position in name order, and the id of the job there. Positions start with `name_key`."""

@@ -83,10 +83,11 @@ from statemachine.protocol.codec import (
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RunIndex
+from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
 from statemachine.store.apply_context import NO_OWNER, ApplyContext, read_clock_ms, read_counters, read_scheduling
 from statemachine.store.checksums import Transaction
-from statemachine.store.interruptions import read_cluster_pauses
+from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.keys import (
     LANE_END,
@@ -117,7 +118,6 @@ from statemachine.store.keys import (
     tick_row_key,
 )
 from statemachine.store.manifest import history_files, read_history_status
-from statemachine.store.outages import read_outages
 from statemachine.store.ready_queue import read_depth
 from statemachine.store.rollup_queue import backlog_of
 from statemachine.store.schedule_cursor import (
@@ -130,7 +130,6 @@ from statemachine.store.schedule_cursor import (
     upcoming_ms,
 )
 from statemachine.store.sessions import decode_worker, read_pools, read_worker
-from statemachine.store.snapshot import digest_of
 from statemachine.store.tables import Tables, read_applied_index
 from statemachine.store.usage import TeamUse, read_use
 from statemachine.store.version_history import read_version
@@ -211,7 +210,7 @@ class ReadView:
         index = self.job_index()
         for job_id in index.by_id(team, after_id) if name is None else index.named(team, name):
             if job_id > (after_id or ""):
-                yield decode_job(self._job_bytes(job_id))
+                yield decode_job(self._transaction.get(job_id.encode(), db=self._tables.jobs))
 
     def job_index(self) -> JobIndex:
         return JobIndex(self._transaction, self._tables)
@@ -404,9 +403,7 @@ class ReadView:
 
     def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims, in order of due time."""
-        prefix = session_prefix(node, incarnation)
-        for key, value in self._transaction.rows(prefix, db=self._tables.claims):
-            yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
+        return self._tokens(self._tables.claims, session_prefix(node, incarnation))
 
     def disconnected_claims(self, node: str) -> int:
         """Count the started attempts that wait for the node's next session."""
@@ -414,9 +411,7 @@ class ReadView:
 
     def stops_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         """Yield (run id, token) for a session's claims that must be stopped."""
-        prefix = session_prefix(node, incarnation)
-        for key, value in self._transaction.rows(prefix, db=self._tables.stops):
-            yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
+        return self._tokens(self._tables.stops, session_prefix(node, incarnation))
 
     def claimed_run_ids(self) -> Iterator[str]:
         """Yield the run ids of all claims, including those of ended sessions."""
@@ -711,10 +706,9 @@ class ReadView:
 
     # Helpers
 
-    def _job_bytes(self, job_id: str) -> bytes:
-        value: bytes | None = self._transaction.get(job_id.encode(), db=self._tables.jobs)
-        assert value is not None, "a listed job must exist"
-        return value
+    def _tokens(self, table: Any, prefix: bytes) -> Iterator[tuple[str, int]]:
+        for key, value in self._transaction.rows(prefix, db=table):
+            yield key[len(prefix) :].decode(), int.from_bytes(value)
 
     def _until(
         self, table: Any, horizon_ms: int, limit: int | None, after: DuePlace | None

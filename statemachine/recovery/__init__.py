@@ -1,1 +1,1 @@
-"""Rollback and quarantine after an unexpected exception."""
+"""Keeping a replica usable: rollback and quarantine after an exception, scrubbing, and snapshots."""

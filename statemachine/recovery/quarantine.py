@@ -47,7 +47,9 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
         return JobReply(code="unknown_job")
     if job.quarantine is not None:
         since_ms, reason = job.quarantine.since_ms, job.quarantine.reason
-        past = with_interruption(ctx, job.interruptions, "quarantined", since_ms=since_ms, reason=reason)
+        past = with_interruption(
+            job.interruptions, "quarantined", since_ms=since_ms, until_ms=ctx.now_ms, reason=reason
+        )
         quarantined, job = job, replace(clear_quarantine(ctx, job), interruptions=past)
         ctx.put_job(job)
         reindex_health(ctx, quarantined, job)

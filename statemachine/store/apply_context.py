@@ -42,8 +42,8 @@ from statemachine.protocol.codec import (
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.checksums import Transaction
+from statemachine.store.interruptions import note_clock_step
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
-from statemachine.store.outages import note_clock_step
 from statemachine.store.ready_queue import Targets, Topology, WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state

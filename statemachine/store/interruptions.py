@@ -1,36 +1,53 @@
-"""The recent pauses and quarantines that have ended, which explain missed ticks afterwards."""
+"""The recent pauses, quarantines and outages that have ended, which explain missed ticks afterwards.
+
+In an *outage* the cluster clock stood still. Every session renewal advances it, so the cluster committed nothing.
+"""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from statemachine.model.limits import INTERRUPTION_REASON_LENGTH_MAX, INTERRUPTIONS_KEPT_MAX
+from statemachine.model.limits import (
+    INTERRUPTION_REASON_LENGTH_MAX,
+    INTERRUPTIONS_KEPT_MAX,
+    OUTAGE_MIN_MS,
+    OUTAGES_KEPT_MAX,
+)
 from statemachine.model.records import Interruption
-from statemachine.protocol.codec import decoder_of
-from statemachine.store.apply_context import ApplyContext
+from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
-from statemachine.store.tables import INTERRUPTIONS_KEY, Tables
+from statemachine.store.tables import INTERRUPTIONS_KEY, OUTAGES_KEY, Tables
 
 _decode = decoder_of(tuple[Interruption, ...])
 
 
 def with_interruption(
-    ctx: ApplyContext,
     earlier: tuple[Interruption, ...],
     kind: Literal["job_paused", "quarantined", "cluster_paused"],
     *,
     since_ms: int,
+    until_ms: int,
     by: str | None = None,
     reason: str | None,
 ) -> tuple[Interruption, ...]:
-    """Return the most recent interruptions, with one that ends now."""
+    """Return the most recent interruptions, including a new one."""
     reason = reason and reason[:INTERRUPTION_REASON_LENGTH_MAX]
-    ended = Interruption(kind=kind, since_ms=since_ms, until_ms=ctx.now_ms, by=by, reason=reason)
+    ended = Interruption(kind=kind, since_ms=since_ms, until_ms=until_ms, by=by, reason=reason)
     return (*earlier, ended)[-INTERRUPTIONS_KEPT_MAX:]
 
 
 def read_cluster_pauses(transaction: Transaction, tables: Tables) -> tuple[Interruption, ...]:
     """Return the cluster's recent pauses that have ended, oldest first."""
-    value = transaction.get(INTERRUPTIONS_KEY, db=tables.meta)
-    pauses: tuple[Interruption, ...] = () if value is None else _decode(value)
-    return pauses
+    return transaction.read(INTERRUPTIONS_KEY, tables.meta, _decode) or ()
+
+
+def note_clock_step(transaction: Transaction, tables: Tables, from_ms: int, to_ms: int) -> None:
+    """Record a step of the cluster clock if it is long enough to be an outage."""
+    if to_ms - from_ms >= OUTAGE_MIN_MS:
+        outages = (*read_outages(transaction, tables), Interruption(kind="outage", since_ms=from_ms, until_ms=to_ms))
+        transaction.put(OUTAGES_KEY, encode(outages[-OUTAGES_KEPT_MAX:]), db=tables.meta)
+
+
+def read_outages(transaction: Transaction, tables: Tables) -> tuple[Interruption, ...]:
+    """Return the recent outages, oldest first."""
+    return transaction.read(OUTAGES_KEY, tables.meta, _decode) or ()

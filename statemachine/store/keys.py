@@ -26,6 +26,9 @@ _SCHEDULED = RunKind.SCHEDULED
 _KIND_OF_LETTER = {"m": RunKind.MANUAL, "b": RunKind.BACKFILL, "n": RunKind.NODE}
 _NODE = RunKind.NODE
 
+KEY_BYTES_MAX = 511
+"""LMDB's key size limit."""
+
 U64 = Struct(">Q")
 U16 = Struct(">H")
 _DUE = Struct(">QH")

@@ -40,7 +40,7 @@ from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import BACKUP_MS_MAX
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.reader import StateReader
-from statemachine.store.snapshot import StateCopy
+from statemachine.recovery.snapshot import StateCopy
 
 MAGIC = b"HORAE BACKUP 1\n"
 CHUNK_BYTES = 128 * 1024

@@ -10,9 +10,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from statemachine.store import snapshot
+from statemachine.recovery import snapshot
+from statemachine.recovery.snapshot import KEY_BYTES_MAX
 from statemachine.store.checksums import Table
-from statemachine.store.snapshot import KEY_BYTES_MAX
 from statemachine.store.tables import TABLE_NAMES
 from tests.support.paths import ROOT
 from tests.support.statemachine.driver import Driver

@@ -15,6 +15,7 @@ import msgspec
 
 from statemachine.model.history_files import HistoryFile
 from statemachine.store.checksums import SUM_MODULUS, Table, Transaction
+from statemachine.store.keys import KEY_BYTES_MAX
 from statemachine.store.manifest import history_files
 from statemachine.store.tables import TABLE_NAMES, State, Tables, pages_of, read_applied_index
 
@@ -22,8 +23,6 @@ CLEARED_PAGES_MAX = 32_768
 """4 KiB pages freed per `clear_tables` call: a few milliseconds."""
 CLEARED_ENTRIES_MAX = 10_000
 """Rows deleted per `clear_tables` call from a table that is too large to drop at once: a few milliseconds."""
-KEY_BYTES_MAX = 511
-"""LMDB's key size limit."""
 
 _LENGTHS = Struct(">II")
 _POSITION = Struct(">BQ")
