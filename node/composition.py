@@ -31,7 +31,7 @@ from node.service.cluster.service import Cluster
 from node.service.core.base import Dependencies, Identity
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
-from node.service.dead_runs.service import DeadRuns
+from node.service.dead_runs import DeadRuns
 from node.service.events import RunEvents
 from node.service.explanations import Explanations
 from node.service.jobs import Jobs

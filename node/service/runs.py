@@ -26,7 +26,7 @@ from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import decode_cursor, encode_cursor
 from node.service.core.proposer import expect_ok, in_slices, read_after_commit
-from node.service.search.dead_list import DEAD, listed_runs
+from node.service.dead_runs import DEAD, listed_runs
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Lane

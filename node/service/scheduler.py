@@ -11,7 +11,7 @@ from node.service.calendars import Calendars
 from node.service.cluster.archive import Archive
 from node.service.cluster.pause import Pause
 from node.service.cluster.service import Cluster
-from node.service.dead_runs.service import DeadRuns
+from node.service.dead_runs import DeadRuns
 from node.service.events import RunEvents
 from node.service.explanations import Explanations
 from node.service.jobs import Jobs

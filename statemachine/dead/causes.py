@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import re
 
-from statemachine.model.dead_list import SAMPLE_LENGTH_MAX, DeadRun
-from statemachine.model.records import Run
+from statemachine.model.records import SAMPLE_LENGTH_MAX, DeadRun, Run
 
 OTHER = "other error"
 

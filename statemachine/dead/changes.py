@@ -7,14 +7,16 @@ from itertools import islice, takewhile
 from msgspec.structs import replace
 
 from statemachine.dead.causes import cause_of, dead_run_of, is_summary
-from statemachine.dead.index import GROUP_ROW, DeadList, GroupKey, position_of
-from statemachine.model.dead_list import SLICE_SPAN, DeadListStatus, DeadRun, DeadSlice
-from statemachine.model.records import Death, Run
+from statemachine.dead.index import GROUP_ROW, DeadList, DeadListStatus, DeadSlice, GroupKey, position_of
+from statemachine.model.records import DeadRun, Death, Run
 from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY
 from statemachine.store.usage import add_to_count
+
+SLICE_SPAN = 3_600_000_000
+"""The stamps that one slice can cover: one hour of the clock."""
 
 
 def dead_list(ctx: ApplyContext) -> DeadList:

@@ -1,22 +1,49 @@
-"""Read the dead list, in apply and in queries."""
+"""The records of the dead list, and how to read them in apply and in queries."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from heapq import merge
 from itertools import islice
 from struct import Struct
 from typing import Any, NamedTuple
 
 from statemachine.dead.causes import dead_run_of, is_summary
-from statemachine.model.dead_list import DeadListStatus, DeadRun, DeadSlice
-from statemachine.model.records import Run, RunState
+from statemachine.model.limits import TEAM_LENGTH_MAX
+from statemachine.model.records import DeadRun, Record, Run, RunState
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import LANE_END, SEPARATOR, U64, job_id_of, team_prefix
+from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, SEPARATOR, U64, job_id_of, team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY, Tables
 
 GROUP_ROW = Struct(">QQ")
 """A value of `dead_groups`: the number of runs, and the last stamp of the last slice."""
+
+
+class DeadSlice(Record, frozen=True, kw_only=True):
+    """The listed runs of a group that have a range of stamps. The slices of a group do not overlap."""
+
+    first: int
+    last: int
+    """The range of stamps, inclusive. It does not shrink when a run leaves."""
+    from_ms: int
+    until_ms: int
+    """The range of due times, inclusive."""
+    count: int
+    run_id: str | None
+    """The last run, unless it has left the list."""
+    error: str
+    """The error of that run."""
+
+
+class DeadListStatus(Record, frozen=True, kw_only=True):
+    """The counters of the dead list."""
+
+    stamp: int = 0
+    """The highest stamp so far."""
+    indexed_from: str = ""
+    """Always empty, except while release 0.4.0 indexes older runs. This release refuses such a state."""
+
 
 decode_slice = decoder_of(DeadSlice)
 _decode_status = decoder_of(DeadListStatus)
@@ -166,3 +193,28 @@ class DeadList:
         while found and cursor.key().startswith(prefix):
             yield cursor.item()
             found = cursor.next()
+
+
+def dead_run_ids(transaction: Transaction, tables: Tables, team: str | None, before_id: str) -> Iterator[str]:
+    """Yield the ids of the stored dead runs below `before_id`, listed or not, newest first, optionally of one team."""
+    if team is not None and len(team) > TEAM_LENGTH_MAX:
+        return iter(())
+    teams = _teams(transaction, tables) if team is None else [team]
+    return merge(*(_of_team(transaction, tables, name, before_id.encode()) for name in teams), reverse=True)
+
+
+def _teams(transaction: Transaction, tables: Tables) -> list[str]:
+    """Return the teams that have dead runs, with one seek per team."""
+    teams: list[str] = []
+    cursor = transaction.cursor(db=tables.dead_runs)
+    found = cursor.first()
+    while found:
+        teams.append(cursor.key().split(SEPARATOR, 1)[0].decode())
+        found = cursor.set_range(teams[-1].encode() + AFTER_SEPARATOR)
+    return teams
+
+
+def _of_team(transaction: Transaction, tables: Tables, team: str, end: bytes) -> Iterator[str]:
+    prefix = team_prefix(team)
+    for key, _ in transaction.rows_before(prefix, prefix + end, db=tables.dead_runs):
+        yield key[len(prefix) :].decode()

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 import msgspec
 
 from statemachine.access.grants import GrantKey, grant_key, missing_grant
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
-from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
-from statemachine.jobs.new_jobs import NewJobs
+from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key, unindex_job
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.validation import job_error
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.job_spec import has_concurrency_limit
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import PAUSE_FIELDS, Job
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
@@ -24,13 +25,18 @@ from statemachine.runs.overlap import has_active_runs, mark_active_runs
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.job_health import forget_health
-from statemachine.store.keys import pack_row
+from statemachine.store.keys import pack_row, prefixes_in
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
+    last_version,
     notify_bucket_owner,
+    set_first_ticks,
     set_next_due,
 )
+
+SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
+"""No bucket owner has scanned the `due` index further ahead than this, so a later tick needs no event."""
 
 
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
@@ -108,6 +114,63 @@ def remove_job(ctx: ApplyContext, job: Job) -> None:
     ctx.count("jobs", -1)
     ctx.usage[job.team].jobs -= 1
     ctx.emit(EVERY_NODE, JobDeleted(job_id=job.job_id))
+
+
+class NewJobs:
+    """The new jobs of one command. `candidates` are the valid jobs that it may add. Call `finish` at the end.
+
+    A batch visits each table once, in key order, instead of searching it again for every job.
+    """
+
+    def __init__(self, ctx: ApplyContext, candidates: Sequence[Job]) -> None:
+        self._ctx = ctx
+        self._added: list[Job] = []
+        self._added_names: set[tuple[str, str]] = set()
+        tables, ids = ctx.tables, [job.job_id.encode() for job in candidates]
+        self._suspect_ids = self._prefixes_in(tables.jobs, ids) | self._prefixes_in(tables.job_archive, ids)
+        """The ids that may be in use. All others are certainly free."""
+        names = [team_name_key(job.team, job.name) for job in candidates]
+        self._may_have_taken_names = bool(self._prefixes_in(tables.team_names, names))
+
+    def is_id_taken(self, job_id: str) -> bool:
+        """Return whether a live or deleted job has this id."""
+        ctx = self._ctx
+        return job_id.encode() in self._suspect_ids and (
+            ctx.job(job_id) is not None or last_version(ctx.transaction, ctx.tables, job_id) is not None
+        )
+
+    def is_name_taken(self, job: Job) -> bool:
+        ctx = self._ctx
+        return (job.team, job.name) in self._added_names or (
+            self._may_have_taken_names and job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None
+        )
+
+    def add(self, job: Job) -> None:
+        self._ctx.put_job(job)
+        self._ctx.freed.discard(job.job_id)  # A new job has no parked runs to look for.
+        self._added.append(job)
+        self._added_names.add((job.team, job.name))
+        self._suspect_ids.add(job.job_id.encode())
+
+    def finish(self) -> None:
+        """Count, index and schedule the added jobs."""
+        if self._added:
+            self._ctx.count("jobs", len(self._added))
+            index_jobs(self._ctx, self._added)
+            set_first_ticks(self._ctx, self._added)
+            self._notify_owners()
+
+    def _notify_owners(self) -> None:
+        """Tell each bucket owner the earliest first tick of its new jobs. It scans for the others from there."""
+        ctx = self._ctx
+        until_ms = ctx.now_ms + SCANNED_AHEAD_MAX_MS
+        ticks = [(ms, job.job_id) for job in self._added if (ms := job.first_due_ms) is not None and ms <= until_ms]
+        earliest = {ctx.owner_of(job_id): (job_id, due_ms) for due_ms, job_id in sorted(ticks, reverse=True)}
+        for job_id, due_ms in earliest.values():
+            notify_bucket_owner(ctx, job_id, due_ms)
+
+    def _prefixes_in(self, table: Any, prefixes: Iterable[bytes]) -> set[bytes]:
+        return prefixes_in(self._ctx.transaction.cursor(db=table), prefixes)
 
 
 def _create(ctx: ApplyContext, command: PutJob, new_jobs: NewJobs) -> JobReply:

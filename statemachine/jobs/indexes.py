@@ -56,8 +56,8 @@ def unindex_job(ctx: ApplyContext, job: Job) -> None:
     delete, tables = ctx.transaction.delete, ctx.tables
     team, name, job_id = team_prefix(job.team), name_key(job.name), job.job_id.encode()
     delete(team + job_id, db=tables.team_jobs)
-    if delete(team + name, db=tables.team_names):
-        delete(name + job.team.encode(), db=tables.names)
+    delete(team + name, db=tables.team_names)
+    delete(name + job.team.encode(), db=tables.names)
     if job.paused_ms is not None:
         delete(job_id, db=tables.paused_jobs)
     for key in _source_keys(job):

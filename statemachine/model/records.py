@@ -14,7 +14,7 @@ import msgspec
 from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
-from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX
+from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX
 from statemachine.model.targets import TargetType
 
 FORMAT_VERSION = 3
@@ -259,6 +259,21 @@ class Death(Record, frozen=True, kw_only=True):
 
     stamp: Stamp
     cause: Cause
+
+
+SAMPLE_LENGTH_MAX = 300
+"""Characters of a sample error."""
+TeamName = Annotated[str, msgspec.Meta(max_length=TEAM_LENGTH_MAX, pattern=r"\A[!-~]+\Z")]
+
+
+class DeadRun(Record, frozen=True, kw_only=True):
+    """The fields of a dead run that the dead list uses."""
+
+    run_id: Annotated[str, msgspec.Meta(max_length=RUN_ID_LENGTH_MAX)]
+    team: TeamName
+    cause: Cause
+    stamp: Stamp
+    error: Annotated[str, msgspec.Meta(max_length=SAMPLE_LENGTH_MAX)]
 
 
 class Run(Record, frozen=True, kw_only=True):

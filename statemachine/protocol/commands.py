@@ -11,7 +11,6 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.dead_list import DeadRun, TeamName
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import (
@@ -52,6 +51,7 @@ from statemachine.model.records import (
     AttemptOutcome,
     Calendar,
     Cause,
+    DeadRun,
     DigestReport,
     Job,
     KeyReport,
@@ -59,6 +59,7 @@ from statemachine.model.records import (
     Secret,
     Stamp,
     Team,
+    TeamName,
     Token,
 )
 from statemachine.protocol.events import (

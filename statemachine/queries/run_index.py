@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from heapq import merge
 
+from statemachine.dead.index import dead_run_ids
 from statemachine.model.records import RunState
 from statemachine.protocol.codec import decode_job, decode_timer
 from statemachine.runs.lifecycle import RUN_ID_AT, TIMER_KINDS
 from statemachine.runs.node_runs import has_unfinished_node_runs
 from statemachine.store import run_filters
 from statemachine.store.checksums import Transaction
-from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.keys import (
     U64,
     parent_id_of,

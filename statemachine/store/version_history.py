@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from statemachine.model import cluster_version
-from statemachine.model.dead_list import DeadListStatus
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
 from statemachine.store.tables import DEAD_LIST_KEY, VERSIONS_KEY, Tables
@@ -40,7 +39,8 @@ def _is_migrated(transaction: Transaction, tables: Tables) -> bool:
         return False
     if (status := transaction.get(DEAD_LIST_KEY, db=tables.meta)) is None:
         return not transaction.count(tables.dead_counts)
-    return not decoder_of(DeadListStatus)(status).indexed_from
+    _, indexed_from = decoder_of(tuple[int, str])(status)  # a DeadListStatus
+    return not indexed_from
 
 
 def write_version(transaction: Transaction, tables: Tables, version: int, *, index: int) -> None:

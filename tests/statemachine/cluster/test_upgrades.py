@@ -7,10 +7,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from statemachine.dead.index import DeadListStatus
 from statemachine.machine import Machine
 from statemachine.model import cluster_version
 from statemachine.model.cluster_version import VERSION_FIRST, UnsupportedVersion, since
-from statemachine.model.dead_list import DeadListStatus
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import command_version, encode, encode_command
 from statemachine.store.keys import U64

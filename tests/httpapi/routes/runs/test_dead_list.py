@@ -86,7 +86,7 @@ async def test_bulk_dismissal_continues_from_its_cursor(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("statemachine.dead.dismiss.DISMISS_COST_MAX", 2)
-    monkeypatch.setattr("node.service.dead_runs.service.DISMISS_S", 0)
+    monkeypatch.setattr("node.service.dead_runs.DISMISS_S", 0)
     job_id = await backend.create_job(max_retries=0)
     for _ in range(3):
         die(backend, job_id)

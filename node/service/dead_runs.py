@@ -7,19 +7,23 @@ from dataclasses import asdict, replace
 from itertools import islice
 from typing import Unpack
 
-from node.archive.selection import Selection
+from node.archive.selection import FIRST, Newest, Selection, bound_at
 from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
-from node.interface.errors import Conflict, FieldError, Invalid, Unavailable
-from node.interface.paging import Page, PageOptions
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
+from node.interface.paging import Page, PageOptions, Read
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.paging import decode_cursor, encode_cursor, invalid_cursor
+from node.service.core.paging import SEARCH_S, decode_cursor, encode_cursor, in_turns, invalid_cursor, take_page
 from node.service.core.proposer import expect_ok, in_slices
-from node.service.search.dead_list import DEAD, listed_runs, with_team
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
-from statemachine.dead.causes import dead_run_of, is_summary
+from statemachine.dead.causes import cause_of, dead_run_of, is_summary
+from statemachine.dead.index import groups_prefix
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.commands import GROUP_KEY_BYTES_MAX, AnyReply, DismissReply, DismissRun, DismissRuns
+from statemachine.queries.read_view import ReadView
 
+DEAD = frozenset({RunState.DEAD})
+RANGES_MAX = 2_000
+"""Slices read to narrow a search: about 5 ms. With more, listed runs are frequent enough to search without."""
 NODE_RUNS_PAGE = 500
 DISMISS_S = 1.0
 """Time after which a bulk dismissal returns a cursor."""
@@ -39,7 +43,7 @@ class DeadRuns(BaseService):
         index, after, limit = await self._reads.start_page(listing, page)
         before = None if after is None else _key_in_cursor(after)
         with self._reads.open_at(index) as (view, read):
-            where, dead, status = with_team(view, where), view.dead_list, view.dead_list.status()
+            where, dead, status = _with_team(view, where), view.dead_list, view.dead_list.status()
             groups = list(islice(dead.groups(where.team, where.job_id, before), limit + 1))
             total = dead.count(where.team, where.job_id)
             jobs = [job for job in map(view.job, {group.job_id for group in groups}) if job is not None]
@@ -98,7 +102,7 @@ class DeadRuns(BaseService):
     async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> Dismissed:
         """Dismiss runs of a team or a job that were dead at `as_of`, for a second or so. Idempotent."""
         with await self._reads.open() as (view, _):
-            where = with_team(view, where)
+            where = _with_team(view, where)
         if where.team is None:
             raise Invalid(errors=[FieldError(path="team", message="set team or job_id")])
         listing = f"dead runs of {where.job_id or where.team} to dismiss"
@@ -113,6 +117,49 @@ class DeadRuns(BaseService):
             start = reply.start
             if self._clock.monotonic() >= deadline_s:
                 return Dismissed(dismissed=dismissed, next_cursor=encode_cursor(listing, start.hex()))
+
+
+def _with_team(view: ReadView, where: DeadFilter) -> DeadFilter:
+    """Return the filter with the team of its job. Raise NotFound if the job is unknown or has another team."""
+    if where.job_id is None:
+        if where.cause is not None:
+            raise Invalid(errors=[FieldError(path="cause", message="requires job_id")])
+        return where
+    job = view.job(where.job_id)
+    if job is None or where.team not in (None, job.team):
+        raise NotFound.of("job", where.job_id)
+    return replace(where, team=job.team)
+
+
+async def listed_runs(
+    deps: Dependencies, history: RunHistory, where: DeadFilter, before_id: str, limit: int, index: int
+) -> tuple[Newest, Read]:
+    """Return the newest listed runs before a run id. Times without any are skipped, so dismissed runs cost little."""
+    with deps.reads.open_at(index) as (view, read):
+        where = _with_team(view, where)
+        prefix = b"" if where.team is None else groups_prefix(where.team, where.job_id, where.cause)
+        due_ranges = view.dead_list.due_ranges(prefix, RANGES_MAX)
+    ranges = [(FIRST, before_id)]
+    if due_ranges is not None:
+        ranges = [(bound_at(from_ms), bound_at(until_ms + 1)) for from_ms, until_ms in due_ranges]
+    selection = Selection(job_id=where.job_id, team=where.team, states=DEAD, from_id=min(ranges, default=(FIRST,))[0])
+    runs: list[Run] = []
+    cut_at, deadline_s = _next_end(ranges, before_id), deps.clock.monotonic() + SEARCH_S
+    while cut_at is not None and len(runs) < limit and deps.clock.monotonic() < deadline_s:
+        (found, cut_at), _ = await history.newest(replace(selection, before_id=cut_at), limit, index)
+        async with deps.reads.scan_at(index) as (view, _):
+            is_listed = view.dead_list.is_listed
+            runs += [run async for run in in_turns(found) if where.cause in (None, cause_of(run)) and is_listed(run)]
+        runs, is_full = take_page(runs, limit)
+        if is_full:
+            return Newest(runs, runs[-1].run_id), read
+        cut_at = cut_at and _next_end(ranges, cut_at)
+    return Newest(runs, cut_at), read
+
+
+def _next_end(ranges: list[tuple[str, str]], before_id: str) -> str | None:
+    """Return the end of the last range of run ids that starts before `before_id`, but at most that id."""
+    return max((min(end, before_id) for start, end in ranges if start < before_id), default=None)
 
 
 def _check(reply: AnyReply) -> DismissReply:
