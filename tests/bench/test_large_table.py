@@ -21,7 +21,7 @@ def test_members_have_the_jobs_that_the_api_would_create(tmp_path: Path) -> None
         with closing(StateReader(str(database_path(tmp_path / "large" / member)))) as reader:
             reader.verify()
             with reader.read_view() as view:
-                assert (view.counters().jobs, view.job_index().is_complete()) == (300, True)
+                assert view.counters().jobs == len(list(view.job_index().by_name(None))) == 300
                 (job,) = view.jobs(team_of(299), job_name(299))
     body = {"name": job.name, "team": job.team, "schedule": job.expressions[0], "tz": "UTC", "target": TARGET}
     assert job == admit(msgspec.convert(body, JobRequest), job_id=job.job_id, now_ms=job.created_ms)

@@ -26,7 +26,7 @@ ON_WORKER = {"schedule": RARE_SCHEDULE, "run_on": {"pool": "test"}}
 async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
     cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path
 ) -> None:
-    token = await until("the cluster supports workers", lambda: create_token(api), 30)
+    token = await create_token(api)
     (token_file := tmp_path / "token").write_text(token["token"])
     flags = ("--allow-commands", "--data-dir", str(cluster.secret_file.parent / "w1"))
     leader = (await api.call("GET", "/v1/cluster"))["leader"]
@@ -82,9 +82,8 @@ async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
         assert (events.count("before"), events.count("after"), "incomplete" in events) == (1, 1, False)
 
 
-async def create_token(api: Api) -> Json | None:
-    status, token = await api.once("POST", "/v1/tokens", json={"name": "w", "role": "worker", "tags": {"pool": "test"}})
-    return token if status == 201 else None
+async def create_token(api: Api) -> Json:
+    return await api.call("POST", "/v1/tokens", json={"name": "w", "role": "worker", "tags": {"pool": "test"}})
 
 
 async def test_target_completes_asynchronously_after_its_worker_is_killed(sink: Sink, tmp_path: Path) -> None:
@@ -152,7 +151,7 @@ async def test_container_on_a_worker_survives_its_restart_and_can_be_cancelled(
 
 
 async def write_token(api: Api, folder: Path) -> Path:
-    token = await until("the cluster supports workers", lambda: create_token(api), 30)
+    token = await create_token(api)
     (token_file := folder / "token").write_text(token["token"])
     return token_file
 

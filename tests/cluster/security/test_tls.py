@@ -81,13 +81,7 @@ async def test_api_works_over_tls(tmp_path: Path) -> None:
         other = next(name for name in cluster.places if name != leader)
         assert json.loads(horae("cluster", "drain", other, node=leader))["node"] == other
 
-        def creates_token() -> bool:  # A new cluster supports workers after a few seconds.
-            created = horae.run("token", "create", "workers", "--role", "worker")
-            return created.returncode == 0 and bool(
-                (tmp_path / "token").write_text(json.loads(created.stdout)["token"])
-            )
-
-        await horae.until("a worker token is created", creates_token)
+        (tmp_path / "token").write_text(json.loads(horae("token", "create", "workers", "--role", "worker"))["token"])
         cluster.start_worker("doubter", tmp_path / "token")
         cluster.start_worker("w1", tmp_path / "token", flags=("--tls-ca", str(authority.file)))
         await cluster.wait_ready("w1")
