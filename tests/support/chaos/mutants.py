@@ -150,7 +150,9 @@ MUTANTS: dict[str, Mutant] = {
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
     "busy-job-released-early": Mutant(
-        "statemachine.runs.early_release:_is_eligible", "_has_rows(ctx, ctx.tables.active_by_job, job)", "False"
+        "statemachine.runs.early_release:_is_eligible",
+        "ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)",
+        "False",
     ),
     "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_start", "not blockers.active", "True"),
     "pause-on-failure-ignored": Mutant(
