@@ -13,8 +13,6 @@ from node.base.config import ConfigError, is_loopback, split_address
 
 AUTH_MODES = ("tokens", "none")
 PROBES = ("healthz", "readyz", "metrics")
-PROBES_OPEN_DEFAULT = "healthz,readyz"
-"""Metrics are not open by default because they contain team names."""
 PUBLIC_URL = re.compile(
     r"(?P<scheme>https?)://(?P<host>[\w.-]+|\[[0-9a-fA-F:.]+\])(:(?P<port>\d{1,5}))?(?P<path>(/[\w~-][\w.~-]*)*)/?",
     re.ASCII,

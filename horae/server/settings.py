@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 from executor.grpc import library as grpc_library
 from executor.http.egress import EgressRules, parse_networks
 from horae.server.bind_policy import (
-    PROBES_OPEN_DEFAULT,
     check_advertised,
     check_http,
     check_public_url,
@@ -42,19 +41,7 @@ from raftlog.storage.disk import map_bytes_for
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.model.records import Token
 
-RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
-RAFT_LOG_MIB_MAX = 4_096
-"""Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
-LOCAL_WORKERS_MAX = 64
-LOG_MIB_DEFAULT = 2_048
-"""Disk space for run logs: about two million short logs, or two thousand uncompressed logs of the maximum size."""
-LOG_MIB_MAX = 16 * 1024**2
 FIRST_TOKEN_DIGEST = re.compile(r"([0-9A-Z]{26}):([0-9a-f]{64})")
-DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
-BACKUP_INTERVAL_S_DEFAULT = 3600
-BACKUP_KEEP_DEFAULT = 48
-BACKUP_KEEP_MAX = 100_000
-
 _default_map_bytes = cache(map_bytes_for)
 
 
@@ -89,7 +76,8 @@ class ServeSettings(ExecutionSettings):
     auth: str | None = None
     """One of AUTH_MODES. If unset, tokens are required unless the API listens on loopback."""
     first_token_digest: str | None = None
-    open: str = PROBES_OPEN_DEFAULT
+    open: str = "healthz,readyz"
+    """Metrics are not open by default because they contain team names."""
     local_workers: int = 0
     keep_days: float = RUNS_KEEP_DAYS_DEFAULT
     """Days to keep run history. Should match on all nodes, because only the current leader's value is used."""
@@ -97,15 +85,16 @@ class ServeSettings(ExecutionSettings):
     archive_wait_s: int = ARCHIVE_WAIT_S_DEFAULT
     archive_store: str | None = None
     archive_store_endpoint: str | None = None
-    raft_log_mib: int = RAFT_LOG_MIB_DEFAULT
-    log_mib: int = LOG_MIB_DEFAULT
+    raft_log_mib: int = RaftConfig().log_keep_bytes // MIB
+    log_mib: int = 2_048
+    """Enough for about two million short logs, or two thousand uncompressed logs of the maximum size."""
     log_store: str | None = None
     log_store_endpoint: str | None = None
     db_max_mib: int | None = None
     backup_store: str | None = None
     backup_store_endpoint: str | None = None
-    backup_interval_s: int = BACKUP_INTERVAL_S_DEFAULT
-    backup_keep: int = BACKUP_KEEP_DEFAULT
+    backup_interval_s: int = 3600
+    backup_keep: int = 48
     requests_per_s: int = REQUESTS_PER_S_DEFAULT
     access_log: bool = False
 

@@ -59,7 +59,8 @@ class NodeTls:
         pair = _ListenerPair(listener, certificate, key)
         watched.append(WatchedFiles((certificate, key), _loading(pair.load, {"tls-cert": certificate}, expiry)))
         if ca is not None:
-            watched.append(_watched_authorities(peers, ca, expiry))
+            load = _loading(lambda: load_ca_certificates(peers, ca), {"tls-ca": ca}, expiry)
+            watched.append(WatchedFiles((ca,), load))
         return cls(expiry=expiry, listener=listener, peers=peers, watched=watched, key_pair=lambda: pair.pem)
 
     async def watch_files(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
@@ -84,10 +85,6 @@ class _ListenerPair:
             self.pem = self._key.read_bytes(), self._certificate.read_bytes()
         except OSError as error:
             raise TlsFilesError(f"cannot read {error.filename}: {error.strerror}") from None
-
-
-def _watched_authorities(peers: ssl.SSLContext, ca: Path, expiry: CertificateExpiry) -> WatchedFiles:
-    return WatchedFiles((ca,), _loading(lambda: load_ca_certificates(peers, ca), {"tls-ca": ca}, expiry))
 
 
 def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFiles:

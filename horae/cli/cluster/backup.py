@@ -13,6 +13,7 @@ import click
 from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.connection import read_secret_file
+from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, plural, sanitize, show
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ no_history_option = click.option("--no-history", is_flag=True, help="Leave out t
 
 
 @click.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=FILE)
 @click.option(
     "--data-dir", type=click.Path(path_type=Path), help="Read a stopped node's data directory instead of the cluster."
 )

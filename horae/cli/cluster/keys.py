@@ -8,7 +8,7 @@ import click
 
 from horae.cli.support.api import client_options
 from horae.cli.support.connection import server_option
-from horae.cli.support.options import DURATION, setting
+from horae.cli.support.options import DURATION, FILE, setting
 from horae.cli.support.output import Json, sanitize, show, table
 
 
@@ -44,7 +44,7 @@ def status(server: str, output: str | None) -> None:
 @setting(
     "--cluster-secret-file",
     required=True,
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE,
     help="A current copy of the cluster secret file. It is edited in place.",
 )
 @click.option(

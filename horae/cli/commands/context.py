@@ -94,12 +94,10 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
     if before is None and not servers:
         raise click.UsageError(f"New context {name} requires --server, for example --server http://10.0.0.1:8101")
     try:
-        addresses = parse_addresses(",".join(servers)) if servers else ()
+        addresses = before.servers if before and not servers else parse_addresses(",".join(servers))
     except BadAddress as error:
         raise click.UsageError(str(error)) from None
-    after = before or Context(name=name, servers=addresses)
-    if servers:
-        after = replace(after, servers=addresses)
+    after = replace(before, servers=addresses) if before else Context(name=name, servers=addresses)
     if token_file is not None:
         after = replace(after, token_file=token_file or None)
     if ca_file is not None:

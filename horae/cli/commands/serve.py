@@ -4,36 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 
 from horae.cli.support.config_file import config_options, print_settings
-from horae.cli.support.execution_options import FILE, execution_options, grpc_option, smtp_option
-from horae.cli.support.options import Duration, NumberRange, setting
-from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
-from horae.server.settings import (
-    BACKUP_INTERVAL_S_DEFAULT,
-    BACKUP_KEEP_DEFAULT,
-    BACKUP_KEEP_MAX,
-    DB_MAX_MIB_MAX,
-    DB_MAX_MIB_MIN,
-    LOCAL_WORKERS_MAX,
-    LOG_MIB_DEFAULT,
-    LOG_MIB_MAX,
-    RAFT_LOG_MIB_DEFAULT,
-    RAFT_LOG_MIB_MAX,
-    ServeSettings,
-)
-from node.base.config import (
-    ARCHIVE_AFTER_S_DEFAULT,
-    ARCHIVE_WAIT_S_DEFAULT,
-    REQUESTS_PER_S_DEFAULT,
-    REQUESTS_PER_S_MAX,
-    RUNS_KEEP_DAYS_DEFAULT,
-    ConfigError,
-)
+from horae.cli.support.execution_options import execution_options, grpc_option, smtp_option
+from horae.cli.support.options import FILE, Duration, NumberRange, setting_for
+from horae.server.bind_policy import AUTH_MODES, PROBES
+from horae.server.settings import ServeSettings
+from node.base.config import REQUESTS_PER_S_MAX, ConfigError
 from statemachine.model.limits import ARCHIVE_AFTER_MS
+
+RAFT_LOG_MIB_MAX = 4_096
+"""Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
+LOCAL_WORKERS_MAX = 64
+LOG_MIB_MAX = 16 * 1024**2
+DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
+BACKUP_KEEP_MAX = 100_000
+
+setting = setting_for(ServeSettings)
 
 
 def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -> dict[str, str]:
@@ -145,34 +135,26 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     metavar="ID:SHA256",
     help="Digest of an admin token to create when the cluster first turns tokens on. Set by `horae cluster init`.",
 )
-@setting(
-    "--open",
-    default=PROBES_OPEN_DEFAULT,
-    help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.",
-)
+@setting("--open", help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.")
 @execution_options
 @setting(
     "--local-workers",
     type=click.IntRange(0, LOCAL_WORKERS_MAX),
-    default=0,
     help="Number of worker processes to run beside this node, so that its HTTP jobs use more than one core.",
 )
 @setting(
     "--keep-days",
     type=Duration(NumberRange(0, 3650), unit="d"),
-    default=RUNS_KEEP_DAYS_DEFAULT,
     help="Days to keep run history unless the job or team overrides it. Use the same value on every node.",
 )
 @setting(
     "--archive-after-s",
     type=Duration(click.IntRange(ARCHIVE_AFTER_MS // 1000, 3650 * 86_400)),
-    default=ARCHIVE_AFTER_S_DEFAULT,
     help="Seconds for which a finished run stays in the database before it may move to the history archive.",
 )
 @setting(
     "--archive-wait-s",
     type=Duration(click.IntRange(1, 366 * 86_400)),
-    default=ARCHIVE_WAIT_S_DEFAULT,
     help="Further seconds after which runs are archived even if there are too few for a file of normal size.",
 )
 @setting(
@@ -184,13 +166,11 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 @setting(
     "--raft-log-mib",
     type=click.IntRange(1, RAFT_LOG_MIB_MAX),
-    default=RAFT_LOG_MIB_DEFAULT,
     help="Raft log size to retain, in MiB. A node that needs older entries receives a full snapshot instead.",
 )
 @setting(
     "--log-mib",
     type=click.IntRange(1, LOG_MIB_MAX),
-    default=LOG_MIB_DEFAULT,
     help="Disk space for run logs on this node, in MiB. The oldest logs are deleted first.",
 )
 @setting(
@@ -214,19 +194,16 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 @setting(
     "--backup-interval-s",
     type=Duration(click.IntRange(1, 366 * 86_400)),
-    default=BACKUP_INTERVAL_S_DEFAULT,
     help="Seconds between scheduled backups.",
 )
 @setting(
     "--backup-keep",
     type=click.IntRange(1, BACKUP_KEEP_MAX),
-    default=BACKUP_KEEP_DEFAULT,
     help="Number of scheduled backups to keep. Older ones are deleted after a successful backup.",
 )
 @setting(
     "--requests-per-s",
     type=click.IntRange(0, REQUESTS_PER_S_MAX),
-    default=REQUESTS_PER_S_DEFAULT,
     help="Rate limit per client, in requests per second. 0 disables it. Local clients are exempt unless --public-url "
     "is set.",
 )
@@ -247,26 +224,20 @@ def serve(print_config: bool, **options: Any) -> None:
       horae serve --config /etc/horae/horae.toml
       horae serve --config /etc/horae/horae.toml --slots 64 --print-config
     """
-    if print_config:
-        _check(options)
-        print_settings(click.get_current_context(), options)
-        return
-    run(options)
-
-
-def _check(options: dict[str, Any]) -> None:
+    if not print_config:
+        run(options)
     try:
         ServeSettings(**options).validate()
     except ConfigError as error:
         raise click.UsageError(str(error)) from None
+    print_settings(click.get_current_context(), options)
 
 
-def run(options: dict[str, Any], on_listening: Callable[[], None] | None = None) -> None:
+def run(options: dict[str, Any], on_listening: Callable[[], None] | None = None) -> NoReturn:
     """Run the node until it stops, then exit. Invalid settings are usage errors (exit code 2)."""
     from horae.server.serve import run_node
 
     try:
-        code = run_node(ServeSettings(**options), on_listening)
+        raise SystemExit(run_node(ServeSettings(**options), on_listening))
     except ConfigError as error:
         raise click.UsageError(str(error)) from None
-    raise SystemExit(code)

@@ -9,7 +9,7 @@ import click
 
 from horae.cli.support.api import call, client_options
 from horae.cli.support.connection import read_secret_file, server_option
-from horae.cli.support.options import Duration, parse_tags, setting
+from horae.cli.support.options import FILE, Duration, parse_tags, setting
 from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.clock import SystemClock, rfc3339
@@ -103,7 +103,7 @@ def revoke(server: str, token_id: str) -> None:
 @setting(
     "--cluster-secret-file",
     required=True,
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE,
     help="File with the cluster secret, as passed to `horae serve`.",
 )
 def bootstrap(cluster_secret_file: Path) -> None:

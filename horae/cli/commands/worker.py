@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from horae.cli.support.config_file import config_options, print_settings
-from horae.cli.support.execution_options import FILE, execution_options
-from horae.cli.support.options import setting
+from horae.cli.support.execution_options import execution_options
+from horae.cli.support.options import FILE, setting
 from horae.server.worker_settings import WorkerSettings
 from node.base.config import ConfigError
 

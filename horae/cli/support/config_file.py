@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.options import Duration, setting
+from horae.cli.support.contexts import toml_scalar
+from horae.cli.support.options import FILE, Duration, setting
 from horae.cli.support.output import Command
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
@@ -81,7 +81,7 @@ def config_options(command: Command) -> Command:
         "--config",
         is_eager=True,
         expose_value=False,
-        type=click.Path(dir_okay=False, path_type=Path),
+        type=FILE,
         callback=load_settings,
         help="TOML file with any of these settings. Flags and environment variables take precedence.",
     )(click.option("--print-config", is_flag=True, help=text)(command))
@@ -149,17 +149,8 @@ def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
         elif isinstance(value, str) and _URL_PASSWORD.search(value):
             click.echo(f"# {name} = …  # {origin}; not shown, because it contains a password")
         else:
-            click.echo(f"{name} = {_toml(value)}  # {origin}")
-    for name, value, origin in tables:
-        click.echo("\n".join(_table(name, value, origin)))
-
-
-def _table(name: str, value: Mapping[str, str], origin: str) -> Iterator[str]:
-    yield f"\n[{name}]  # {origin}"
-    for key, text in value.items():
-        yield f"{_toml(key)} = {_toml(text)}"
-
-
-def _toml(value: Any) -> str:
-    """Encode a scalar as TOML. JSON syntax is valid TOML, except that DEL must be escaped."""
-    return json.dumps(str(value) if isinstance(value, Path) else value).replace("\x7f", "\\u007f")
+            click.echo(f"{name} = {toml_scalar(value)}  # {origin}")
+    for name, table, origin in tables:
+        click.echo(f"\n[{name}]  # {origin}")
+        for key, text in table.items():
+            click.echo(f"{toml_scalar(key)} = {toml_scalar(text)}")

@@ -99,12 +99,12 @@ def write_contexts(path: Path, contexts: Contexts) -> None:
     """Write the contexts file atomically with mode 0600. Raises UsageError."""
     lines = [HEADER]
     if contexts.current is not None:
-        lines.append(f"current = {_quoted(contexts.current)}\n")
+        lines.append(f"current = {toml_scalar(contexts.current)}\n")
     for name, context in contexts.known.items():
-        lines.append(f"\n[contexts.{_quoted(name)}]\n")
-        lines.append(f"servers = [{', '.join(map(_quoted, context.servers))}]\n")
+        lines.append(f"\n[contexts.{toml_scalar(name)}]\n")
+        lines.append(f"servers = [{', '.join(map(toml_scalar, context.servers))}]\n")
         files = ((key, getattr(context, key)) for key in FILE_KEYS)
-        lines += [f"{key} = {_quoted(file)}\n" for key, file in files if file is not None]
+        lines += [f"{key} = {toml_scalar(file)}\n" for key, file in files if file is not None]
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -116,6 +116,6 @@ def write_contexts(path: Path, contexts: Contexts) -> None:
         raise click.UsageError(f"{path}: cannot write file: {error.strerror or error}") from None
 
 
-def _quoted(text: str) -> str:
-    """Quote a TOML string. JSON syntax is valid TOML, except that DEL must be escaped."""
-    return json.dumps(text).replace("\x7f", "\\u007f")
+def toml_scalar(value: object) -> str:
+    """Encode a string, path, number or boolean as TOML. JSON syntax is valid TOML, except that DEL must be escaped."""
+    return json.dumps(value, default=str).replace("\x7f", "\\u007f")

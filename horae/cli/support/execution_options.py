@@ -2,23 +2,14 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import click
 
-from horae.cli.support.options import Duration, NumberRange, parse_tags, setting
+from horae.cli.support.options import FILE, Duration, NumberRange, parse_tags, setting_for
 from horae.cli.support.output import combined
-from horae.server.execution import CONTAINER_SLOTS_DEFAULT, LOG_FORMATS, LOG_LEVELS
-from node.base.config import (
-    AHEAD_DEFAULT,
-    AHEAD_MAX,
-    NODE_SLOTS_MAX,
-    SHUTDOWN_TIMEOUT_S_DEFAULT,
-    SHUTDOWN_TIMEOUT_S_MAX,
-    SLOTS_DEFAULT,
-)
+from horae.server.execution import LOG_FORMATS, LOG_LEVELS, ExecutionSettings
+from node.base.config import AHEAD_MAX, NODE_SLOTS_MAX, SHUTDOWN_TIMEOUT_S_MAX
 
-FILE = click.Path(dir_okay=False, path_type=Path)
+setting = setting_for(ExecutionSettings)
 
 target_options = combined(
     setting(
@@ -35,12 +26,11 @@ target_options = combined(
     ),
     setting(
         "--kubeconfig",
-        type=click.Path(dir_okay=False, path_type=Path),
+        type=FILE,
         help="Enable kubernetes targets using the current context of this kubeconfig file.",
     ),
     setting(
         "--allow-mounts",
-        default="",
         metavar="SOURCE[:ro][@TEAM],…",
         help="Host paths, including everything below them, and volumes that containers may mount. :ro allows only "
         "reading, and @TEAM only that team.",
@@ -53,7 +43,6 @@ target_options = combined(
     ),
     setting(
         "--allow-users",
-        default="",
         metavar="USER[@TEAM],…",
         help="Other users that commands may run as. @TEAM allows only that team, and can also restrict this node's own "
         "user. Requires root, or CAP_SETUID, CAP_SETGID and CAP_KILL.",
@@ -91,11 +80,10 @@ execution_options = combined(
     ),
     setting(
         "--allow-egress",
-        default="",
         metavar="CIDR,…",
         help="Networks that jobs may call even if they match --deny-egress or belong to this machine.",
     ),
-    setting("--deny-egress", default="", metavar="CIDR,…", help="Networks that jobs must not call."),
+    setting("--deny-egress", metavar="CIDR,…", help="Networks that jobs must not call."),
     setting(
         "--proxy",
         metavar="URL",
@@ -104,7 +92,6 @@ execution_options = combined(
     ),
     setting(
         "--no-proxy",
-        default="",
         metavar="DOMAIN|CIDR,…",
         help="Domains (with their subdomains) and networks that are called without --proxy.",
     ),
@@ -116,7 +103,6 @@ execution_options = combined(
     ),
     setting(
         "--allow-aws-identity",
-        default="",
         metavar="TEAM,…",
         help="Teams whose jobs may sign requests with this machine's own AWS credentials, or * for all teams.",
     ),
@@ -126,16 +112,10 @@ execution_options = combined(
         help="API URL that asynchronous targets use to report results. [default: the member's --public-url, or its "
         "--advertise-http]",
     ),
-    setting(
-        "--slots",
-        type=click.IntRange(1, NODE_SLOTS_MAX),
-        default=SLOTS_DEFAULT,
-        help="Maximum concurrent attempts on this node.",
-    ),
+    setting("--slots", type=click.IntRange(1, NODE_SLOTS_MAX), help="Maximum concurrent attempts on this node."),
     setting(
         "--container-slots",
         type=click.IntRange(0, NODE_SLOTS_MAX),
-        default=CONTAINER_SLOTS_DEFAULT,
         help="Maximum concurrent container attempts on this node. They count towards --slots.",
     ),
     setting(
@@ -147,13 +127,11 @@ execution_options = combined(
     setting(
         "--ahead",
         type=click.IntRange(0, AHEAD_MAX),
-        default=AHEAD_DEFAULT,
         help="Maximum number of upcoming runs that this node may reserve (claim) before they are due.",
     ),
     setting(
         "--shutdown-timeout",
         type=Duration(NumberRange(0, SHUTDOWN_TIMEOUT_S_MAX)),
-        default=SHUTDOWN_TIMEOUT_S_DEFAULT,
         help="Seconds that HTTP calls in progress get to finish at shutdown. The rest are redelivered.",
     ),
     setting(
@@ -162,8 +140,8 @@ execution_options = combined(
         help="Stop commands and containers after --shutdown-timeout, instead of leaving them running for the next "
         "start. They then get their kill_grace_s, up to another --shutdown-timeout.",
     ),
-    setting("--log-level", type=click.Choice(LOG_LEVELS), default="info", help="Minimum level of log messages."),
-    setting("--log-format", type=click.Choice(LOG_FORMATS), default="text", help="Format of log messages."),
+    setting("--log-level", type=click.Choice(LOG_LEVELS), help="Minimum level of log messages."),
+    setting("--log-format", type=click.Choice(LOG_FORMATS), help="Format of log messages."),
     setting(
         "--otel-endpoint",
         metavar="URL",

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import re
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Any
 
 import click
@@ -67,6 +69,7 @@ class Time(click.ParamType[str]):
             self.fail(f"{value!r} is not a time such as 2026-12-26T07:00:00Z, {examples}.", param, ctx)
 
 
+FILE = click.Path(dir_okay=False, path_type=Path)
 DURATION = Duration()
 POSITIVE_DURATION = Duration(NumberRange(0, min_open=True))
 TIME = Time()
@@ -77,6 +80,16 @@ def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Co
     name = names[0] if names else flag.removeprefix("--").replace("-", "_")
     attributes.setdefault("show_default", bool(attributes.get("default")))
     return click.option(flag, *names, envvar=f"HORAE_{name.upper()}", show_envvar=True, **attributes)
+
+
+def setting_for(settings: Any) -> Callable[..., Callable[[Any], Any]]:
+    """Return a `setting` that takes each default from the field of the same name in the dataclass `settings`."""
+    defaults = {
+        f"--{field.name.replace('_', '-')}": {"default": field.default}
+        for field in dataclasses.fields(settings)
+        if type(field.default) in (str, int, float)  # Flags and unset values keep click's defaults.
+    }
+    return lambda flag, *names, **attributes: setting(flag, *names, **defaults.get(flag, {}), **attributes)
 
 
 def parse_tags(option: str, texts: Iterable[str]) -> dict[str, str]:
