@@ -10,12 +10,10 @@ import click
 
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.options import selector_option
-from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress, sanitize, show
+from horae.cli.support.output import Json, sanitize, show
 
 if TYPE_CHECKING:
     from horae.cli.apply.execute import ApplyResult
-    from horae.cli.support.manifests import Document
-    from httpapi.client.client import Client
 
 RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red"}
 COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
@@ -62,30 +60,32 @@ def apply(
       horae job apply -f jobs/ --team billing --prune
       horae job export --team billing | horae job apply -f - --server https://staging.example:8101
     """
+    from horae.cli.apply.diff import job_key
+    from horae.cli.apply.execute import apply_documents, jobs_to_prune
     from horae.cli.support.manifests import read_manifests
 
     _check_options(prune, selector, team, yes=yes or dry_run, files=files)
     documents, read_errors = read_manifests(files, is_recursive=recursive)
     if not documents and not read_errors:
         raise click.UsageError("-f: no jobs found in the input.")
-    outcomes: list[ApplyResult] = []
-    may_prune = True
+    applied: dict[int, ApplyResult] = {}
+    pruned: list[ApplyResult] = []
+    is_unreadable = bool(read_errors) or any(job_key(document.body, team) is None for document in documents)
     try:
-        _apply_all(server, documents, outcomes, team=team, is_dry_run=dry_run)
-        if prune:
-            may_prune = _prune(
-                server,
-                documents,
-                outcomes,
-                read_errors,
-                team=team,
-                labels=selector,
-                is_dry_run=dry_run,
-                is_confirmed=yes,
+        call(server, lambda client: apply_documents(client, documents, applied, team=team, dry_run=dry_run))
+        if prune and is_unreadable:
+            click.echo(
+                "Nothing was pruned: some manifests could not be read, so jobs that they define might be deleted by "
+                "mistake.",
+                err=True,
             )
-    finally:
+        elif prune:
+            jobs = call(server, lambda client: jobs_to_prune(client, documents, team=team, labels=selector))
+            pruned = _prune(server, jobs, is_dry_run=dry_run, is_confirmed=yes)
+    finally:  # The results are also reported after a connection failure.
+        outcomes = [applied[number] for number in sorted(applied)] + pruned
         _report(outcomes, read_errors, output, is_dry_run=dry_run, total=len(documents))
-    if read_errors or not may_prune or any(item.result == "refused" for item in outcomes):
+    if is_unreadable or any(item.result == "refused" for item in outcomes):
         raise SystemExit(CommandFailed.exit_code)
 
 
@@ -100,71 +100,19 @@ def _check_options(prune: bool, labels: Sequence[str], team: str | None, *, yes:
         raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
 
 
-def _apply_all(
-    server: str, documents: Sequence[Document], outcomes: list[ApplyResult], *, team: str | None, is_dry_run: bool
-) -> None:
-    """Apply the documents and append their results to `outcomes` in file order, even after a connection failure."""
-    from horae.cli.apply.execute import Applier
-    from node.base.clock import SystemClock
+def _prune(server: str, jobs: Sequence[Json], *, is_dry_run: bool, is_confirmed: bool) -> list[ApplyResult]:
+    """Delete the jobs after asking for confirmation, and return the results."""
+    from horae.cli.apply.execute import prune, pruned
 
-    found: dict[int, ApplyResult] = {}
-
-    async def work(client: Client) -> None:
-        with progress("applying", len(documents), min_total=PROGRESS_MIN_ITEMS) as advance:
-            await Applier(
-                client=client,
-                documents=documents,
-                team=team,
-                now_ms=SystemClock().wall_ms(),
-                is_dry_run=is_dry_run,
-                on_progress=advance,
-                outcomes=found,
-            ).run()
-
-    try:
-        call(server, work)
-    finally:
-        outcomes += [found[number] for number in sorted(found)]
-
-
-def _prune(
-    server: str,
-    documents: Sequence[Document],
-    outcomes: list[ApplyResult],
-    read_errors: Sequence[str],
-    *,
-    team: str | None,
-    labels: Sequence[str],
-    is_dry_run: bool,
-    is_confirmed: bool,
-) -> bool:
-    """Delete the selected jobs that no manifest defines. If a manifest was unreadable, return False instead."""
-    from horae.cli.apply.diff import job_key
-    from horae.cli.apply.execute import jobs_to_prune, prune, pruned
-
-    unnamed = [document for document in documents if job_key(document.body, team) is None]
-    if read_errors or unnamed:
-        click.echo(
-            "Nothing was pruned: some manifests could not be read, so jobs that they define might be deleted by "
-            "mistake.",
-            err=True,
-        )
-        return False
-
-    jobs = call(server, lambda client: jobs_to_prune(client, documents, team=team, labels=labels))
-    if is_dry_run:
-        outcomes += [pruned(job) for job in jobs]
-        return True
-    if not jobs:
-        return True
+    if is_dry_run or not jobs:
+        return [pruned(job) for job in jobs]
     if not is_confirmed:
         for job in jobs:
             click.echo(f"  - {sanitize(job['team'])}/{sanitize(job['name'])}", err=True)
         if not click.confirm(f"Delete {len(jobs)} jobs that are not in the manifests?", err=True):
             click.echo("Nothing was pruned.", err=True)
-            return True
-    outcomes += call(server, lambda client: prune(client, jobs))
-    return True
+            return []
+    return call(server, lambda client: prune(client, jobs))
 
 
 def _report(

@@ -64,10 +64,6 @@ class DesiredJob:
         return self.definition["team"], self.definition["name"]
 
     @property
-    def keeps_secret(self) -> bool:
-        return bool(self.masked)
-
-    @property
     def new_secrets(self) -> list[str]:
         """Return the fields for which the manifest gives a literal signing_secret."""
         return [part for part in SECRET_FIELDS if has_masked_secret(self.definition[part]) and part not in self.masked]
@@ -238,9 +234,9 @@ def format_diff(changes: Sequence[Change]) -> Iterator[str]:
     """Yield coloured diff lines: + added, - removed, ~ changed."""
     for change in changes:
         if change.old is MISSING:
-            yield click.style(f"  + {sanitize(change.path)}: {_format_value(change.new)}", fg="green")
+            yield click.style(f"  + {sanitize(change.path)}: {cell(_as_text(change.new))}", fg="green")
         elif change.new is MISSING:
-            yield click.style(f"  - {sanitize(change.path)}: {_format_value(change.old)}", fg="red")
+            yield click.style(f"  - {sanitize(change.path)}: {cell(_as_text(change.old))}", fg="red")
         else:
             old, new = _format_pair(change.old, change.new)
             yield click.style(f"  ~ {sanitize(change.path)}: {old} → {new}", fg="yellow")
@@ -254,10 +250,6 @@ def _format_pair(old: Any, new: Any) -> list[str]:
     if skipped > 0 and max(map(len, texts)) > CELL_LENGTH_MAX:
         texts = [f"…{text[skipped:]}" for text in texts]
     return [cell(text) for text in texts]
-
-
-def _format_value(value: Any) -> str:
-    return cell(_as_text(value))
 
 
 def _as_text(value: Any) -> str:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Literal
 
 from horae.cli.apply.diff import Change, DesiredJob, build_patch, diff_job, job_key, read_desired
 from horae.cli.support.api import for_each
 from horae.cli.support.manifests import Document
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, progress
 from httpapi.client.client import Client, NoQuorum, Refused
+from node.base.clock import SystemClock
 from node.interface.errors import FieldError, Invalid
 
 Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
@@ -19,6 +21,7 @@ CONCURRENT_REQUESTS = 8
 """Enough concurrent requests to share Raft commits without overloading a node."""
 TRIES_MAX = 5
 """Maximum tries per job when it is modified concurrently."""
+VERSION_CONFLICT = 412
 FAR_FUTURE = datetime.datetime(2999, 1, 1, tzinfo=datetime.UTC).isoformat()
 """Temporary start time that keeps a new job from firing before it is paused."""
 
@@ -41,87 +44,82 @@ class ApplyResult:
     effective: bool = True
 
 
-@dataclass(kw_only=True)
-class Applier:
-    """A runner that creates or updates the jobs of many manifest documents concurrently.
+async def apply_documents(
+    client: Client, documents: Sequence[Document], results: dict[int, ApplyResult], *, team: str | None, dry_run: bool
+) -> None:
+    """Create or update the documents' jobs concurrently, and record each result under its document's index.
 
-    `outcomes` collects results by document index.
+    A rejected document does not affect the others. Raises ClientError if the cluster is unavailable.
     """
+    now_ms = SystemClock().wall_ms()
+    keys = [job_key(document.body, team) for document in documents]
+    first = dict(zip(reversed(keys), reversed(documents), strict=True))
 
-    client: Client
-    documents: Sequence[Document]
-    team: str | None
-    now_ms: int
-    is_dry_run: bool
-    on_progress: Callable[[], None] = lambda: None
-    """Called after each document."""
-    outcomes: dict[int, ApplyResult] = field(default_factory=dict)
+    async def apply(number: int) -> None:
+        document, key = documents[number], keys[number]
+        try:
+            if key is not None and first[key] is not document:
+                message = f"duplicate job, already defined in {first[key].at('')}"
+                raise Invalid(errors=[FieldError(path="name", message=message)])
+            results[number] = await _apply(client, document, team=team, now_ms=now_ms, dry_run=dry_run)
+        except NoQuorum:
+            raise
+        except (Invalid, Refused) as rejected:
+            owner, name = key or (None, None)
+            errors = errors_of(rejected)
+            results[number] = ApplyResult(document=document, team=owner, name=name, result="refused", errors=errors)
+        advance()
 
-    async def run(self) -> None:
-        """Apply all documents, continuing past rejected ones. Raises ClientError if the cluster is unavailable."""
-        earlier = _find_duplicates(self.documents, self.team)
+    with progress("applying", len(documents), min_total=PROGRESS_MIN_ITEMS) as advance:
+        await for_each(range(len(documents)), apply, at_once=CONCURRENT_REQUESTS)
 
-        async def apply(number: int) -> None:
-            document = self.documents[number]
-            try:
-                if number in earlier:
-                    message = f"duplicate job, already defined in {earlier[number].at('')}"
-                    raise Invalid(errors=[FieldError(path="name", message=message)])
-                self.outcomes[number] = await self._apply(document)
-            except Invalid as rejected:
-                self.outcomes[number] = _rejected(document, self.team, rejected.errors)
-            except NoQuorum:
-                raise
-            except Refused as rejected:
-                self.outcomes[number] = _rejected(document, self.team, errors_of(rejected))
-            self.on_progress()
 
-        await for_each(range(len(self.documents)), apply, at_once=CONCURRENT_REQUESTS)
+async def _apply(client: Client, document: Document, *, team: str | None, now_ms: int, dry_run: bool) -> ApplyResult:
+    owner, name = read_desired(document.body, team=team, now_ms=0).key
+    for _ in range(TRIES_MAX):
+        current = await _find_by_name(client, owner, name)
+        # An existing job may have times in the past; a new one must not.
+        desired = read_desired(document.body, team=team, now_ms=now_ms if current is None else 0)
+        _check_source(desired, current)
+        changes = diff_job(desired, current)
+        result: Result
+        try:
+            if current is None:
+                after, result = {} if dry_run else await _create(client, desired), "created"
+            elif dry_run:
+                after, result = current, "updated" if changes else "unchanged"
+            else:
+                after = await update_job(client, desired, current)
+                result = "unchanged" if after["version"] == current["version"] else "updated"
+        except Refused as rejected:
+            if _is_conflict(rejected, is_new=current is None):
+                continue
+            raise
+        return ApplyResult(
+            document=document,
+            team=owner,
+            name=name,
+            result=result,
+            job_id=after.get("job_id"),
+            version=after.get("version"),
+            changes=changes,
+            effective=after.get("effective", True),
+        )
+    raise Invalid(errors=[FieldError(path="", message="the job keeps being modified concurrently; try again")])
 
-    async def _apply(self, document: Document) -> ApplyResult:
-        read_desired(document.body, team=self.team, now_ms=0)
-        for _ in range(TRIES_MAX):
-            current = await self._current(document)
-            # An existing job may have times in the past; a new one must not.
-            now_ms = self.now_ms if current is None else 0
-            desired = read_desired(document.body, team=self.team, now_ms=now_ms)
-            _check_source(desired, current)
-            changes = diff_job(desired, current)
-            if self.is_dry_run:
-                return _planned(document, desired, current, changes)
-            try:
-                if current is None:
-                    return await self._create(document, desired, changes)
-                return await self._update(document, desired, current, changes)
-            except Refused as rejected:
-                if not _is_conflict(rejected, is_new=current is None):
-                    raise
-        raise Invalid(errors=[FieldError(path="", message="the job keeps being modified concurrently; try again")])
 
-    async def _current(self, document: Document) -> Mapping[str, Any] | None:
-        key = job_key(document.body, self.team)
-        assert key is not None, "a validated document has a name"
-        team, name = key
-        async for job in self.client.all_jobs(team=team, name=name):
-            if (job["team"], job["name"]) == key:
-                return job
-        return None
+async def _find_by_name(client: Client, team: str, name: str) -> Mapping[str, Any] | None:
+    async for job in client.all_jobs(team=team, name=name):
+        if (job["team"], job["name"]) == (team, name):
+            return job
+    return None
 
-    async def _create(self, document: Document, desired: DesiredJob, changes: Sequence[Change]) -> ApplyResult:
-        if desired.keeps_secret:
-            message = "is a masked placeholder, but a new job has no stored secret to keep; provide the actual secret"
-            raise Invalid(
-                errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in desired.masked]
-            )
-        created = await create_job(self.client, desired)
-        return _applied(document, desired, "created", created, changes)
 
-    async def _update(
-        self, document: Document, desired: DesiredJob, current: Mapping[str, Any], changes: Sequence[Change]
-    ) -> ApplyResult:
-        after = await update_job(self.client, desired, current)
-        result: Result = "unchanged" if after["version"] == current["version"] else "updated"
-        return _applied(document, desired, result, after, changes)
+async def _create(client: Client, desired: DesiredJob) -> Mapping[str, Any]:
+    if desired.masked:
+        message = "is a masked placeholder, but a new job has no stored secret to keep; provide the actual secret"
+        raise Invalid(errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in desired.masked])
+    return await create_job(client, desired)
 
 
 async def update_job(client: Client, desired: DesiredJob, current: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -130,7 +128,7 @@ async def update_job(client: Client, desired: DesiredJob, current: Mapping[str, 
     paths = {change.path for change in diff_job(desired, current)}
     if "state" in paths and desired.state == "paused":
         after = await client.pause_job(job_id, reason=desired.pause_reason, version=after["version"])
-    if desired.keeps_secret:
+    if desired.masked:
         after = await client.patch_job(job_id, build_patch(desired, current), version=after["version"])
     elif desired.has_secret or paths - {"state"}:
         after = await client.update_job(job_id, _without_key(desired.request), version=after["version"])
@@ -201,21 +199,7 @@ def _is_conflict(rejected: Refused, *, is_new: bool) -> bool:
     """Return True if another client created, changed or deleted the job since it was read."""
     if is_new:
         return rejected.status == 409 and [error.get("path") for error in rejected.errors] == ["name"]
-    return rejected.status in (404, 412)
-
-
-def _find_duplicates(documents: Sequence[Document], team: str | None) -> dict[int, Document]:
-    """Map the index of each duplicate document to the first document for the same job."""
-    first: dict[tuple[str, str], Document] = {}
-    earlier: dict[int, Document] = {}
-    for number, document in enumerate(documents):
-        key = job_key(document.body, team)
-        if key is None:
-            continue
-        if key in first:
-            earlier[number] = first[key]
-        first.setdefault(key, document)
-    return earlier
+    return rejected.status in (404, VERSION_CONFLICT)
 
 
 def _without_key(request: Mapping[str, Any]) -> dict[str, Any]:
@@ -223,35 +207,14 @@ def _without_key(request: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in request.items() if name != "idempotency_key"}
 
 
-def _planned(
-    document: Document, desired: DesiredJob, current: Mapping[str, Any] | None, changes: Sequence[Change]
-) -> ApplyResult:
-    if current is None:
-        return _applied(document, desired, "created", {}, changes)
-    return _applied(document, desired, "updated" if changes else "unchanged", current, changes)
-
-
-def _applied(
-    document: Document, desired: DesiredJob, result: Result, after: Mapping[str, Any], changes: Sequence[Change]
-) -> ApplyResult:
-    team, name = desired.key
-    return ApplyResult(
-        document=document,
-        team=team,
-        name=name,
-        result=result,
-        job_id=after.get("job_id"),
-        version=after.get("version"),
-        changes=changes,
-        effective=after.get("effective", True),
-    )
-
-
-def _rejected(document: Document, team: str | None, errors: Sequence[FieldError]) -> ApplyResult:
-    owner, name = job_key(document.body, team) or (None, None)
-    return ApplyResult(document=document, team=owner, name=name, result="refused", errors=errors)
-
-
-def errors_of(rejected: Refused) -> list[FieldError]:
+def errors_of(rejected: Invalid | Refused) -> Sequence[FieldError]:
+    """Return the errors that the client or the server found in a job."""
+    if isinstance(rejected, Invalid):
+        return rejected.errors
     found = [FieldError(path=str(item.get("path")), message=str(item.get("message"))) for item in rejected.errors]
     return found or [FieldError(path="", message=str(rejected))]
+
+
+def format_errors(rejected: Invalid | Refused) -> list[str]:
+    """Return one message for each of `errors_of(rejected)`."""
+    return [f"{error.path}: {error.message}" if error.path else error.message for error in errors_of(rejected)]

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
-from horae.cli.apply.execute import CONCURRENT_REQUESTS, create_job, errors_of
+from horae.cli.apply.execute import CONCURRENT_REQUESTS, VERSION_CONFLICT, create_job, errors_of, format_errors
 from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
@@ -20,7 +20,6 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
 
 SUFFIX_LENGTH = 6
-PRECONDITION_FAILED = 412
 UPGRADE_REQUIRED = "urn:horae:error:upgrade-required"
 
 
@@ -232,9 +231,8 @@ async def _for_each(outcomes: Sequence[Outcome], work: Callable[[Outcome], Await
 
 def error_lines(rejected: Invalid | Refused) -> list[str]:
     """Return one message for each field that the client or the server rejected."""
-    if isinstance(rejected, Refused) and rejected.status == PRECONDITION_FAILED:
+    if isinstance(rejected, Refused) and rejected.status == VERSION_CONFLICT:
         return ["the job was modified during the import; run the import again"]
     if isinstance(rejected, Refused) and rejected.problem.get("type") == UPGRADE_REQUIRED:
         return [str(rejected)]  # Unlike the field error, it has the remedy.
-    errors = rejected.errors if isinstance(rejected, Invalid) else errors_of(rejected)
-    return [f"{error.path}: {error.message}" if error.path else error.message for error in errors]
+    return format_errors(rejected)

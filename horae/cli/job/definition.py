@@ -94,8 +94,8 @@ def update(
       horae job update nightly-report --header 'X-Env: prod' --unset label.legacy
       horae job update export --image registry.example/export:5
     """
-    from horae.cli.apply.execute import TRIES_MAX
-    from horae.cli.job.manifest import VERSION_CONFLICT, change_job, format_errors, show_outcome
+    from horae.cli.apply.execute import TRIES_MAX, VERSION_CONFLICT, format_errors
+    from horae.cli.job.manifest import change_job, show_outcome
     from httpapi.client.client import Refused
     from node.interface.errors import Invalid
 
@@ -114,7 +114,8 @@ def update(
             try:
                 return await change_job(client, current, _updated(current, given, unset, values), is_dry_run=dry_run)
             except Invalid as invalid:
-                raise CommandFailed("\n  ".join(["The job is invalid.", *format_errors(invalid.errors)])) from None
+                lines = ["The job is invalid.", *map(sanitize, format_errors(invalid))]
+                raise CommandFailed("\n  ".join(lines)) from None
             except Refused as rejection:
                 if rejection.status != VERSION_CONFLICT:
                     raise

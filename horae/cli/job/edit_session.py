@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Sequence
+from functools import partial
 from itertools import dropwhile
 from pathlib import Path
 from typing import Any
@@ -12,8 +13,8 @@ from typing import Any
 import click
 
 from horae.cli.apply.diff import Change, format_diff, is_same
-from horae.cli.apply.execute import TRIES_MAX, errors_of
-from horae.cli.job.manifest import VERSION_CONFLICT, Outcome, change_job, format_errors, manifest_of, merge
+from horae.cli.apply.execute import TRIES_MAX, VERSION_CONFLICT, format_errors
+from horae.cli.job.manifest import Outcome, change_job, manifest_of, merge
 from horae.cli.support.api import TARGET_NOT_GRANTED, CommandFailed, call
 from horae.cli.support.manifests import dump_yaml, read_manifests
 from horae.cli.support.output import Json, sanitize
@@ -75,7 +76,7 @@ class EditSession:
                 manifest = self._read()
                 if manifest is None or is_same(manifest, manifest_of(self._job)):
                     return None
-                return self._save(manifest)
+                return call(self._server, partial(self._merge_and_save, manifest=manifest))
             except _Reopen as reopen:
                 problem = reopen
                 self._write(body if reopen.merged is None else dump_yaml(reopen.merged).encode(), reopen.notes)
@@ -105,9 +106,6 @@ class EditSession:
             raise _Reopen(_error_notes(errors or ["the file must contain one job"]))
         return documents[0].body if documents else None
 
-    def _save(self, manifest: Any) -> Outcome:
-        return call(self._server, lambda client: self._merge_and_save(client, manifest))
-
     async def _merge_and_save(self, client: Client, manifest: Any) -> Outcome:
         job = self._job
         for _ in range(TRIES_MAX):
@@ -119,10 +117,10 @@ class EditSession:
             try:
                 return await change_job(client, job, merged)
             except Invalid as invalid:
-                raise _Reopen(_error_notes(format_errors(invalid.errors))) from None
+                raise _Reopen(_error_notes(format_errors(invalid))) from None
             except Refused as rejection:
                 if rejection.status in CORRECTABLE_STATUSES or rejection.problem.get("type") == TARGET_NOT_GRANTED:
-                    raise _Reopen(_error_notes(format_errors(errors_of(rejection)))) from None
+                    raise _Reopen(_error_notes(format_errors(rejection))) from None
                 if rejection.status != VERSION_CONFLICT:
                     raise
             job = await client.job(job["job_id"])

@@ -24,11 +24,8 @@ from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from httpapi.client.client import Client
 from node.alerts.destinations import is_masked
-from node.interface.errors import FieldError
 from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
 from statemachine.model.job_spec import DEFINITION_FIELDS
-
-VERSION_CONFLICT = 412
 
 
 def definition_of(job: Json) -> dict[str, Any]:
@@ -135,8 +132,3 @@ def show_outcome(outcome: Outcome, output: str | None) -> None:
     show(value, output, lambda _: "\n".join(lines))
     if not value["effective"]:
         warn_not_effective()
-
-
-def format_errors(errors: Sequence[FieldError]) -> list[str]:
-    """Return one printable line for each invalid field."""
-    return [sanitize(f"{error.path}: {error.message}" if error.path else error.message) for error in errors]

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
 
-from horae.cli.support.api import find_job, for_each
+from horae.cli.support.api import CommandFailed, find_job, for_each
 from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json
@@ -30,22 +30,26 @@ class Selection(NamedTuple):
     selector: tuple[str, ...]
     team: str | None
 
-    async def matching(self, client: Client) -> list[Json]:
-        """Return the jobs that match the team and the selector, ordered by team and name."""
-        jobs = [job async for job in client.all_jobs(team=self.team, label=self.selector)]
-        return sorted(jobs, key=lambda job: (job["team"], job["name"]))
+    async def jobs(self, client: Client, on_unknown: Callable[[str, str], None] | None = None) -> list[Json]:
+        """Return the selected jobs, each once, in the order of `names` or else by team and name.
 
-    async def jobs(self, client: Client) -> list[Json]:
-        """Return the selected jobs, each once. Raises CommandFailed for an unknown name."""
+        An unknown or ambiguous name is passed to `on_unknown` with the error message, or else raises CommandFailed.
+        """
         if not self.names:
-            return await self.matching(client)
+            jobs: list[Json] = [job async for job in client.all_jobs(team=self.team, label=self.selector)]
+            return sorted(jobs, key=lambda job: (job["team"], job["name"]))
         found: dict[str, Json] = {}
 
         async def find(name: str) -> None:
-            found[name] = await within_rate_limit(lambda: find_job(client, name, self.team))
+            try:
+                found[name] = await within_rate_limit(lambda: find_job(client, name, self.team))
+            except CommandFailed as error:
+                if on_unknown is None:
+                    raise
+                on_unknown(name, error.message)
 
         await for_each(self.names, find)
-        return list({found[name]["job_id"]: found[name] for name in self.names}.values())
+        return list({found[name]["job_id"]: found[name] for name in self.names if name in found}.values())
 
 
 def selection_options(*, team_selects_all: bool = False) -> Callable[[Callable[..., None]], Callable[..., None]]:

@@ -202,7 +202,11 @@ class BulkOperation:
 
     def run(self, server: str, selection: Selection, output: str | None, *, is_dry_run: bool) -> None:
         """Change the jobs and print the results, even after an interruption. Exits with 1 if any job failed."""
-        jobs = call(server, lambda client: self._find(client, selection))
+
+        def on_unknown(name: str, error: str) -> None:
+            self._items.append(_item({"team": selection.team, "name": name}, "failed", error=error))
+
+        jobs = call(server, lambda client: selection.jobs(client, on_unknown))
         if not jobs and not self._items:
             raise CommandFailed("No jobs match the selection.")
         total = len(jobs) + len(self._items)
@@ -219,21 +223,6 @@ class BulkOperation:
             self._report(total, output, is_dry_run=is_dry_run)
         if any(item["result"] == "failed" for item in self._items):
             raise SystemExit(CommandFailed.exit_code)
-
-    async def _find(self, client: Client, selection: Selection) -> list[Json]:
-        if not selection.names:
-            return await selection.matching(client)
-        found: dict[str, Json] = {}
-
-        async def find(name: str) -> None:
-            try:
-                job = await within_rate_limit(lambda: find_job(client, name, selection.team))
-                found[job["job_id"]] = job
-            except CommandFailed as error:
-                self._items.append(_item({"team": selection.team, "name": name}, "failed", error=error.message))
-
-        await for_each(selection.names, find)
-        return list(found.values())
 
     async def _change_all(self, client: Client, jobs: Sequence[Json]) -> None:
         from httpapi.client.client import NoQuorum, Refused

@@ -201,81 +201,78 @@ def convert_to_container(imported: Imported, template: dict[str, Any], *, is_los
 
 
 def _job(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
-    path = "spec.jobTemplate.spec"
-    retries = reader.take(members, "backoffLimit", path, int)
-    limit_s = reader.take(members, "activeDeadlineSeconds", path, int)
-    template = reader.mapping(members.pop("template", None), f"{path}.template")
-    pod = reader.mapping(template.pop("spec", None), f"{path}.template.spec")
-    attempt_s = reader.take(pod, "activeDeadlineSeconds", f"{path}.template.spec", int)
+    retries = reader.take(members, "backoffLimit", _JOB, int)
+    limit_s = reader.take(members, "activeDeadlineSeconds", _JOB, int)
+    template = reader.mapping(members.pop("template", None), f"{_JOB}.template")
+    pod = reader.mapping(template.pop("spec", None), _POD)
+    attempt_s = reader.take(pod, "activeDeadlineSeconds", _POD, int)
     job: dict[str, Any] = {
         "max_retries": BACKOFF_LIMIT_DEFAULT if retries is None else retries,
         "backoff_max_s": BACKOFF_S_MAX,
         "timeout_s": float(min(limit or TIMEOUT_S_MAX for limit in (limit_s, attempt_s, TIMEOUT_S_MAX))),
     }
     if limit_s is None and attempt_s is None:
-        reader.note(f"{path}.activeDeadlineSeconds", "not set; using the maximum timeout_s of 366 days")
+        reader.note(f"{_JOB}.activeDeadlineSeconds", "not set; using the maximum timeout_s of 366 days")
     if limit_s is not None:
         job["run_timeout_s"] = float(limit_s)
     job |= _pod(reader, pod)
-    reader.finish(template, f"{path}.template")
-    reader.finish(members, path)
+    reader.finish(template, f"{_JOB}.template")
+    reader.finish(members, _JOB)
     return job
 
 
 def _pod(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
-    path = "spec.jobTemplate.spec.template.spec"
     job: dict[str, Any] = {}
-    selector = reader.take(members, "nodeSelector", path, dict) or {}
+    selector = reader.take(members, "nodeSelector", _POD, dict) or {}
     tags = {name: value for name, value in selector.items() if name != "kubernetes.io/os"}
     if tags:
         job["run_on"] = tags
         shown = " ".join(f"--tag {name}={value}" for name, value in tags.items())
-        reader.note(f"{path}.nodeSelector", f"converted to run_on; start the matching nodes with {shown}")
-    containers = reader.take(members, "containers", path, list) or []
+        reader.note(f"{_POD}.nodeSelector", f"converted to run_on; start the matching nodes with {shown}")
+    containers = reader.take(members, "containers", _POD, list) or []
     if len(containers) != 1:
-        reader.reject(f"{path}.containers", f"has {len(containers)} containers; exactly one is supported")
+        reader.reject(f"{_POD}.containers", f"has {len(containers)} containers; exactly one is supported")
         containers = containers[:1]
     target: dict[str, Any] = {"type": "container"}
     for container in containers:
-        target |= _container(reader, reader.mapping(container, f"{path}.containers[0]"))
-    grace_s = reader.take(members, "terminationGracePeriodSeconds", path, int)
+        target |= _container(reader, reader.mapping(container, f"{_POD}.containers[0]"))
+    grace_s = reader.take(members, "terminationGracePeriodSeconds", _POD, int)
     job["kill_grace_s"] = float(GRACE_S_DEFAULT if grace_s is None else grace_s)
-    if reader.take(members, "hostNetwork", path, bool):
+    if reader.take(members, "hostNetwork", _POD, bool):
         target["network"] = "host"
-        reader.note(f"{path}.hostNetwork", "converted to network: host; nodes need --allow-host-network")
-    reader.finish(members, path)
+        reader.note(f"{_POD}.hostNetwork", "converted to network: host; nodes need --allow-host-network")
+    reader.finish(members, _POD)
     return job | {"target": target}
 
 
 def _container(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
-    path = "spec.jobTemplate.spec.template.spec.containers[0]"
-    image = reader.take(members, "image", path, str)
+    image = reader.take(members, "image", _CONTAINER, str)
     if image is None:
-        reader.reject(f"{path}.image", "is required")
-    target: dict[str, Any] = {"image": image or "?", "pull": _pull(reader, members, image or "", path)}
-    variables = _variables(reader, reader.take(members, "env", path, list) or [], f"{path}.env")
+        reader.reject(f"{_CONTAINER}.image", "is required")
+    target: dict[str, Any] = {"image": image or "?", "pull": _pull(reader, members, image or "")}
+    variables = _variables(reader, reader.take(members, "env", _CONTAINER, list) or [], f"{_CONTAINER}.env")
     for name, ours in (("command", "entrypoint"), ("args", "command")):
-        words = reader.take(members, name, path, list)
+        words = reader.take(members, name, _CONTAINER, list)
         if words:
             target[ours] = [expand_variables(str(word), variables) for word in words]
     if variables:
         target["env"] = variables
-    if workdir := reader.take(members, "workingDir", path, str):
+    if workdir := reader.take(members, "workingDir", _CONTAINER, str):
         target["workdir"] = workdir
-    resources = reader.mapping(members.pop("resources", None), f"{path}.resources")
-    target |= _limits(reader, reader.mapping(resources.pop("limits", None), f"{path}.resources.limits"), path)
-    reader.finish(resources, f"{path}.resources")
-    reader.finish(members, path)
+    resources = reader.mapping(members.pop("resources", None), f"{_CONTAINER}.resources")
+    target |= _limits(reader, reader.mapping(resources.pop("limits", None), f"{_CONTAINER}.resources.limits"))
+    reader.finish(resources, f"{_CONTAINER}.resources")
+    reader.finish(members, _CONTAINER)
     return target
 
 
-def _pull(reader: _Reader, members: dict[str, Any], image: str, path: str) -> str:
-    policy = reader.take(members, "imagePullPolicy", path, str)
+def _pull(reader: _Reader, members: dict[str, Any], image: str) -> str:
+    policy = reader.take(members, "imagePullPolicy", _CONTAINER, str)
     if policy is None:
         tag = image.rpartition("/")[2].partition(":")[2]
         policy = "Always" if tag in ("", "latest") and "@" not in image else "IfNotPresent"
     if policy not in PULLS:
-        reader.reject(f"{path}.imagePullPolicy", f"must be one of {', '.join(PULLS)}")
+        reader.reject(f"{_CONTAINER}.imagePullPolicy", f"must be one of {', '.join(PULLS)}")
     return PULLS.get(policy, "missing")
 
 
@@ -300,7 +297,7 @@ def _variables(reader: _Reader, entries: list[Any], path: str) -> dict[str, str]
     return variables
 
 
-def _limits(reader: _Reader, limits: dict[str, Any], path: str) -> dict[str, Any]:
+def _limits(reader: _Reader, limits: dict[str, Any]) -> dict[str, Any]:
     target: dict[str, Any] = {}
     try:
         if (cpu := limits.pop("cpu", None)) is not None:
@@ -308,10 +305,10 @@ def _limits(reader: _Reader, limits: dict[str, Any], path: str) -> dict[str, Any
         if (memory := limits.pop("memory", None)) is not None:
             target["memory_mb"] = mebibytes(memory)
     except ValueError as error:
-        reader.reject(f"{path}.resources.limits", str(error))
+        reader.reject(f"{_CONTAINER}.resources.limits", str(error))
     for name in limits:
         reader.unsupported(
-            f"{path}.resources.limits.{name}",
+            f"{_CONTAINER}.resources.limits.{name}",
             "only cpu and memory can be limited; use run_on to select nodes that have this resource",
         )
     return target
