@@ -21,17 +21,9 @@ def count_union(crons: Sequence[CronTicks], intervals: Sequence[EveryTicks], aft
         return 0
     periods = _independent(every.period_s for every in intervals)
     counted = _count_periods(periods, after_s, until_s)
-    for segment in _segments(crons, after_s, until_s):
+    for segment in crons[0].zone.segments(after_s + 1, until_s) if crons else ():
         counted += sum(_count_days(crons, periods, segment, after_s + 1, until_s + 1))
     return counted
-
-
-def _segments(crons: Sequence[CronTicks], after_s: int, until_s: int) -> Iterator[Segment]:
-    at_s = after_s + 1
-    while crons and at_s <= until_s:
-        segment = crons[0].zone.segment_at(at_s)
-        yield segment
-        at_s = segment.end_s
 
 
 def _count_days(

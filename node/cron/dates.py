@@ -7,7 +7,7 @@ that no layout contains therefore never occurs, and finding the next date takes 
 from __future__ import annotations
 
 from calendar import isleap
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from datetime import date
 
 from node.cron.syntax.fields import RelativeDay
@@ -104,31 +104,25 @@ class Dates:
 def _relative_mask(relative_days: Iterable[RelativeDay], first: int, length: int) -> int:
     mask = 0
     for relative in relative_days:
-        day = _RELATIVE_DAY_FUNCTIONS[relative.kind](relative, first, length)
+        day = _day_of_month(relative, first, length)
         if 1 <= day <= length:
             mask |= 1 << (day - 1)
     return mask
 
 
-def _last(relative: RelativeDay, first: int, length: int) -> int:
-    return length - relative.day
-
-
-def _last_weekday(relative: RelativeDay, first: int, length: int) -> int:
-    return _nearest_weekday(length, first, length)
-
-
-def _nearest(relative: RelativeDay, first: int, length: int) -> int:
-    # `31W` skips a month that has no 31st, just as `31` does.
-    return _nearest_weekday(relative.day, first, length) if relative.day <= length else 0
-
-
-def _nth(relative: RelativeDay, first: int, length: int) -> int:
-    return 1 + (relative.day - first) % 7 + 7 * (relative.nth - 1)
-
-
-def _last_of(relative: RelativeDay, first: int, length: int) -> int:
-    return length - (first + length - 1 - relative.day) % 7
+def _day_of_month(relative: RelativeDay, first: int, length: int) -> int:
+    """Resolve a relative day. The result is outside 1 to `length` if the month has no such day."""
+    match relative.kind:
+        case "last":
+            return length - relative.day
+        case "last_weekday":
+            return _nearest_weekday(length, first, length)
+        case "nearest":  # `31W` skips a month that has no 31st, just as `31` does.
+            return _nearest_weekday(relative.day, first, length) if relative.day <= length else 0
+        case "nth":
+            return 1 + (relative.day - first) % 7 + 7 * (relative.nth - 1)
+        case "last_of":
+            return length - (first + length - 1 - relative.day) % 7
 
 
 def _nearest_weekday(day: int, first: int, length: int) -> int:
@@ -139,12 +133,3 @@ def _nearest_weekday(day: int, first: int, length: int) -> int:
     if weekday == 0:
         return day + 1 if day < length else day - 2
     return day
-
-
-_RELATIVE_DAY_FUNCTIONS: Mapping[str, Callable[[RelativeDay, int, int], int]] = {
-    "last": _last,
-    "last_weekday": _last_weekday,
-    "nearest": _nearest,
-    "nth": _nth,
-    "last_of": _last_of,
-}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Literal
@@ -52,7 +51,8 @@ class ClockChange:
 def find_clock_changes(ticks: UnionTicks, from_ms: int, until_ms: int) -> list[ClockChange]:
     """Return up to CHANGES_MAX changes in from_ms < t <= until_ms that affect the schedule, in order."""
     found: list[ClockChange] = []
-    for segment in _changes(ticks, from_ms // 1000, until_ms // 1000):
+    first_change_s = ticks.zone.segment_at(max(from_ms // 1000, FIRST_S)).end_s
+    for segment in ticks.zone.segments(first_change_s, min(until_ms // 1000, LAST_S)):
         for cron in ticks.crons:
             change = _effect(cron, segment)
             if change is not None and change not in found[-len(ticks.crons) :]:
@@ -60,14 +60,6 @@ def find_clock_changes(ticks: UnionTicks, from_ms: int, until_ms: int) -> list[C
         if len(found) >= CHANGES_MAX:
             break
     return found[:CHANGES_MAX]
-
-
-def _changes(ticks: UnionTicks, from_s: int, until_s: int) -> Iterator[Segment]:
-    at_s = ticks.zone.segment_at(max(from_s, FIRST_S)).end_s
-    while at_s <= min(until_s, LAST_S):
-        segment = ticks.zone.segment_at(at_s)
-        yield segment
-        at_s = segment.end_s
 
 
 def _effect(cron: CronTicks, segment: Segment) -> ClockChange | None:

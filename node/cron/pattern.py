@@ -16,7 +16,7 @@ from croniter import croniter
 
 from node.cron.dates import Dates
 from node.cron.syntax.errors import ParseError, quoted
-from node.cron.syntax.fields import DAY, HOUR, MINUTE, MONTH, WEEKDAY, Field, FieldKind, Hashed, RelativeDay, Span
+from node.cron.syntax.fields import KINDS, Field, FieldKind, Hashed, RelativeDay, Span
 from node.cron.syntax.parser import Cron
 
 MINUTES_PER_DAY = 1440
@@ -126,10 +126,8 @@ def _minutes_of_day(hours: tuple[int, ...], minutes: tuple[int, ...]) -> tuple[i
 
 def canonical(cron: Cron, resolve: HashResolver) -> CanonicalCron:
     """Resolve the `H` items and return the expression in canonical form."""
-    spans = [
-        _spans(kind, field, resolve) for kind, field in zip((MINUTE, HOUR, DAY, MONTH, WEEKDAY), cron, strict=True)
-    ]
-    texts = [_text(kind, spans[i]) for i, kind in enumerate((MINUTE, HOUR, DAY, MONTH))]
+    spans = [_spans(kind, field, resolve) for kind, field in zip(KINDS, cron, strict=True)]
+    texts = [_text(kind, spans[i]) for i, kind in enumerate(KINDS[:4])]
     return CanonicalCron(
         text=" ".join([*texts, _weekday_text(spans[4])]),
         days=bool(spans[2]),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import zoneinfo
 from bisect import bisect_right
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, timezone
 from functools import lru_cache
 from typing import NamedTuple
@@ -59,6 +60,13 @@ class Zone:
         if not latest.start_s <= at_s < latest.end_s:
             self._latest = latest = self._find(at_s)
         return latest
+
+    def segments(self, from_s: int, until_s: int) -> Iterator[Segment]:
+        """Yield the segments that contain an instant t with from_s <= t <= until_s, in order."""
+        while from_s <= until_s:
+            segment = self.segment_at(from_s)
+            yield segment
+            from_s = segment.end_s
 
     def local(self, at_s: int) -> datetime:
         """Return the instant as a naive local time."""

@@ -87,8 +87,9 @@ def parse_field(kind: FieldKind, text: str) -> Field:
 
 def parse_item(kind: FieldKind, text: str) -> Item:
     """Parse one item of a comma-separated field. Raises ParseError."""
-    relative = _parse_relative(kind, text)
-    if relative is not None:
+    if kind is DAY and (relative := _parse_relative_day(text)) is not None:
+        return relative
+    if kind is WEEKDAY and (relative := _parse_relative_weekday(text)) is not None:
         return relative
     hashed = _HASHED.fullmatch(text)
     if hashed is not None:
@@ -157,14 +158,6 @@ def _parse_hashed(
         return Hashed(first, start_last, start_last, None)
     width = _parse_step(kind, step_text, last - first)
     return Hashed(first, min(first + width - 1, start_last), last, width)
-
-
-def _parse_relative(kind: FieldKind, text: str) -> RelativeDay | None:
-    if kind is DAY:
-        return _parse_relative_day(text)
-    if kind is WEEKDAY:
-        return _parse_relative_weekday(text)
-    return None
 
 
 def _parse_relative_day(text: str) -> RelativeDay | None:

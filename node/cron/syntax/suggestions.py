@@ -11,6 +11,7 @@ import unicodedata
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from difflib import get_close_matches
+from itertools import islice
 
 from node.cron.syntax.fields import KINDS, WEEKDAY, WEEKDAYS, FieldKind
 from node.cron.syntax.parser import EXPRESSION_CHARACTERS_MAX, NICKNAMES
@@ -76,10 +77,7 @@ _SYNTAX_FIXES = [
 
 def suggest_expression(text: str, is_valid: Validator) -> str | None:
     """Return the most likely correction of `text` that `is_valid` accepts, or None."""
-    for _, guess in zip(range(GUESSES_MAX), _guesses(text), strict=False):
-        if is_valid(guess):
-            return guess
-    return None
+    return next(filter(is_valid, islice(_guesses(text), GUESSES_MAX)), None)
 
 
 def _guesses(text: str) -> Iterator[str]:
