@@ -74,8 +74,7 @@ class JobAttempt:
 
     async def delete(self) -> None:
         """Ask Kubernetes to stop the pods, and to remove the Job after them."""
-        with contextlib.suppress(_NotFound):
-            await self._call("DELETE", self._path, {"propagationPolicy": "Foreground"})
+        await self._call_job("DELETE", {"propagationPolicy": "Foreground"})
 
     async def _follow(self) -> Outcome:
         delay_s = POLL_S_MIN
@@ -101,7 +100,7 @@ class JobAttempt:
             self._wakeup.clear()
 
     async def _step(self) -> Outcome | None:
-        job = await self._get_job() if self._may_exist else None
+        job = await self._call_job("GET") if self._may_exist else None
         if job is None and not self._was_seen and self._remote.may_create and not self._reason_to_stop():
             return await self._create()
         if job is not None and job["metadata"].get("annotations", {}).get(RUN_ANNOTATION) != self._assignment.run_id:
@@ -134,7 +133,7 @@ class JobAttempt:
             raise
         except Rejected as error:
             # An earlier request, from this node or the previous one, may have created the Job meanwhile.
-            if error.status != 409 and not (could_exist and await self._get_job()):
+            if error.status != 409 and not (could_exist and await self._call_job("GET")):
                 return Outcome.failure(f"Kubernetes rejected the Job: {error}")
         return None
 
@@ -192,10 +191,13 @@ class JobAttempt:
             self._noted.add(topic)
             self._logs.note(message)
 
-    async def _get_job(self) -> Json | None:
+    async def _call_job(self, method: str, body: Json | None = None) -> Json | None:
+        """Send a request for the Job. Return the response, or None if the Job does not exist."""
         try:
-            return await self._call("GET", self._path)
-        except _NotFound:
+            return await self._api.call(method, self._path, body)
+        except Rejected as error:
+            if error.status != 404:
+                raise
             return None
 
     async def _list_pods(self) -> list[Json]:
@@ -209,13 +211,3 @@ class JobAttempt:
         except Rejected as error:
             self._note_once(resource, str(error))
             return []
-
-    async def _call(self, method: str, path: str, body: Json | None = None) -> Json:
-        try:
-            return await self._api.call(method, path, body)
-        except Rejected as error:
-            raise _NotFound if error.status == 404 else error from None
-
-
-class _NotFound(Exception):
-    """The Job does not exist."""

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import NamedTuple
 
-from executor.base.interface import OutputSink
 from executor.base.pacing import PacedStream
 from executor.process.reaper import RELEASE, REPORT, REPORT_BYTES_MAX, TERMINATE, ForkServer, Launch
 
@@ -20,19 +19,6 @@ READ_PAUSE_S = 0.005
 """The pause after each read. It limits a program to 200 reads (about 13 MB) per second."""
 LAST_READS_MAX = 17
 """Maximum reads after the process exits: enough to empty a pipe, which holds at most 1 MiB."""
-
-
-class _NoOutput:
-    """An OutputSink that discards everything."""
-
-    def write(self, data: bytes) -> None:
-        pass
-
-    def skip(self, size: int) -> None:
-        pass
-
-
-NO_OUTPUT = _NoOutput()
 
 
 class Spawned(NamedTuple):
@@ -58,19 +44,19 @@ def spawn(server: ForkServer, launch: Launch) -> Spawned:
 
 
 class Child:
-    """A running command and its descendants. Copies their output to a sink.
+    """A running command and its descendants. Passes their output to `write`.
 
     With `allow_daemons`, it ends once the command has exited and no process holds its output open, as under cron.
     """
 
-    def __init__(self, spawned: Spawned, output: OutputSink, *, allow_daemons: bool = False) -> None:
+    def __init__(self, spawned: Spawned, write: Callable[[bytes], None], *, allow_daemons: bool = False) -> None:
         self._loop = asyncio.get_running_loop()
         self._control, self._output_end = spawned
         self._allow_daemons = allow_daemons
         self._has_exited = False
         self.on_exit: Callable[[int], None] = lambda _: None
         """Receives the command's code if it exits before its descendants."""
-        self._stream = PacedStream(output.write, self._on_written)
+        self._stream = PacedStream(write, self._on_written)
         self._rest: asyncio.TimerHandle | None = None
         self.ended = asyncio.Event()
         self.error: str | None = None
@@ -89,7 +75,7 @@ class Child:
 
     def mute(self) -> None:
         """Discard any further output."""
-        self._stream.consume = NO_OUTPUT.write
+        self._stream.consume = lambda _: None
 
     def terminate(self) -> None:
         """Send SIGTERM to all processes."""

@@ -14,7 +14,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM
 from executor.process.allow_list import Allowed
-from executor.process.child_process import NO_OUTPUT, Child, Spawned, spawn
+from executor.process.child_process import Child, Spawned, spawn
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
 from executor.process.reaper import ForkServer, Launch, cannot_start
 from executor.process.runner import Origin, Progress, signal_name
@@ -54,7 +54,7 @@ class CommandRunner:
         allow_daemons = bool(assignment.target.get("allow_daemons"))
         progress.may_be_running = True
         try:
-            child = Child(await self._spawn(assignment), output, allow_daemons=allow_daemons)
+            child = Child(await self._spawn(assignment), output.write, allow_daemons=allow_daemons)
         except OSError as failure:
             return Outcome.failure(cannot_start(failure))
         child.on_exit = on_exit
@@ -112,7 +112,7 @@ class CommandRunner:
         except asyncio.CancelledError:
             await asyncio.wait([spawning])
             if spawning.exception() is None:
-                await self._kill_rest(Child(spawning.result(), NO_OUTPUT), assignment)
+                await self._kill_rest(Child(spawning.result(), lambda _: None), assignment)
             raise
 
     def _own(self, matches: Callable[[Origin], bool]) -> Callable[[Environment], bool]:

@@ -139,7 +139,13 @@ def _outcome_of(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> Out
     """Return the outcome of a container that exited by itself."""
     if code == 0:
         return Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
-    return Outcome(kind=OutcomeKind.FAILED, status=code, detail=_describe_code(plan, code, state))
+    if state.get("OOMKilled"):
+        limit = "the node's memory" if plan.memory_mb is None else f"memory_mb ({plan.memory_mb})"
+        detail = f"killed: it needed more than {limit}"
+    else:
+        name = signal_name(code)
+        detail = f"exit code {code}" + (f" ({name})" if name else "")
+    return Outcome(kind=OutcomeKind.FAILED, status=code, detail=detail)
 
 
 def _failure(plan: ContainerPlan, message: str) -> Outcome:
@@ -148,11 +154,3 @@ def _failure(plan: ContainerPlan, message: str) -> Outcome:
         message = message.rpartition(noise)[2]
     text = mask_values(message.removesuffix(": unknown"), plan.given)
     return Outcome.failure(text)
-
-
-def _describe_code(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> str:
-    if state.get("OOMKilled"):
-        limit = "the node's memory" if plan.memory_mb is None else f"memory_mb ({plan.memory_mb})"
-        return f"killed: it needed more than {limit}"
-    name = signal_name(code)
-    return f"exit code {code}" + (f" ({name})" if name else "")

@@ -35,7 +35,7 @@ class Connection:
         self._unsent = bytearray()
         self._writer: asyncio.StreamWriter | None = None
         self._reads: dict[Key, asyncio.Future[Output | None]] = {}
-        self._is_closing = False
+        self.is_open = True
         self.task = asyncio.create_task(self._receive())
 
     @classmethod
@@ -63,10 +63,6 @@ class Connection:
                 )
             return cls.to_existing(settings.socket)
 
-    @property
-    def is_open(self) -> bool:
-        return not self._is_closing
-
     def send(self, request: Message) -> None:
         """Queue a request, or drop it if the connection is closed. Raises ValueError if it cannot be encoded."""
         if self._writer is None:
@@ -88,7 +84,7 @@ class Connection:
     def close(self) -> None:
         """Disconnect after the queued requests are sent. `task` finishes within CLOSE_S."""
         if self.is_open:
-            self._is_closing = True
+            self.is_open = False
             if self._writer is not None and not self._writer.is_closing():
                 self._writer.write_eof()
             timer = asyncio.get_running_loop().call_later(CLOSE_S if self.hello.done() else 0, self.task.cancel)
@@ -107,7 +103,7 @@ class Connection:
                 self.hello.set_result(hello)
                 await self._receive_output(reader, hello)
         finally:
-            self._is_closing = True
+            self.is_open = False
             if self._writer is not None:
                 self._writer.transport.abort()
             else:
