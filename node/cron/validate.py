@@ -28,7 +28,6 @@ def validate_expression(text: str, index: int | None = None) -> Cron | Every:
         raise InvalidSchedule(
             field="schedule",
             index=index,
-            part=error.part,
             reason=error.reason,
             suggestion=suggestion,
             settings="dst_gap skip and dst_fold both" if is_now_fixed else "",

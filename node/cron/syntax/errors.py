@@ -6,9 +6,9 @@ from __future__ import annotations
 class InvalidSchedule(ValueError):
     """An invalid schedule, time zone or timestamp.
 
-    `field` is the API field ("schedule", "tz", "run_at"), `index` the position in a list of expressions, and `part` the
-    cron field ("hour"), if any. `suggestion` is a valid value for `field`, or None if the intent is unclear.
-    `settings` names other fields that the suggestion needs.
+    `field` is the API field ("schedule", "tz", "run_at"), and `index` the position in a list of expressions.
+    `suggestion` is a valid value for `field`, or None if the intent is unclear. `settings` names other fields that the
+    suggestion needs.
     """
 
     def __init__(
@@ -19,15 +19,13 @@ class InvalidSchedule(ValueError):
         suggestion: str | None = None,
         settings: str = "",
         index: int | None = None,
-        part: str | None = None,
     ) -> None:
-        super().__init__(field, reason, suggestion, index, part)
+        super().__init__(field, reason, suggestion, index)
         self.field = field
         self.reason = reason
         self.suggestion = suggestion
         self.settings = settings
         self.index = index
-        self.part = part
 
     @property
     def message(self) -> str:
@@ -47,7 +45,6 @@ class ParseError(Exception):
     def __init__(self, reason: str, part: str | None = None) -> None:
         super().__init__(reason)
         self.reason = reason if part is None else f"{part}: {reason}"
-        self.part = part
 
 
 def quoted(text: str, characters_max: int = 40) -> str:

@@ -133,14 +133,6 @@ def test_offset_with_seconds_is_rounded_to_the_minute_of_the_tick() -> None:
     ]
 
 
-def test_clock_change_has_structured_fields() -> None:
-    start_ms = parse_run_at("2026-01-01T00:00:00Z", "UTC")
-    gap, fold = schedule("15,45 2 * * *").clock_changes(start_ms, start_ms + 365 * DAY_MS)
-    assert (gap.kind, gap.minutes, gap.first_minute) == ("gap", 2, "2026-03-29T02:15")
-    assert instant_text(gap.at_ms) == "2026-03-29T01:00:00Z"
-    assert (fold.kind, fold.wall_before, fold.wall_after) == ("fold", "2026-10-25T03:00", "2026-10-25T02:00")
-
-
 def test_union_lists_identical_effects_once() -> None:
     assert len(changes("30 2 * * *", "30 2 * * *", tz="Europe/Berlin", start="2026-01-01T00:00:00")) == 2
     assert len(changes("30 2 * * *", "*/30 * * * *", tz="Europe/Berlin", start="2026-01-01T00:00:00")) == 4

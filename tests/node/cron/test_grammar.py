@@ -336,7 +336,7 @@ def test_error_has_the_field_reason_and_suggestion(
     text: str, part: str | None, reason: str, suggestion: str | None
 ) -> None:
     error = rejection(text)
-    assert (error.field, error.index, error.part) == ("schedule", None, part)
+    assert (error.field, error.index) == ("schedule", None)
     assert reason in error.reason
     assert part is None or error.reason.startswith(f"{part}: ")
     assert error.suggestion == suggestion
