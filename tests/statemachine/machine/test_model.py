@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.model.records import JobStats, Run, Session
+from statemachine.model.records import JobStats, Run, RunState, Session
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_backfill, decode_run, decode_stats
@@ -108,7 +108,8 @@ def state_of(driver: Driver) -> dict[str, Any]:
             "sessions": {session.node: session for session in view.sessions()},
             "ended": set(view.ended_sessions()),
             "due": {tick.job_id: tick.due_ms for tick in view.due_until(2**47 - 1)},
-            "jobs": {job.job_id: job for job in view.jobs(limit=100)},
+            # Interruptions decide nothing, and the explain tests cover them.
+            "jobs": {job.job_id: replace(job, interruptions=()) for job in view.jobs(limit=100)},
             "teams": {name: team for name in view.team_names() if (team := view.team(name))},
             "buckets": {
                 bucket: (owner.node, owner.epoch) for bucket, owner in enumerate(view.buckets()) if owner.epoch
@@ -139,12 +140,14 @@ def without_lane(run: Run) -> Run:
     """Drop the fields that the model does not encode.
 
     The invariants check the lane and tags against the job. `waits` decides nothing, and the explain tests cover it.
+    The tests of the dead list cover the content of `death`.
     """
+    assert (run.death is not None) == (run.state is RunState.DEAD)
     attempts = tuple(
         replace(attempt, detail=str(attempt.detail).partition(":")[0]) if attempt.outcome == "lost" else attempt
         for attempt in run.attempts
     )
-    return replace(run, lane=b"", run_on={}, attempts=attempts, waits=())
+    return replace(run, lane=b"", run_on={}, attempts=attempts, waits=(), death=None)
 
 
 def state_of_model(model: Model) -> dict[str, Any]:
