@@ -17,7 +17,8 @@ from tests.support.browser.guarded import Guarded, guarded_dashboard
 from tests.support.browser.screen import Screen
 
 DISPLAY_ZONE = ZoneInfo("Asia/Kathmandu")
-JOB_ZONE = ZoneInfo("America/New_York")
+JOB_ZONE = ZoneInfo("America/Panama")
+"""A zone without clock changes. The pages describe a change that affects the job in the job's own zone."""
 BROWSER_ZONE = "Pacific/Honolulu"
 NEAR_MINUTES = 150
 """Every sample time is this close to the current time of day. In any of the other zones, it would be further away."""
