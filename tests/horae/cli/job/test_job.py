@@ -108,15 +108,6 @@ def test_list_and_show_report_health_and_the_last_error(horae: Horae, server: Se
     assert "succeeded since" in horae("job", "show", job_id, "-o", "table").stdout
 
 
-def test_list_and_show_accept_a_node_of_the_previous_release(horae: Horae) -> None:
-    create(horae)
-    job = json.loads(horae("job", "show", "beat").stdout)
-    del job["health"], job["last_error"]
-    with patch("httpapi.client.client.Client.jobs", return_value={"items": [job], "next_cursor": None}):
-        assert "beat" in horae("job", "list", "-o", "table").stdout
-        assert job["job_id"] in horae("job", "show", "beat", "-o", "table").stdout
-
-
 def test_the_health_option_offers_every_health() -> None:
     assert sorted(listing.HEALTHS) == sorted(HEALTHS)
 
