@@ -21,7 +21,6 @@ from node.leader.retention import RetentionLoop
 from node.policy.plans import PlanCache
 from node.runlogs.store import RunLogs
 from node.scheduling.backfill_steps import BackfillSteps
-from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews
@@ -147,7 +146,7 @@ class Runtime:
             log=log,
             reader=reader,
             clock=clock,
-            ticker=_ticker(config, plans, clock, metrics),
+            ticker=Ticker(config, plans, monotonic=clock.monotonic, on_deferred=metrics.count_deferred_tick),
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
@@ -362,19 +361,6 @@ class Runtime:
             clock_ms = view.clock_ms()
         if clock_ms is not None:
             await self._logs.prune(clock_ms - self._config.logs_keep_days * DAY_MS)
-
-
-def _ticker(config: NodeConfig, plans: PlanCache, clock: Clock, metrics: Metrics) -> Ticker:
-    return Ticker(
-        node=config.node,
-        plans=plans,
-        look_ahead=LookAhead(config.cluster),
-        fires_max=config.fires_in_flight_max,
-        releases_max=config.releases_in_flight_max,
-        rescan_every_ms=round(config.rescan_every_s * 1000),
-        monotonic=clock.monotonic,
-        on_deferred=metrics.count_deferred_tick,
-    )
 
 
 def _connection_errors(status: LogStatus) -> str:

@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.archive.compaction import expired_files, find_kept_runs, merges
-from node.archive.manifest import ArchiveError, Manifest
+from node.archive.manifest import ArchiveError, Manifest, read_manifest
 from node.archive.scan import ArchiveScan, Batch
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
@@ -118,7 +118,7 @@ class Archiver:
         now_ms = self._now_ms()
         if now_ms is None:
             return False
-        files = await self._manifest.files()
+        _, files = await read_manifest(self._reader)
         if await self._expire_all(expired_files(files, now_ms, self._config.runs_keep_days), now_ms):
             return True
         if self._log.status.low_disks:

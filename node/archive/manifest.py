@@ -13,10 +13,10 @@ from node.archive.folder import sha256_of
 from node.archive.peers import COPIED, Copy
 from node.archive.store import ArchiveStore, s3_key
 from node.base.clock import Clock
+from node.base.proposals import commit
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log
+from raftlog.base.interface import Log
 from statemachine.model.history_files import HistoryFile
-from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import ChangeHistoryFiles, Command
 from statemachine.reader import StateReader
 
@@ -44,9 +44,6 @@ class Manifest:
         self._reader = reader
         self._clock = clock
 
-    async def files(self) -> list[HistoryFile]:
-        return (await read_manifest(self._reader))[1]
-
     async def add(self, incoming: Path, draft: HistoryFile, replaced: Sequence[HistoryFile] = ()) -> HistoryFile:
         """Store the temporary file `incoming`, which `draft` describes, and list it in place of `replaced`."""
         size_bytes, sha256 = await asyncio.to_thread(lambda: (incoming.stat().st_size, sha256_of(incoming)))
@@ -66,7 +63,7 @@ class Manifest:
 
     async def propose(self, command: Command) -> None:
         try:
-            reply = decode_reply(await self._log.propose(encode_command(command), lane=Lane.WORK, timeout_s=PROPOSE_S))
+            reply = await commit(self._log, command, PROPOSE_S)
         except LogError as error:
             raise ArchiveError(str(error)) from None
         if reply.code != "ok":

@@ -66,15 +66,8 @@ SLICE_MIN = 128
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ActionDone:
-    """Event: a proposed action completed or failed, and may be proposed again."""
-
-    key: ActionKey
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class Action:
-    """A command to propose, and the key under which to report its completion."""
+    """A command to propose. Call `Coordinator.on_result` afterwards."""
 
     key: ActionKey
     command: LeaderCommand
@@ -148,20 +141,15 @@ class Coordinator:
         """Record a session's latest renewal, in any role. Read the session before the clock."""
         _observe_renewals(self._first_seen, now_s, (session,))
 
-    def step(
-        self,
-        now_s: float,
-        now_ms: int,
-        view: ReadView,
-        results: Sequence[ActionDone] = (),
-        disconnected: Collection[str] = (),
-    ) -> list[Action]:
+    def on_result(self, action: Action) -> None:
+        """Record that an action completed or failed, so that it may be proposed again."""
+        self._proposed.pop(action.key, None)
+
+    def step(self, now_s: float, now_ms: int, view: ReadView, disconnected: Collection[str] = ()) -> list[Action]:
         """Return the actions to propose. `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for timestamps.
 
         `disconnected` are the members that have no Raft connection to this node.
         """
-        for result in results:
-            self._proposed.pop(result.key, None)
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
             self._last_renewals.clear()
         self._last_step_s = now_s

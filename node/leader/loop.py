@@ -8,15 +8,15 @@ from itertools import filterfalse
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.proposals import commit
 from node.base.tasks import Tasks, Wakeup
-from node.leader.coordinator import Action, ActionDone, Coordinator, LeaderCommand
-from node.leader.repair import Repairer, RepairFinished
+from node.leader.coordinator import Action, Coordinator, LeaderCommand
+from node.leader.repair import Repairer
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model import cluster_version
 from statemachine.model.records import Session
-from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import (
     HEALTHY,
     AnyReply,
@@ -53,11 +53,9 @@ class LeaderLoop:
         self._clock = clock
         self._coordinator = Coordinator(config.cluster)
         self._repairer = Repairer()
-        self._finished_repairs: list[RepairFinished] = []
         self._term: int | None = None
         self._version_check_s = float("-inf")
         self._raise_by_s: float | None = None
-        self._done: list[ActionDone] = []
         self._tasks = Tasks()
         self._wakeup = Wakeup()
 
@@ -86,15 +84,13 @@ class LeaderLoop:
         self._term = status.term
         if status.role is not Role.LEADER:
             return
-        done, self._done = self._done, []
-        finished, self._finished_repairs = self._finished_repairs, []
         with self._reader.read_view() as view:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
-            actions = self._coordinator.step(now_s, now_ms, view, done, status.disconnected)
+            actions = self._coordinator.step(now_s, now_ms, view, status.disconnected)
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
-            repair = self._repairer.step(now_s, now_ms, view, finished)
+            repair = self._repairer.step(now_s, now_ms, view)
             if now_s >= self._version_check_s:
                 self._version_check_s = now_s + VERSION_CHECK_EVERY_S
                 self._check_version(now_s, now_ms, view, status.members)
@@ -124,58 +120,45 @@ class LeaderLoop:
         for session in view.sessions():
             if session.raft and session.slots and not session.live and session.node not in members:
                 command = RetireMember(now_ms=now_ms, node=session.node, incarnation=session.incarnation)
-                self._tasks.spawn(self._retire(command))
-
-    async def _retire(self, command: RetireMember) -> None:
-        try:
-            await self._propose_once(command, Lane.WORK)
-        except LogError as error:
-            logger.warning("failed to retire the removed member %s: %s", command.node, error)
+                self._tasks.spawn(self._commit(command, f"retire the removed member {session.node}"))
 
     async def _raise_version(self, command: RaiseVersion) -> None:
-        try:
-            reply = await self._propose_once(command, Lane.WORK)
-        except LogError as error:
-            logger.warning("failed to raise the cluster version to %d: %s", command.version, error)
-        else:
-            if reply.code == "ok":
-                logger.info("raised the cluster version to %d", command.version)
+        reply = await self._commit(command, f"raise the cluster version to {command.version}")
+        if reply is not None and reply.code == "ok":
+            logger.info("raised the cluster version to %d", command.version)
 
     async def _repair(self, repair: Repair) -> None:
-        try:
-            reply = await self._propose_once(repair, Lane.WORK)
-        except LogError as error:
-            logger.warning("failed to propose repairs for stuck records: %s", error)
-        else:
-            codes = reply.codes if isinstance(reply, RepairReply) else ()
-            for item, code in zip(repair.items, codes, strict=False):
-                if code != HEALTHY:
-                    subject = subject_of(item.table, item.key)
-                    fields = {"run_id": subject} if item.table in RUN_ID_AT else {}
-                    logger.warning("repaired %s in %s: %s", subject, item.table, code, extra=fields)
-        self._finished_repairs.append(RepairFinished())
+        reply = await self._commit(repair, "propose repairs for stuck records")
+        codes = reply.codes if isinstance(reply, RepairReply) else ()
+        for item, code in zip(repair.items, codes, strict=False):
+            if code != HEALTHY:
+                subject = subject_of(item.table, item.key)
+                fields = {"run_id": subject} if item.table in RUN_ID_AT else {}
+                logger.warning("repaired %s in %s: %s", subject, item.table, code, extra=fields)
+        self._repairer.on_result()
 
     async def _propose(self, action: Action) -> None:
-        lane = Lane.URGENT if action.is_urgent else Lane.WORK
-        try:
-            reply = await self._propose_once(action.command, lane)
-            while isinstance(reply, SessionReply) and reply.remaining:
-                # Repeat without delay: a dead node may hold tens of thousands of claims.
-                reply = await self._propose_once(action.command, lane)
-        except LogError as error:
-            logger.warning("failed to %s: %s", _describe(action.command), error)
-        else:
+        purpose, lane = _describe(action.command), Lane.URGENT if action.is_urgent else Lane.WORK
+        reply = await self._commit(action.command, purpose, lane)
+        while isinstance(reply, SessionReply) and reply.remaining:
+            # Repeat without delay: a dead node may hold tens of thousands of claims.
+            reply = await self._commit(action.command, purpose, lane)
+        if reply is not None:
             _log_result(action.command, reply.code, self._is_remote)
-        self._done.append(ActionDone(key=action.key))
+        self._coordinator.on_result(action)
 
     def _is_remote(self, run_id: str) -> bool:
         with self._reader.read_view() as view:
             run = view.run(run_id)
         return run is not None and run.is_remote
 
-    async def _propose_once(self, command: Command, lane: Lane) -> AnyReply:
-        data, timeout_s = encode_command(command), self._config.propose_timeout_s
-        return decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
+    async def _commit(self, command: Command, purpose: str, lane: Lane = Lane.WORK) -> AnyReply | None:
+        """Return the command's reply. If there is none, log "failed to `purpose`" and return None."""
+        try:
+            return await commit(self._log, command, self._config.propose_timeout_s, lane=lane)
+        except LogError as error:
+            logger.warning("failed to %s: %s", purpose, error)
+            return None
 
 
 def _describe(command: LeaderCommand) -> str:

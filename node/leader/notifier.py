@@ -17,15 +17,15 @@ from executor.base.pacing import CURRENT_TEAM
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
+from node.base.proposals import commit
 from node.base.tasks import Tasks
 from node.leader.delivery import Delivery, message_id
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log, Role
+from raftlog.base.interface import Log, Role
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import Notification
 from statemachine.model.targets import host_of
-from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReportNotification
 from statemachine.reader import StateReader
 
@@ -116,8 +116,7 @@ class Notifier:
         reason = None if error is None else error[:DETAIL_LENGTH_MAX]
         command = ReportNotification(now_ms=self._clock.wall_ms(), at_ms=at_ms, number=number, error=reason)
         try:
-            data, timeout_s = encode_command(command), self._config.propose_timeout_s
-            await self._log.propose(data, lane=Lane.WORK, timeout_s=timeout_s)
+            await commit(self._log, command, self._config.propose_timeout_s)
         except LogError as failure:
             logger.warning("failed to record a notification result; it will be sent again: %s", failure)
             return

@@ -15,11 +15,11 @@ from itertools import islice
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import DecryptionError, SecretCipher
+from node.base.proposals import commit
 from node.session.key_check import newer_reports
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log, Role
+from raftlog.base.interface import Log, Role
 from statemachine.model.limits import REENCRYPTED_SECRETS_MAX
-from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReencryptItem, ReencryptSecrets
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -60,9 +60,9 @@ class ReencryptionLoop:
         with self._reader.read_view() as view:
             items = self._next_batch(view)
         if items:
-            data = encode_command(ReencryptSecrets(now_ms=self._clock.wall_ms(), items=tuple(items)))
+            command = ReencryptSecrets(now_ms=self._clock.wall_ms(), items=tuple(items))
             try:
-                await self._log.propose(data, lane=Lane.WORK, timeout_s=self._config.propose_timeout_s)
+                await commit(self._log, command, self._config.propose_timeout_s)
             except LogError as error:
                 logger.warning("failed to re-encrypt secrets: %s", error)
                 return False

@@ -10,7 +10,6 @@ covers only their overdue rows.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
@@ -30,11 +29,6 @@ REPEAT_AFTER_S = 600.0
 """Time before the same item is proposed again, whatever the result."""
 PROPOSED_MAX = 4_096
 """Maximum number of recently proposed repairs to track. At this limit, no new repairs are proposed."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class RepairFinished:
-    """Event: the proposed repair completed or failed."""
 
 
 @dataclass(slots=True)
@@ -73,13 +67,15 @@ class Repairer:
         self._start_s = None
         self._is_idle = True
 
-    def step(self, now_s: float, now_ms: int, view: ReadView, events: Sequence[RepairFinished] = ()) -> Repair | None:
+    def on_result(self) -> None:
+        """Record that the proposed repair completed or failed."""
+        self._is_idle = True
+
+    def step(self, now_s: float, now_ms: int, view: ReadView) -> Repair | None:
         """Return a repair command, if one is needed and none is in flight.
 
         `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for the timestamp.
         """
-        if events:
-            self._is_idle = True
         if self._start_s is None or now_s - self._last_s > STALLED_S:
             self._start_s = now_s + START_DELAY_S
         self._last_s = now_s

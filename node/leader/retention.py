@@ -13,12 +13,12 @@ from collections.abc import Sequence
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
+from node.base.proposals import commit
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log, Role
+from raftlog.base.interface import Log, Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule, retention_rule
 from statemachine.model.limits import PRUNED_RUNS_MAX
 from statemachine.model.records import Job
-from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import PruneItem, PruneRuns
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -133,17 +133,13 @@ class RetentionLoop:
 
     async def _prune(self, items: Sequence[PruneItem]) -> None:
         command = PruneRuns(now_ms=self._clock.wall_ms(), items=tuple(items))
+        runs = sum(len(item.run_ids) for item in items)
         try:
-            data, timeout_s = encode_command(command), self._config.propose_timeout_s
-            reply = decode_reply(await self._log.propose(data, lane=Lane.WORK, timeout_s=timeout_s))
+            reply = await commit(self._log, command, self._config.propose_timeout_s)
         except LogError as error:
             logger.warning("failed to prune run history: %s", error)
         else:
             if reply.code == "ok":
-                logger.info("pruned %d expired runs of %d jobs", _count(items), len(items))
+                logger.info("pruned %d expired runs of %d jobs", runs, len(items))
             else:
-                logger.info("request to prune %d runs was rejected: %s", _count(items), reply.code)
-
-
-def _count(items: Sequence[PruneItem]) -> int:
-    return sum(len(item.run_ids) for item in items)
+                logger.info("request to prune %d runs was rejected: %s", runs, reply.code)

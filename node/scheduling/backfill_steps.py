@@ -5,8 +5,7 @@ As in the ticker, each proposal is a compare-and-set, so after a lost response i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
 from itertools import zip_longest
 
 from node.base.isolation import contain
@@ -30,16 +29,8 @@ ERROR_DELAY_MS = 60_000
 """Delay after computing a backfill's ticks raised an error."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class BackfillStepResult:
-    """The result code of a step, or None if there was no response."""
-
-    backfill_id: str
-    code: str | None
-
-
 class BackfillSteps:
-    """Proposer of steps for the backfills in this node's buckets."""
+    """Proposer of steps for the backfills in this node's buckets. Call `on_result` for each."""
 
     def __init__(self, *, node: str, plans: PlanCache, monotonic: Callable[[], float] = lambda: 0.0) -> None:
         self._monotonic = monotonic
@@ -53,12 +44,12 @@ class BackfillSteps:
         self._waits: dict[str, int | None] = {}
         """Time until which each backfill is skipped, or None while its step is in flight."""
 
-    def step(
-        self, now_ms: int, view: ReadView, owned: Mapping[int, int], events: Sequence[BackfillStepResult] = ()
-    ) -> list[StepBackfill]:
+    def on_result(self, now_ms: int, backfill_id: str, code: str | None) -> None:
+        """Record the result code of a backfill's step, or None if there was no response."""
+        self._waits[backfill_id] = now_ms + (0 if code == "ok" else BACKLOG_MS)
+
+    def step(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[StepBackfill]:
         """Return the steps to propose. `owned` maps this node's buckets to their epochs."""
-        for event in events:
-            self._waits[event.backfill_id] = now_ms + (0 if event.code == "ok" else BACKLOG_MS)
         if self._last_ms <= now_ms < self._next_poll_ms or not owned:
             return []
         self._waits = {

@@ -7,22 +7,14 @@ from collections.abc import Callable, Mapping
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.proposals import commit
 from node.base.tasks import Tasks, Wakeup
-from node.scheduling.backfill_steps import BackfillStepResult, BackfillSteps
+from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
-from node.scheduling.ticker import (
-    BucketsReassigned,
-    DueAdded,
-    FireResult,
-    ReleaseResult,
-    Ticker,
-    TickerEvent,
-    TickerStep,
-)
+from node.scheduling.ticker import BucketsReassigned, FireResult, ReleaseResult, Ticker, TickerEvent, TickerStep
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log
-from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import Deadline, Fire, FireReply, Release, StepBackfill
+from raftlog.base.interface import Log
+from statemachine.protocol.commands import AnyReply, Command, Deadline, Fire, FireReply, Release, StepBackfill
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
@@ -55,7 +47,6 @@ class TickLoop:
         self._session = session
         self._deadlines = DeadlineWatch()
         self._events: list[TickerEvent] = []
-        self._backfill_results: list[BackfillStepResult] = []
         self._wakeup = Wakeup()
         self._tasks = Tasks()
         self._owned: Mapping[int, int] = {}
@@ -63,12 +54,9 @@ class TickLoop:
         self.last_step_s = clock.monotonic()
         """Monotonic time of the last step, used to detect a stall."""
 
-    def on_event(self, event: DueAdded | BucketsReassigned) -> None:
+    def on_event(self, event: TickerEvent) -> None:
         if isinstance(event, BucketsReassigned):
             self._owned_until_s = float("-inf")
-        self._enqueue(event)
-
-    def _enqueue(self, event: TickerEvent) -> None:
         self._events.append(event)
         self._wakeup.wake()
 
@@ -79,14 +67,13 @@ class TickLoop:
     def step(self) -> float:
         """Run one step. Return the seconds until the next."""
         events, self._events = self._events, []
-        backfill_results, self._backfill_results = self._backfill_results, []
         self.last_step_s = self._clock.monotonic()
         with self._reader.read_view() as view:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
-            backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned, backfill_results)
+            backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)
             self._propose(step, view)
         for deadline in deadlines:
             self._tasks.spawn(self._enforce_deadline(deadline))
@@ -119,46 +106,41 @@ class TickLoop:
     async def _fire(self, fire: Fire) -> None:
         codes = None
         try:
-            reply = decode_reply(await self._propose_command(fire))
+            reply = await self._commit(fire)
             if isinstance(reply, FireReply) and len(reply.codes) == len(fire.items):
                 codes = reply.codes
             else:
                 logger.error("request to fire %d ticks was rejected: %s", len(fire.items), reply.code)
         except LogError as error:
             logger.warning("failed to fire %d ticks: %s", len(fire.items), error)
-        self._enqueue(FireResult(fire=fire, codes=codes))
+        self.on_event(FireResult(fire=fire, codes=codes))
 
     async def _release(self, release: Release, team: str) -> None:
         resolved = False
         try:
             # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is
             # stale.
-            resolved = decode_reply(await self._propose_command(release, team)).code != "clock_off"
+            resolved = (await self._commit(release, team)).code != "clock_off"
         except LogError as error:
             logger.warning("failed to release run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
-        self._enqueue(ReleaseResult(run_id=release.run_id, token=release.token, resolved=resolved))
+        self.on_event(ReleaseResult(run_id=release.run_id, token=release.token, resolved=resolved))
 
     async def _enforce_deadline(self, deadline: Deadline) -> None:
         try:
-            await self._propose_command(deadline)
+            await self._commit(deadline)
         except LogError as error:
-            logger.warning(
-                "failed to enforce the deadline of run %s: %s",
-                deadline.run_id,
-                error,
-                extra={"run_id": deadline.run_id},
-            )
+            fields = {"run_id": deadline.run_id}
+            logger.warning("failed to enforce the deadline of run %s: %s", deadline.run_id, error, extra=fields)
         self._deadlines.on_result(self._clock.monotonic(), deadline)
 
     async def _step_backfill(self, step: StepBackfill) -> None:
         code = None
         try:
-            code = decode_reply(await self._propose_command(step)).code
+            code = (await self._commit(step)).code
         except LogError as error:
             logger.warning("failed to advance backfill %s: %s", step.backfill_id, error)
-        self._backfill_results.append(BackfillStepResult(backfill_id=step.backfill_id, code=code))
+        self._backfills.on_result(self._clock.wall_ms(), step.backfill_id, code)
         self._wakeup.wake()
 
-    async def _propose_command(self, command: Deadline | Fire | Release | StepBackfill, team: str = "") -> bytes:
-        data, timeout_s = encode_command(command), self._config.propose_timeout_s
-        return await self._log.propose(data, lane=Lane.WORK, flow=team, timeout_s=timeout_s)
+    async def _commit(self, command: Command, team: str = "") -> AnyReply:
+        return await commit(self._log, command, self._config.propose_timeout_s, flow=team)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from node.base.config import COVER_MS
+from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
 from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
@@ -166,20 +166,13 @@ class _TickQueue:
 
 
 class Ticker:
-    """One node's ticker. `fires_max` and `releases_max` limit the commands in flight.
-
-    `on_deferred` is called each time that backpressure defers a job's tick.
-    """
+    """One node's ticker. `on_deferred` is called each time that backpressure defers a job's tick."""
 
     def __init__(
         self,
-        *,
-        node: str,
+        config: NodeConfig,
         plans: PlanCache,
-        look_ahead: LookAhead,
-        fires_max: int,
-        releases_max: int,
-        rescan_every_ms: int,
+        *,
         monotonic: Callable[[], float] = lambda: 0.0,
         on_deferred: Callable[[], None] = lambda: None,
     ) -> None:
@@ -195,12 +188,12 @@ class Ticker:
         self._bypass_at: TimerDue | None = None
         self._bypassed: Counter[str] = Counter()
         self._next_bypass_ms = 0
-        self._node = node
+        self._node = config.node
         self._plans = plans
-        self._look_ahead = look_ahead
-        self._fires_max = self._fires_allowed = fires_max
-        self._releases_max = releases_max
-        self._rescan_every_ms = rescan_every_ms
+        self._look_ahead = LookAhead(config.cluster)
+        self._fires_max = self._fires_allowed = config.fires_in_flight_max
+        self._releases_max = config.releases_in_flight_max
+        self._rescan_every_ms = round(config.rescan_every_s * 1000)
         self._read_to: DuePlace | None = None
         self._read_all = False
         self._next_rescan_ms = 0

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from node.base.config import ClusterSettings
-from node.leader.coordinator import ACTION_RETRY_S, BALANCE_CHECK_EVERY_S, Action, ActionDone, Coordinator
+from node.leader.coordinator import ACTION_RETRY_S, BALANCE_CHECK_EVERY_S, Action, Coordinator
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import BucketOwner, Session
 from statemachine.model.workers import WorkerSession, WorkerTotals
@@ -148,7 +148,7 @@ def test_only_a_disconnected_member_expires_after_the_member_lease(
     """This node sees the last renewal of n3 as a follower, and is elected a second later."""
     coordinator, now_s = Coordinator(CLUSTER), 1.0
     coordinator.observe(0.0, cluster.nodes["n3"])
-    while ("expire", "n3", 1) not in [action.key for action in coordinator.step(now_s, 0, cluster, (), disconnected)]:
+    while ("expire", "n3", 1) not in [action.key for action in coordinator.step(now_s, 0, cluster, disconnected)]:
         now_s += STEP_S
     assert now_s == expected_s
 
@@ -204,7 +204,8 @@ def test_ended_session_is_expired_until_it_holds_no_claims(cluster: Cluster) -> 
     coordinator = Coordinator(CLUSTER)
     (action,) = coordinator.step(0.0, 0, cluster)
     assert action.command == ExpireSession(now_ms=0, node="n3", incarnation=1, renewal=0)
-    assert coordinator.step(0.25, 250, cluster, [ActionDone(key=action.key)]) == [
+    coordinator.on_result(action)
+    assert coordinator.step(0.25, 250, cluster) == [
         replace(action, command=ExpireSession(now_ms=250, node="n3", incarnation=1, renewal=0))
     ]
 
@@ -214,7 +215,8 @@ def test_action_is_repeated_only_after_a_result_or_a_timeout(cluster: Cluster) -
     coordinator = Coordinator(CLUSTER)
     (action,) = coordinator.step(0.0, 0, cluster)
     assert coordinator.step(0.25, 250, cluster) == []
-    assert coordinator.step(0.5, 500, cluster, [ActionDone(key=action.key)]) != []
+    coordinator.on_result(action)
+    assert coordinator.step(0.5, 500, cluster) != []
     proposed = watch(coordinator, cluster, from_s=0.75, until_s=5, renewing=("n2", "n3"))
     assert proposed[0][0] == 0.5 + ACTION_RETRY_S
 

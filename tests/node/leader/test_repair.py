@@ -17,7 +17,6 @@ from node.leader.repair import (
     START_DELAY_S,
     STEP_EVERY_S,
     Repairer,
-    RepairFinished,
 )
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
@@ -123,7 +122,8 @@ def test_repairs_are_batched_with_one_command_in_flight() -> None:
     first = repairer.step(now_s, NOW_MS, view)
     assert first is not None and len(first.items) == REPAIR_ITEMS_MAX
     assert repairer.step(now_s + 1, NOW_MS, view) is None
-    second = repairer.step(now_s + 2, NOW_MS, view, [RepairFinished()])
+    repairer.on_result()
+    second = repairer.step(now_s + 2, NOW_MS, view)
     assert second is not None and {item.key for item in (*first.items, *second.items)} == view.stuck
 
 
@@ -132,7 +132,11 @@ def test_item_is_not_proposed_again_immediately() -> None:
     now_s = pass_start_delay(repairer, view)
     assert repairer.step(now_s, NOW_MS, view) is not None
     times = [now_s + second for second in range(1, round(REPEAT_AFTER_S) + 1)]
-    found = [at_s for at_s in times if repairer.step(at_s, NOW_MS, view, [RepairFinished()]) is not None]
+    found = []
+    for at_s in times:
+        repairer.on_result()
+        if repairer.step(at_s, NOW_MS, view) is not None:
+            found.append(at_s)
     assert found == [now_s + REPEAT_AFTER_S]
 
 
@@ -142,7 +146,8 @@ def test_proposed_items_are_bounded() -> None:
     now_s = pass_start_delay(repairer, view)
     proposed = 0
     for second in range(200):
-        repair = repairer.step(now_s + second, NOW_MS, view, [RepairFinished()])
+        repairer.on_result()
+        repair = repairer.step(now_s + second, NOW_MS, view)
         proposed += 0 if repair is None else len(repair.items)
     assert proposed == PROPOSED_MAX
 

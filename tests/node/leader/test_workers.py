@@ -9,7 +9,7 @@ import pytest
 
 from node.base.config import ClusterSettings
 from node.leader import coordinator
-from node.leader.coordinator import FORGET_AFTER_S, FORGET_OBSERVED_S, SLICE_MIN, ActionDone, Coordinator
+from node.leader.coordinator import FORGET_AFTER_S, FORGET_OBSERVED_S, SLICE_MIN, Coordinator
 from statemachine.model.records import AttemptLease, RunState
 from statemachine.model.workers import WorkerTotals
 from statemachine.protocol import commands as c
@@ -29,7 +29,6 @@ class Leader:
         self.coordinator = Coordinator(SETTINGS)
         self.now_s = 0.0
         self.steps: list[list[c.Command]] = []
-        self._done: list[ActionDone] = []
 
     def run(self, seconds: float, renewing: Sequence[str] = (), step_s: float = STEP_S) -> WorkerTotals:
         for _ in range(round(seconds / step_s)):
@@ -37,11 +36,12 @@ class Leader:
             if renewing:
                 self.driver.apply(renew_workers(*renewing, renewal=len(self.steps) + 1))
             with self.driver.read_view() as view:
-                actions = self.coordinator.step(self.now_s, NOW_MS, view, self._done)
+                actions = self.coordinator.step(self.now_s, NOW_MS, view)
             assert not any(action.is_urgent for action in actions)
             self.steps.append([action.command for action in actions])
             self.driver.apply(*self.steps[-1])
-            self._done = [ActionDone(key=action.key) for action in actions]
+            for action in actions:
+                self.coordinator.on_result(action)
         with self.driver.read_view() as view:
             return view.worker_totals()
 

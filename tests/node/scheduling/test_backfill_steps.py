@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import pytest
 
 from node.policy.plans import PlanCache
-from node.scheduling.backfill_steps import BACKLOG_MS, ERROR_DELAY_MS, POLL_EVERY_MS, BackfillStepResult, BackfillSteps
+from node.scheduling.backfill_steps import BACKLOG_MS, ERROR_DELAY_MS, POLL_EVERY_MS, BackfillSteps
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX
 from statemachine.model.records import Backfill, Calendar, Job
 from statemachine.model.targets import NoopTarget
@@ -90,14 +90,17 @@ def test_one_step_is_in_flight_and_a_rejected_step_backs_off() -> None:
     now_ms += POLL_EVERY_MS
     assert stepper.step(now_ms, state, OWNED) == []
     now_ms += POLL_EVERY_MS
-    assert len(stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code="ok")])) == 1
+    stepper.on_result(now_ms, "b", "ok")
+    assert len(stepper.step(now_ms, state, OWNED)) == 1
     now_ms += POLL_EVERY_MS
     for code in ("backlog", None):
-        assert stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code=code)]) == []
+        stepper.on_result(now_ms, "b", code)
+        assert stepper.step(now_ms, state, OWNED) == []
         now_ms += BACKLOG_MS + POLL_EVERY_MS
         assert len(stepper.step(now_ms, state, OWNED)) == 1
         now_ms += POLL_EVERY_MS
-    assert stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code="backlog")]) == []
+    stepper.on_result(now_ms, "b", "backlog")
+    assert stepper.step(now_ms, state, OWNED) == []
     assert len(stepper.step(now_ms - 10**9, state, OWNED)) == 1, "the clock was set back"
 
 

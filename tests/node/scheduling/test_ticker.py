@@ -24,7 +24,6 @@ from node.scheduling.ticker import (
     DueAdded,
     FireResult,
     ReleaseResult,
-    Ticker,
     TickerStep,
 )
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
@@ -388,15 +387,7 @@ def test_expensive_schedules_end_the_turn_and_the_step(monkeypatch: pytest.Monke
         return make_plan(job)
 
     monkeypatch.setattr("node.policy.plans.make_plan", plan)
-    one = Ticker(
-        node="n1",
-        plans=PlanCache(),
-        look_ahead=LookAhead(CLUSTER),
-        fires_max=8,
-        releases_max=16,
-        rescan_every_ms=1000,
-        monotonic=lambda: 0.008 * compiled.count("default"),
-    )
+    one = ticker(monotonic=lambda: 0.008 * compiled.count("default"))
     assert one.step(BEGIN_MS, state, OWNED).more
     assert (compiled.count("default"), compiled.count("blue")) == (3, 100)
 

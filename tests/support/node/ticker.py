@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from node.base.config import ClusterSettings
+from collections.abc import Callable
+
+from node.base.config import ClusterSettings, NodeConfig
 from node.policy.plans import PlanCache
-from node.scheduling.look_ahead import LookAhead
 from node.scheduling.ticker import (
     Ticker,
 )
@@ -88,12 +89,6 @@ class State:
         return "ok"
 
 
-def ticker() -> Ticker:
-    return Ticker(
-        node="n1",
-        plans=PlanCache(),
-        look_ahead=LookAhead(CLUSTER),
-        fires_max=8,
-        releases_max=16,
-        rescan_every_ms=1000,
-    )
+def ticker(monotonic: Callable[[], float] = lambda: 0.0) -> Ticker:
+    config = NodeConfig(node="n1", http="", raft="", fires_in_flight_max=8, releases_in_flight_max=16)
+    return Ticker(config, PlanCache(), monotonic=monotonic)
