@@ -65,8 +65,10 @@ class Agent:
             waiting=lambda: self.worker.attempts.waiting,
             executors_up=self._reaper.up_by_kind,
         )
+        log = RemoteLog(self.link)
         self._session = WorkerSessionClient(
             config=config,
+            log=log,
             link=self.link,
             clock=member_clock,
             random=random,
@@ -78,7 +80,7 @@ class Agent:
         )
         self.worker: Worker = Worker(
             config=config,
-            log=RemoteLog(self.link),
+            log=log,
             source=self._claims,
             executors=executors,
             logs=self.link.output,

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 
-from node.agent.clock import MemberClock
 from node.agent.link import Link
-from node.base.config import NodeConfig
 from node.base.worker_protocol import Propose, Renew
 from node.session import lease
-from node.session.lease_client import BaseSessionClient, Notify, offered_kind_slots
+from node.session.lease_client import BaseSessionClient, Notify
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
-from statemachine.protocol.codec import decode_command, decode_reply, encode_command
-from statemachine.protocol.commands import ERROR_CODES, AnyReply, Command, Detach, Finish, OpenSession
+from statemachine.protocol.codec import decode_command, decode_reply
+from statemachine.protocol.commands import ERROR_CODES, AnyReply, Detach, Finish
 
 HEALTHY_RENEWALS = 6
 BACKOFF_S_MAX = 8.0
@@ -56,37 +55,21 @@ def _reply_of(results: Sequence[bytes | LogError]) -> bytes:
     return result
 
 
+@dataclass(kw_only=True, eq=False)
 class WorkerSessionClient(BaseSessionClient):
-    """The session client of a stateless worker. The arguments are those of `SessionClient`."""
+    """The session client of a stateless worker."""
 
-    def __init__(
-        self,
-        *,
-        config: NodeConfig,
-        link: Link,
-        clock: MemberClock,
-        random: Callable[[], float],
-        version: str,
-        running: Callable[[], int],
-        kinds: Collection[str],
-        down: Callable[[], Collection[str]],
-        flush_reports: Callable[[], Awaitable[object]],
-    ) -> None:
-        super().__init__(config, clock)
-        self._link = link
-        self._log = RemoteLog(link)
-        self._version = version
-        self._running = running
-        self._kind_slots = offered_kind_slots(config, kinds)
-        self._down = down
-        self._flush_reports = flush_reports
-        self._random = random
+    link: Link
+    random: Callable[[], float]
+    error: str | None = field(default=None, init=False)
+    """The reason why the cluster rejected the last request to open a session."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
         self._short_sessions = 0
         """Consecutive sessions that have not reached HEALTHY_RENEWALS."""
         self._latest = 0
         self._has_latest = asyncio.Event()
-        self.error: str | None = None
-        """The reason why the cluster rejected the last request to open a session."""
 
     def observe_incarnation(self, incarnation: int) -> None:
         """Record the worker's latest session according to the cluster, which forgets stopped workers."""
@@ -95,31 +78,15 @@ class WorkerSessionClient(BaseSessionClient):
 
     async def _open(self, action: lease.Open, notify: Notify) -> None:
         await self._has_latest.wait()
-        if self._short_sessions > 1 and not self._running():
-            await asyncio.sleep(self._random() * min(2.0 ** (self._short_sessions - 1), BACKOFF_S_MAX))
-        await self._flush_reports()
-        incarnation, sent_s = self._latest + 1, self._clock.boottime()
-        command = OpenSession(
-            now_ms=self._clock.wall_ms(),
-            node=self._config.node,
-            incarnation=incarnation,
-            http="",
-            raft="",
-            slots=self._config.slots,
-            ahead=self._config.ahead,
-            version=self._version,
-            version_min=VERSION_MIN,
-            version_max=VERSION_MAX,
-            tzdata="",
-            kind_slots=self._kind_slots,
-            tags=dict(self._config.tags),
-            down=tuple(sorted(self._down())),
-        )
+        if self._short_sessions > 1 and not self.running():
+            await asyncio.sleep(self.random() * min(2.0 ** (self._short_sessions - 1), BACKOFF_S_MAX))
+        await self.flush_reports()
+        incarnation, sent_s = self._latest + 1, self.clock.boottime()
         try:
-            reply = await self._propose(command)
+            reply = await self._propose(self._open_command(incarnation, VERSION_MIN, VERSION_MAX))
         except LogError as error:
             self._set_error(str(error))
-            notify(lease.OpenFailed(opening=action.opening))
+            notify(lease.Opened(opening=action.opening, code=None))
             return
         if reply.code in ("ok", "stale_incarnation"):
             self.observe_incarnation(incarnation)
@@ -138,17 +105,13 @@ class WorkerSessionClient(BaseSessionClient):
         if action.renewal >= HEALTHY_RENEWALS:
             self._short_sessions = 0
         message = Renew(
-            request_id=self._link.next_id(),
+            request_id=self.link.next_id(),
             incarnation=action.incarnation,
             renewal=action.renewal,
-            wall_ms=self._clock.wall_ms(),
+            wall_ms=self.clock.wall_ms(),
             draining=action.draining,
-            running=self._running(),
-            down=tuple(sorted(self._down())),
+            running=self.running(),
+            down=self._down_now(),
         )
-        results = await self._link.request([message], is_urgent=True, timeout_s=self._config.propose_timeout_s)
+        results = await self.link.request([message], is_urgent=True, timeout_s=self.config.propose_timeout_s)
         return decode_reply(_reply_of(results))
-
-    async def _propose(self, command: Command) -> AnyReply:
-        data, timeout_s = encode_command(command), self._config.propose_timeout_s
-        return decode_reply(await self._log.propose(data, lane=Lane.URGENT, timeout_s=timeout_s))

@@ -25,37 +25,23 @@ OPEN_RETRY_S = 0.5
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Opened:
-    """Event: the response to an Open."""
+    """Event: the result of an Open."""
 
     opening: int
-    incarnation: int
-    code: str
+    code: str | None
+    """None if there was no response. The command may have been applied; the next Open finds out."""
+    incarnation: int = 0
     sent_s: float | None = None
     """When the command was first proposed, if that was later than the Open action."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class OpenFailed:
-    """Event: an Open got no response. It may have been applied; the next Open finds out."""
-
-    opening: int
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class Renewed:
-    """Event: the response to a Renew."""
+    """Event: the result of a Renew. `code` is None if there was no response."""
 
     incarnation: int
     renewal: int
-    code: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class RenewFailed:
-    """Event: a Renew got no response."""
-
-    incarnation: int
-    renewal: int
+    code: str | None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -77,7 +63,7 @@ class SetDraining:
     on: bool
 
 
-SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Shutdown | SetDraining
+SessionEvent = Opened | Renewed | Ended | Shutdown | SetDraining
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -175,13 +161,8 @@ class SessionKeeper:
         match event:
             case Opened():
                 self._on_opened(now_s, event)
-            case OpenFailed() if event.opening == self._opening:
-                self._opening_sent_s = None
-                self._open_not_before_s = now_s + OPEN_RETRY_S
             case Renewed() if event.incarnation == self.incarnation:
                 return self._on_renewed(now_s, event)
-            case RenewFailed() if event.incarnation == self.incarnation:
-                self._sent_s.pop(event.renewal, None)
             case Ended() if event.incarnation == self.incarnation:
                 return self._lapse(now_s, "the cluster ended the session")
             case Shutdown():
@@ -212,7 +193,7 @@ class SessionKeeper:
             if sent_s is not None:
                 self.acknowledged_s = max(self.acknowledged_s, sent_s)
             return []
-        if event.code == "renewed":
+        if event.code in (None, "renewed"):
             return []
         return self._lapse(now_s, f"a renewal was rejected: {event.code}")
 

@@ -17,10 +17,8 @@ from node.session.lease import (
     KillUnleased,
     Open,
     Opened,
-    OpenFailed,
     Renew,
     Renewed,
-    RenewFailed,
     SessionKeeper,
     SetDraining,
     Shutdown,
@@ -128,7 +126,7 @@ def test_failed_open_is_retried_after_a_delay() -> None:
     keeper = SessionKeeper(CLUSTER)
     (first,) = keeper.step(0.0)
     assert isinstance(first, Open)
-    assert keeper.step(1.0, [OpenFailed(opening=first.opening)]) == []
+    assert keeper.step(1.0, [Opened(opening=first.opening, code=None)]) == []
     again = keeper.next_step_s(1.0)
     (second,) = keeper.step(again)
     assert isinstance(second, Open) and second.opening != first.opening
@@ -142,7 +140,7 @@ def test_response_to_an_earlier_open_is_ignored() -> None:
     keeper = SessionKeeper(CLUSTER)
     (first,) = keeper.step(0.0)
     assert isinstance(first, Open)
-    keeper.step(0.1, [OpenFailed(opening=first.opening)])
+    keeper.step(0.1, [Opened(opening=first.opening, code=None)])
     keeper.step(5.0)
     keeper.step(5.1, [Opened(opening=first.opening, incarnation=9, code="ok")])
     assert keeper.incarnation is None
@@ -176,7 +174,7 @@ def test_renewals_in_flight_are_bounded() -> None:
     opened(keeper, 0.0)
     sent = [action for step in range(1, 12) for action in keeper.step(step * 1.5) if isinstance(action, Renew)]
     assert len(sent) == RENEWALS_IN_FLIGHT_MAX
-    keeper.step(18.0, [RenewFailed(incarnation=1, renewal=1)])
+    keeper.step(18.0, [Renewed(incarnation=1, renewal=1, code=None)])
     assert keeper.renewal == RENEWALS_IN_FLIGHT_MAX + 1
 
 
@@ -209,9 +207,9 @@ def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain
         events_by_name = {
             "open ok": [Opened(opening=opening, incarnation=number + 1, code="ok")],
             "open refused": [Opened(opening=opening, incarnation=number + 1, code="stale_incarnation")],
-            "open failed": [OpenFailed(opening=opening)],
+            "open failed": [Opened(opening=opening, code=None)],
             "renew ok": [Renewed(incarnation=incarnation, renewal=keeper.renewal, code="ok")],
-            "renew failed": [RenewFailed(incarnation=incarnation, renewal=keeper.renewal)],
+            "renew failed": [Renewed(incarnation=incarnation, renewal=keeper.renewal, code=None)],
             "ended": [Ended(incarnation=incarnation)],
         }
         for action in keeper.step(
