@@ -155,44 +155,33 @@ def compose(
     history = RunHistory(shared, keep_days=config.runs_keep_days)
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
-    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics, archive, history, delivery))
-
-
-def _services(
-    deps: Dependencies,
-    logs: RunLogs,
-    runtime: Runtime,
-    metrics: Metrics,
-    archive: Archive,
-    history: RunHistory,
-    delivery: Delivery,
-) -> Scheduler:
-    cipher = SecretCipher(deps.keys)
-    return Scheduler(
-        jobs=Jobs(deps, history=history),
-        runs=Runs(deps, history=history, logs=logs, secrets=TargetSecrets(deps.reads.reader, cipher)),
-        explanations=Explanations(deps, history=history),
-        overview=Overview(deps),
-        dead_runs=DeadRuns(deps, history=history),
-        logs=Logs(deps, history=history, logs=logs),
+    logs, cipher = deps.logs, SecretCipher(config.keys)
+    service = Scheduler(
+        jobs=Jobs(shared, history=history),
+        runs=Runs(shared, history=history, logs=logs, secrets=TargetSecrets(deps.reader, cipher)),
+        explanations=Explanations(shared, history=history),
+        overview=Overview(shared),
+        dead_runs=DeadRuns(shared, history=history),
+        logs=Logs(shared, history=history, logs=logs),
         events=RunEvents(deps.log),
-        backfills=Backfills(deps),
-        calendars=Calendars(deps),
-        pause=Pause(deps),
-        notifications=Notifications(deps, delivery),
-        teams=Teams(deps),
-        secrets=Secrets(deps, cipher=cipher),
-        tokens=Tokens(deps),
-        audit=Audit(deps),
+        backfills=Backfills(shared),
+        calendars=Calendars(shared),
+        pause=Pause(shared),
+        notifications=Notifications(shared, delivery),
+        teams=Teams(shared),
+        secrets=Secrets(shared, cipher=cipher),
+        tokens=Tokens(shared),
+        audit=Audit(shared),
         archive=archive,
         workers=runtime.gateway,
         cluster=Cluster(
-            deps,
+            shared,
             archive=archive,
-            skews=runtime.skews,
+            skews=skews,
             set_draining=runtime.set_draining,
             drain_worker=runtime.gateway.drain,
             not_ready=runtime.not_ready,
             metrics_text=metrics.text,
         ),
     )
+    return Node(runtime=runtime, service=service)

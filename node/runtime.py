@@ -34,8 +34,10 @@ from node.worker.orphans import Reaper
 from node.worker.target_secrets import TargetSecrets
 from node.worker.timers import ClaimKey
 from node.worker.worker import Worker
+from raftlog.base.config import MIB
 from raftlog.base.errors import LogError
 from raftlog.base.interface import EVERY_NODE, Log, LogStatus
+from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import Session
 from statemachine.model.targets import REMOTE_TYPES, TARGET_TYPES
@@ -63,8 +65,6 @@ if TYPE_CHECKING:
 PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5
 """Time allowed for pending run log uploads at shutdown. The remaining logs are uploaded after the next start."""
-MIB = 1024 * 1024
-DAY_MS = 24 * 3600 * 1000
 STALLED_S = 2.0
 """Time without a tick loop step after which the node is not ready: 20 times the normal interval."""
 LEADERSHIP_TRANSFER_S = 1.0
@@ -105,7 +105,7 @@ class Runtime:
         self._reader = reader
         self._tzdata = tzdata
         self._other_tzdata: dict[str, str] = {}
-        self.skews = skews
+        self._skews = skews
         self.reaper = Reaper(executors)
         self._key_check = KeyCheck(config.keys, reader)
         self.loop_lag = LoopLag(clock.monotonic)
@@ -320,7 +320,7 @@ class Runtime:
         with self._reader.read_view() as view:
             session, clock_ms = view.session(event.node), view.clock_ms()
         if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
-            self.skews.observe_renewal(event.node, event.wall_ms, clock_ms)
+            self._skews.observe_renewal(event.node, event.wall_ms, clock_ms)
         if session is not None:
             self._leader.on_renewed(session)
             self._check_tzdata(session)

@@ -15,7 +15,8 @@ from cryptography import x509
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-DAY_S = 86_400
+from statemachine.model.limits import DAY_S
+
 WARN_BEFORE_S = 14 * DAY_S
 """Time before expiry at which warnings start. Matches the alert rule in deploy/."""
 WARN_EVERY_S = DAY_S

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Any, Protocol
 
 import msgspec
@@ -32,8 +31,6 @@ DEFINITION_BYTES_MAX = 48 * 1024 * 1024
 """Size of all cached definitions: the encoded job, counted twice if the executor has prepared it."""
 PREBUILT_BYTES_MAX = DEFINITION_BYTES_MAX // DEFINITIONS_KEPT_MAX
 """Size of a definition up to which attempts are built ahead of time. They keep it in memory even if it is evicted."""
-INSTANTS_KEPT_MAX = 1_024
-"""Size of the timestamp cache. The runs of a burst share one due time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -106,7 +103,7 @@ class ClaimedAttempt:
             job_id=self.claim.job_id,
             attempt=self.claim.attempt,
             fence_token=self.claim.token,
-            due_at=_cached_rfc3339(self.claim.due_ms),
+            due_at=rfc3339(self.claim.due_ms),
             target=self.definition.target,
             args=self.args,
             timeout_s=min(job.timeout_s, left_s),
@@ -236,6 +233,3 @@ def _args_override(view: WorkerView, claim: RunClaimed) -> bytes | None:
         return view.node_run_args(claim.run_id)
     owner = view.backfill(key.nonce) if key is not None and key.kind is RunKind.BACKFILL else view.run(claim.run_id)
     return None if owner is None else owner.args
-
-
-_cached_rfc3339 = lru_cache(maxsize=INSTANTS_KEPT_MAX)(rfc3339)

@@ -12,7 +12,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from node.base.clock import Clock
@@ -88,8 +88,6 @@ PROMPT_MS = 250
 """An attempt is prompt if it started this soon after its release, and short if it took no longer."""
 
 logger = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class Worker:
@@ -229,11 +227,12 @@ class Worker:
         """Renew, start and report once. Return the seconds until the next step."""
         now_s = self._clock.boottime()
         self._kill_expired(now_s)
-        self._act(self._keeper.step(now_s, _pop_all(self._session_events)))
+        session_events, self._session_events = self._session_events, []
+        self._act(self._keeper.step(now_s, session_events))
         self.leases.renew(self._keeper.acknowledged_s)
         self._follow_session()
         self._enforce_drain_deadline()
-        events = _pop_all(self._timer_events)
+        events, self._timer_events = self._timer_events, []
         self._withdraw_superseded(events)
         # While fenced, pass time 0: the timers still process events, but no claim becomes due.
         due = self._timers.step(self._clock.wall_ms() if self._may_start_and_report() else 0, events)
@@ -604,9 +603,3 @@ class Worker:
 
 def _has_ended(incarnation: int, session: Session) -> bool:
     return session.incarnation > incarnation or (session.incarnation == incarnation and not session.live)
-
-
-def _pop_all(events: list[T]) -> list[T]:
-    taken = events[:]
-    events.clear()
-    return taken
