@@ -55,7 +55,8 @@ def account_ticks(
     due_ms: int | None = expected_ms
     is_catching_up = job.misfire_policy == "catch_up"
     if is_catching_up and expected_ms <= late_ms:
-        skips += _too_old(ticks, expected_ms, min(late_ms, _oldest_ms(job, now_ms, jitter_ms) - 1))
+        too_old_ms = min(late_ms, _oldest_ms(job, now_ms, jitter_ms) - 1)
+        skips += _skip_range(ticks, expected_ms, too_old_ms, f"{SkipReason.MISFIRE}: older than misfire_window_s")
         due_ms = ticks.next(skips[-1].until_ms) if skips else expected_ms
         runs_max = min(runs_max, CATCH_UP_SLICE_MAX)
     elif expected_ms <= late_ms:
@@ -77,10 +78,6 @@ def account_ticks(
         runs.append(FireRun(due_ms=due_ms, release_ms=due_ms + jitter_ms, catch_up=is_missed))
         due_ms = ticks.next(due_ms)
     return Account(runs=tuple(runs), skips=tuple(skips), next_ms=due_ms)
-
-
-def _too_old(ticks: Schedule, first_ms: int, until_ms: int) -> tuple[FireSkip, ...]:
-    return _skip_range(ticks, first_ms, until_ms, f"{SkipReason.MISFIRE}: older than misfire_window_s")
 
 
 def _missed_run(

@@ -7,34 +7,30 @@ recorded in a skipped range; it is never dropped.
 from __future__ import annotations
 
 from collections.abc import Set
-from dataclasses import dataclass
 
 from node.cron.schedule import Schedule
+from node.interface.jobs import ResumeFrom
 from node.policy.misfire import skip_range, without_recorded
+from node.policy.plans import make_plan
 from node.policy.validation import Before
 from statemachine.model.records import SkipReason
 from statemachine.protocol.commands import FireSkip
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ResumePoint:
-    """The job's next tick (None if there is none) and the range skipped to get there."""
+def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | None, FireSkip | None]:
+    """Return a paused job's next tick, if it has one, and the range that is skipped to get there.
 
-    first_due_ms: int | None
-    skip: FireSkip | None
-
-
-def resume_from_now(ticks: Schedule, before: Before, released_ms: int) -> ResumePoint:
-    """Resume a paused job from now. The ticks released during the pause become one skipped range."""
-    skip = skipped_range(ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
-    return ResumePoint(first_due_ms=ticks.next(max(released_ms, before.floor_ms)), skip=skip)
-
-
-def resume_from_pause(ticks: Schedule, unrecorded_ms: int | None, since_ms: int) -> ResumePoint:
-    """Resume a job from the time it was paused. Its misfire policy handles the ticks since then."""
-    first_ms = ticks.next(since_ms)
-    known = [at_ms for at_ms in (first_ms, unrecorded_ms) if at_ms is not None]
-    return ResumePoint(first_due_ms=min(known, default=None), skip=None)
+    From `now`, the ticks released during the pause are skipped. From `paused_at`, the misfire policy handles them.
+    """
+    if before.job.paused_ms is None:
+        return None, None
+    plan = make_plan(before.job)
+    if since == "now":
+        released_ms = now_ms - plan.jitter_ms
+        skip = skipped_range(plan.ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
+        return plan.ticks.next(max(released_ms, before.floor_ms)), skip
+    first_ms = plan.ticks.next(before.since_ms(now_ms, plan.jitter_ms))
+    return min((at_ms for at_ms in (first_ms, before.unrecorded_ms) if at_ms is not None), default=None), None
 
 
 def skipped_range(

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import compress
 from operator import attrgetter, itemgetter, ne
-from typing import Any, NoReturn
+from typing import Any
 
 import msgspec
 
@@ -82,14 +82,6 @@ class Before:
         """Return the time after which ticks may be rescheduled, because none was released by now or by the pause."""
         since_ms = now_ms if self.job.paused_ms is None else self.job.paused_ms
         return max(since_ms - jitter_ms, self.floor_ms)
-
-
-class _Rejected(Exception):
-    """An invalid time field. The arguments are the path and the message."""
-
-
-def _reject(path: str, message: str) -> NoReturn:
-    raise _Rejected(path, message)
 
 
 def admit(
@@ -245,11 +237,14 @@ def _parse_times(
             return Times(spec=spec, first_due_ms=_continue_at_ms(request, schedule, job_id, now_ms, before))
         since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
         if before is not None and spec.run_at_ms is not None and spec.run_at_ms <= (before.settled_ms or -1):
-            _reject("run_at", f"the run at {instant_text(spec.run_at_ms)} was already skipped; use a later time")
+            raise InvalidSchedule(
+                field="run_at",
+                reason=f"the run at {instant_text(spec.run_at_ms)} was already skipped; use a later time",
+            )
         return Times(spec=spec, first_due_ms=_first_due_ms(request, schedule, spec, now_ms, since_ms))
-    except (InvalidSchedule, _Rejected) as error:
+    except InvalidSchedule as error:
         errors.append(_error_at(error))
-        if isinstance(error, InvalidSchedule) and error.field == "tz":
+        if error.field == "tz":
             errors += _errors_in_any_zone(request, job_id)
         return None
 
@@ -258,7 +253,7 @@ def _errors_in_any_zone(request: JobRequest, job_id: str) -> Iterator[ErrorAt]:
     """Check the times in UTC, so that an invalid time zone does not hide other errors."""
     try:
         compile_schedule(_schedule_spec(request, TZ_WITHOUT_WALL_TIMES), job_id)
-    except (InvalidSchedule, _Rejected) as error:
+    except InvalidSchedule as error:
         yield _error_at(error)
 
 
@@ -266,7 +261,7 @@ def _schedule_spec(request: JobRequest, tz: str) -> ScheduleSpec:
     if request.run_at is not None:
         for field in ("starts_at", "ends_at"):
             if getattr(request, field) is not None:
-                _reject(field, "applies only to recurring jobs; omit it when run_at is set")
+                raise InvalidSchedule(field=field, reason="applies only to recurring jobs; omit it when run_at is set")
         return ScheduleSpec(run_at_ms=parse_run_at(request.run_at, tz), tz=tz)
     expressions = (request.schedule,) if isinstance(request.schedule, str) else tuple(request.schedule or ())
     return ScheduleSpec(
@@ -282,7 +277,7 @@ def _schedule_spec(request: JobRequest, tz: str) -> ScheduleSpec:
 def _bound_ms(field: str, text: str | None, tz: str) -> int | None:
     at_ms = None if text is None else parse_run_at(text, tz, field=field)
     if at_ms is not None and not 0 <= at_ms <= TIME_MS_MAX:
-        _reject(field, "is too far in the past or future; omit it for no limit")
+        raise InvalidSchedule(field=field, reason="is too far in the past or future; omit it for no limit")
     return at_ms
 
 
@@ -317,27 +312,27 @@ def _first_due_ms(request: JobRequest, schedule: Schedule, spec: ScheduleSpec, n
     first_due_ms = schedule.next(since_ms)
     if first_due_ms is None:
         field = "schedule" if spec.ends_at_ms is None else "ends_at"
-        _reject(field, f"the schedule has no tick after the current time, {instant_text(now_ms)}")
+        raise InvalidSchedule(
+            field=field, reason=f"the schedule has no tick after the current time, {instant_text(now_ms)}"
+        )
     if not 0 <= first_due_ms <= TIME_MS_MAX:
-        _reject("schedule", "the first tick is too far in the future")
+        raise InvalidSchedule(field="schedule", reason="the first tick is too far in the future")
     return first_due_ms
 
 
 def _check_run_at(request: JobRequest, run_at_ms: int, now_ms: int) -> None:
     late_s = (now_ms - run_at_ms) / 1000
     if late_s > request.misfire_grace_s:
-        _reject(
-            "run_at",
-            f"{instant_text(run_at_ms)} was {late_s:.0f} s ago, more than misfire_grace_s "
+        raise InvalidSchedule(
+            field="run_at",
+            reason=f"{instant_text(run_at_ms)} was {late_s:.0f} s ago, more than misfire_grace_s "
             f"({request.misfire_grace_s:g}); use a future time, or raise misfire_grace_s to run it now",
         )
     if not 0 <= run_at_ms <= TIME_MS_MAX:
-        _reject("run_at", "is too far in the past or future")
+        raise InvalidSchedule(field="run_at", reason="is too far in the past or future")
 
 
-def _error_at(error: InvalidSchedule | _Rejected) -> ErrorAt:
-    if isinstance(error, _Rejected):
-        return error.args[0], error.args[1]
+def _error_at(error: InvalidSchedule) -> ErrorAt:
     path = error.field if error.index is None else f"{error.field}[{error.index}]"
     return path, error.message
 

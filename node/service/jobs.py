@@ -44,7 +44,7 @@ from node.policy import previews
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
-from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
+from node.policy.resume_point import resume_point, skipped_range
 from node.policy.validation import Before, admit, has_same_ticks, parse_args
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
@@ -340,13 +340,13 @@ class Jobs(BaseService):
 
         def command(before: Before) -> ResumeJob:
             now_ms = self._clock.wall_ms()
-            point = _resume_point(before, since, now_ms)
+            first_due_ms, skip = resume_point(before, since, now_ms)
             return ResumeJob(
                 now_ms=now_ms,
                 job_id=job_id,
                 expected_version=before.job.version if expected_version is None else expected_version,
-                first_due_ms=point.first_due_ms,
-                skip=point.skip,
+                first_due_ms=first_due_ms,
+                skip=skip,
                 idempotency_key=idempotency_key,
                 body_digest=request_digest("resume", job_id=job_id, since=None if since == "now" else since),
             )
@@ -479,15 +479,6 @@ def _is_unstarted(run: Run) -> bool:
 def _is_affected(run: Run, version: int) -> bool:
     """Return whether a change affects a run. Retries keep their original version, unless the job is deleted."""
     return version == EVERY_VERSION or (run.job_version < version and not run.retries)
-
-
-def _resume_point(before: Before, since: ResumeFrom, now_ms: int) -> ResumePoint:
-    if before.job.paused_ms is None:
-        return ResumePoint(first_due_ms=None, skip=None)
-    plan = make_plan(before.job)
-    if since == "now":
-        return resume_from_now(plan.ticks, before, now_ms - plan.jitter_ms)
-    return resume_from_pause(plan.ticks, before.unrecorded_ms, before.since_ms(now_ms, plan.jitter_ms))
 
 
 def _first_due_ms(command: Command) -> int | None:
