@@ -130,7 +130,7 @@ class S3Store:
 
     def open(self, key: str, size: int) -> BinaryIO:
         """Return an object of a known size as a seekable file that sends one request per read."""
-        return cast(BinaryIO, _RangeReader(lambda start, end: self._read_range(key, start, end), size))
+        return cast(BinaryIO, RangeReader(lambda start, end: self._read_range(key, start, end), size))
 
     def _read_range(self, key: str, start: int, end: int) -> bytes:
         with self._errors():
@@ -146,7 +146,9 @@ class S3Store:
             raise StoreError(self._label + (line[:ERROR_LENGTH_MAX] or type(error).__name__)) from None
 
 
-class _RangeReader(io.RawIOBase):
+class RangeReader(io.RawIOBase):
+    """A seekable, read-only file of `size` bytes. Each read is one call of `read_range(start, end)`."""
+
     def __init__(self, read_range: Callable[[int, int], bytes], size: int) -> None:
         self._read_range, self._size, self._position = read_range, size, 0
 
@@ -160,11 +162,9 @@ class _RangeReader(io.RawIOBase):
         self._position = offset + {io.SEEK_SET: 0, io.SEEK_CUR: self._position, io.SEEK_END: self._size}[whence]
         return self._position
 
-    def readinto(self, buffer: Any) -> int:
-        end = min(self._position + len(buffer), self._size)
-        if end <= self._position:
-            return 0
-        data = self._read_range(self._position, end)
-        buffer[: len(data)] = data
+    def read(self, size: int = -1) -> bytes:
+        start = self._position
+        end = self._size if size < 0 else min(start + size, self._size)
+        data = self._read_range(start, end) if start < end else b""
         self._position += len(data)
-        return len(data)
+        return data

@@ -53,33 +53,25 @@ class LogStore:
         self._pending: set[str] = set()
         """Names of queued and uploading logs. Prevents a duplicate if the start-up scan finds a log being added."""
         self._changed = asyncio.Event()
-        self._in_progress = 0
         self._uploaded = self._failed = self._dropped = 0
         self._idle = asyncio.Event()
         self._idle.set()
 
-    def add(self, run_id: str, attempt: int) -> None:
-        """Queue a stored log for upload."""
-        self._on_linked(run_id, self._link(run_id, attempt))
-
-    async def add_all(self, attempts: Sequence[tuple[str, int]]) -> None:
+    async def add(self, attempts: Sequence[tuple[str, int]]) -> None:
         """Queue stored logs for upload, given as (run ID, attempt) pairs."""
-        queued = await asyncio.to_thread(lambda: [(run_id, self._link(run_id, number)) for run_id, number in attempts])
-        for run_id, outcome in queued:
-            self._on_linked(run_id, outcome)
+        names = await asyncio.to_thread(lambda: [self._link(*attempt) for attempt in attempts])
+        for name in names:
+            if name is None:
+                self._dropped += 1
+            else:
+                self._push(name)
 
-    def _link(self, run_id: str, attempt: int) -> str | OSError:
+    def _link(self, run_id: str, attempt: int) -> str | None:
         try:
             return self._folder.enqueue_upload(run_id, attempt)
         except OSError as error:
-            return error
-
-    def _on_linked(self, run_id: str, outcome: str | OSError) -> None:
-        if isinstance(outcome, str):
-            self._push(outcome)
-        else:
-            self._dropped += 1
-            logger.error("failed to queue the log of run %s for upload: %s", run_id, outcome, extra={"run_id": run_id})
+            logger.error("failed to queue the log of run %s for upload: %s", run_id, error, extra={"run_id": run_id})
+            return None
 
     async def run(self) -> None:
         """Upload queued logs until cancelled, including those that a previous process queued."""
@@ -110,7 +102,7 @@ class LogStore:
 
     @property
     def stats(self) -> UploadStats:
-        waiting = len(self._queue) + self._in_progress
+        waiting = len(self._pending)
         return UploadStats(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
 
     def _push(self, name: str) -> None:
@@ -133,13 +125,10 @@ class LogStore:
                 self._changed.clear()
                 await self._changed.wait()
             name = self._queue.popleft()
-            self._in_progress += 1
-            uploaded = await self._upload(name)
-            self._in_progress -= 1
-            if uploaded:
+            if await self._upload(name):
                 self._pending.remove(name)
                 retry_after_s = RETRY_AFTER_S
-                if not self._queue and not self._in_progress:
+                if not self._pending:
                     self._idle.set()
             else:
                 self._queue.appendleft(name)

@@ -112,7 +112,7 @@ class RunLogs:
             self._on_lost([live.run_id], error)
         else:
             live.files.remove()
-            self._on_stored(live.run_id, live.attempt, upload)
+            await self._on_stored([(live.run_id, live.attempt)], upload)
         self._discard_live(live)
 
     async def _write_small(self, batch: Sequence[LiveLog]) -> None:
@@ -124,9 +124,7 @@ class RunLogs:
         except OSError as error:
             self._on_lost([live.run_id for live in lives], error)
         else:
-            if self._remote is not None:
-                await self._remote.add_all([(live.run_id, live.attempt) for live in lives])
-            self._maybe_evict()
+            await self._on_stored([(live.run_id, live.attempt) for live in lives])
         for live in lives:
             self._discard_live(live)
 
@@ -140,9 +138,9 @@ class RunLogs:
         if self._live.get((live.run_id, live.attempt)) is live:
             del self._live[live.run_id, live.attempt]
 
-    def _on_stored(self, run_id: str, attempt: int, upload: bool = True) -> None:
+    async def _on_stored(self, attempts: Sequence[tuple[str, int]], upload: bool = True) -> None:
         if upload and self._remote is not None:
-            self._remote.add(run_id, attempt)
+            await self._remote.add(attempts)
         self._maybe_evict()
 
     # --- reading
@@ -217,8 +215,8 @@ class RunLogs:
 
         `is_replayed` tells, by run ID and attempt, whether an executor writes the whole output again. It may block.
         """
-        for run_id, attempt in await asyncio.to_thread(self._recover, is_replayed):
-            self._on_stored(run_id, attempt)
+        if recovered := await asyncio.to_thread(self._recover, is_replayed):
+            await self._on_stored(recovered)
 
     def _recover(self, is_replayed: Callable[[str, int], bool]) -> list[tuple[str, int]]:
         recovered = []

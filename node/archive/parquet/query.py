@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import io
-import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import replace
@@ -20,6 +18,7 @@ from node.archive.parquet.columns import ENDED, KEY, SCHEMA, ended_ms_of, ran_on
 from node.archive.parquet.files import open_parquet
 from node.archive.parquet.job_index import RowGroup, find_groups
 from node.archive.selection import Newest, Selection, bound_at, due_ms_of
+from node.base.s3 import RangeReader
 from statemachine.history.retention import ended_ms
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.records import Run, RunState
@@ -96,7 +95,7 @@ class Query:
         """Yield the file's runs that could enter the results, one row group at a time."""
         with self._open_file(file) as opened:
             buffer = _ReadAhead(opened, file.size_bytes)
-            source, parquet = cast(BinaryIO, buffer), None
+            source, parquet = cast(BinaryIO, RangeReader(buffer.read, file.size_bytes)), None
             for group in reversed(find_groups(source, results.wanted)):
                 if results.wanted.overlaps(group.from_ms, group.until_ms):
                     self._is_out_of_time(len(results))
@@ -193,14 +192,14 @@ def _is_in_range(rows: pa.Table, selection: Selection) -> pa.ChunkedArray:
     return pc.and_(is_kept, pc.and_not(is_before(selection.before_id), is_before(selection.from_id)))
 
 
-class _ReadAhead(io.RawIOBase):
-    """A read-only file that holds the end of `file`, and one other range, in memory.
+class _ReadAhead:
+    """A buffer that holds the end of `file`, and one other range, in memory.
 
     It combines the many small reads of a query into a few large ones. In S3, each read is a request.
     """
 
     def __init__(self, file: BinaryIO, size_bytes: int) -> None:
-        self._file, self._size, self._position = file, size_bytes, 0
+        self._file, self._size = file, size_bytes
         self._tail = self._range = self._fetch(max(size_bytes - TAIL_BYTES, 0), size_bytes)
 
     def load(self, start: int, end: int) -> None:
@@ -208,19 +207,7 @@ class _ReadAhead(io.RawIOBase):
         if start < self._tail[0]:
             self._range = self._fetch(start, end)
 
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        self._position = offset + (0, self._position, self._size)[whence]
-        return self._position
-
-    def read(self, size: int = -1) -> bytes:
-        start = self._position
-        end = self._position = self._size if size < 0 else min(start + size, self._size)
+    def read(self, start: int, end: int) -> bytes:
         for offset, data in (self._tail, self._range):
             if offset <= start and end <= offset + len(data):
                 return data[start - offset : end - offset]

@@ -79,8 +79,8 @@ async def test_log_queued_twice_is_uploaded_once(tmp_path: Path, store: MemorySt
     folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
     folder.write(run_id(1), 1, ONE)
     archive = LogStore(store, folder)
-    archive.add(run_id(1), 1)
-    archive.add(run_id(1), 1)
+    await archive.add([(run_id(1), 1)])
+    await archive.add([(run_id(1), 1)])
     assert archive.stats.waiting == 1
 
 
@@ -124,7 +124,7 @@ async def test_queue_overflow_drops_and_counts_the_oldest_upload(tmp_path: Path,
     archive = LogStore(store, folder, queue_length_max=2)
     for number in range(3):
         folder.write(run_id(number), 1, ONE)
-        archive.add(run_id(number), 1)
+        await archive.add([(run_id(number), 1)])
     assert archive.stats == UploadStats(dropped=1, waiting=2)
     assert folder.queued_uploads() == [f"{run_id(number)}.1.log.gz" for number in (1, 2)]
 
