@@ -10,7 +10,7 @@ import random
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,9 +22,9 @@ from chaos.live import sink
 from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, log_in, open_session
-from chaos.live.network import BridgedNetwork, Cut, name_of
+from chaos.live.network import BridgedNetwork, name_of
 from chaos.live.node import Exit, LiveNode
-from chaos.live.plan import FaultFailed
+from chaos.live.plan import FaultFailed, LivePlan
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.requests import NodeUnreachable
@@ -32,7 +32,7 @@ from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.interface.errors import HoraeError
 from node.launcher.cluster import loopback_places
 from node.launcher.ports import PortBlock
-from node.launcher.process import HORAE, NodePlace, NodeProcess, ensure_secret
+from node.launcher.process import NodePlace, NodeProcess, ensure_secret
 
 RAFT_LOG_MIB = 1
 """The smallest Raft log size, so that a node that was down for long must recover from a snapshot."""
@@ -62,31 +62,19 @@ WORKER_FLAGS = ("--insecure", "--slots", str(WORKER_SLOTS), "--shutdown-timeout"
 class LiveCluster:
     """An async context manager that starts the nodes on entry, without waiting for readiness, and cleans up on exit.
 
-    `isolated` selects network namespaces. `small_disks` needs root, and `own_clocks` needs libfaketime. `program` is
-    the `horae` command of the nodes. The `workers` wait for `start_workers`.
+    The workers wait for `start_workers`.
     """
 
     def __init__(
-        self,
-        root: Path,
-        size: int,
-        *,
-        seed: int,
-        isolated: bool,
-        small_disks: bool,
-        own_clocks: bool,
-        monotonic: Callable[[], float],
-        progress: Callable[[str], None],
-        program: Sequence[str] = HORAE,
-        workers: int = 0,
-        upgrade_to: Path | None = None,
+        self, root: Path, plan: LivePlan, *, monotonic: Callable[[], float], progress: Callable[[str], None]
     ) -> None:
         self.root = root
         # Without PYTHONSAFEPATH, a source tree in the working directory would take precedence.
-        self.next_build = {} if upgrade_to is None else {"PYTHONPATH": str(upgrade_to), "PYTHONSAFEPATH": "1"}
-        """The environment variables that make Python import the build in `upgrade_to`."""
+        self.next_build = {"PYTHONPATH": str(plan.upgrade_to), "PYTHONSAFEPATH": "1"} if plan.upgrade_to else {}
+        """The environment variables that make Python import the build in `plan.upgrade_to`."""
         self.nodes: dict[str, LiveNode] = {}
         self.workers: dict[str, LiveNode] = {}
+        self.replicas: dict[str, Replica] = {}
         self.disks: dict[str, SmallDisk] = {}
         self.clock_offsets: dict[str, float] = {}
         self.shared = SharedLog()
@@ -98,30 +86,23 @@ class LiveCluster:
         self.transfers = 0
         """Number of successful leadership transfers."""
         self.progress = progress
+        self.origin_s = monotonic()
+        """The monotonic clock's value at time 0 of the run."""
         self.sink_file = root / "sink.jsonl"
         self.sink_url = ""
         self.node_of_peer: dict[str, str] = {}
         self.secret_file = root / "secret"
-        self._names = tuple(f"n{number}" for number in range(1, size + 1))
-        self._worker_names = tuple(f"w{number}" for number in range(1, workers + 1))
-        self._seed = seed
-        self._isolated, self._small_disks, self._own_clocks = isolated, small_disks, own_clocks
+        self._names = tuple(f"n{number}" for number in range(1, plan.nodes + 1))
+        self._worker_names = tuple(f"w{number}" for number in range(1, plan.workers + 1))
+        self._plan = plan
         self._monotonic = monotonic
-        self._origin_s = monotonic()
-        self._program = program
         self._network: BridgedNetwork | None = None
-        self._replicas: dict[str, Replica] = {}
         self._statuses: dict[str, Mapping[str, Any] | None] = {}
         self._leader_of_term: dict[int, str] = {}
         self._expected_exits: list[tuple[str, float, float]] = []
         self._exits_seen: dict[str, int] = {}
         self._stack = AsyncExitStack()
         self._session: aiohttp.ClientSession | None = None
-
-    @property
-    def origin_s(self) -> float:
-        """The monotonic clock's value at time 0 of the run."""
-        return self._origin_s
 
     def secret_file_of(self, name: str) -> Path:
         """Return a node's own copy of `secret_file`."""
@@ -136,7 +117,7 @@ class LiveCluster:
         return self.nodes | self.workers
 
     def now(self) -> float:
-        return self._monotonic() - self._origin_s
+        return self._monotonic() - self.origin_s
 
     async def __aenter__(self) -> LiveCluster:
         try:
@@ -150,11 +131,11 @@ class LiveCluster:
         await self._stack.aclose()
 
     async def _open(self) -> None:
-        if self._own_clocks:
+        if "clock" in self._plan.nemeses:
             self._stack.callback(delete_stale_faketime_files)
         places = await self._places()
         for name, place in places.items():
-            if self._small_disks:
+            if "disk-full" in self._plan.nemeses:
                 self.disks[name] = SmallDisk(self.root / f"{name}.img", place.data_dir)
                 self._stack.push_async_callback(self.disks[name].close)
                 await self.disks[name].open()
@@ -175,7 +156,7 @@ class LiveCluster:
             node.up()
 
     async def _places(self) -> dict[str, NodePlace]:
-        if not self._isolated:
+        if not self._plan.isolated:
             block = PortBlock(2 * len(self._names) + 1)
             self._stack.callback(block.release)
             self.sink_url = f"http://127.0.0.1:{block.ports[0]}"
@@ -195,18 +176,18 @@ class LiveCluster:
 
     def _add_node(self, place: NodePlace, peers: Iterable[NodePlace]) -> None:
         name = place.name
-        listener = replace(place, raft=f"0.0.0.0:{RAFT_PORT}") if self._isolated else place
-        command = [*self._program, *listener.serve_arguments(peers, self.secret_file_of(name)), *NODE_FLAGS]
+        listener = replace(place, raft=f"0.0.0.0:{RAFT_PORT}") if self._plan.isolated else place
+        command = [*self._plan.program, *listener.serve_arguments(peers, self.secret_file_of(name)), *NODE_FLAGS]
         environment, enter = self._environment(name), self._namespace_setter(name)
         node = LiveNode(place, command, first_flags=["--bootstrap"], environment=environment, enter=enter, now=self.now)
         self.nodes[name] = node
-        self._replicas[name] = Replica(name, place.data_dir)
-        self._stack.callback(self._replicas[name].close)
+        self.replicas[name] = Replica(name, place.data_dir)
+        self._stack.callback(self.replicas[name].close)
         self._stack.push_async_callback(node.close)
 
     def _add_worker(self, name: str) -> None:
         place, members = NodePlace(root=self.root, name=name), [node.place for node in self.nodes.values()]
-        command = [*self._program, *place.worker_arguments(members, self.token_file_of(name)), *WORKER_FLAGS]
+        command = [*self._plan.program, *place.worker_arguments(members, self.token_file_of(name)), *WORKER_FLAGS]
         self.workers[name] = LiveNode(place, command, environment={}, enter=self._namespace_setter(name), now=self.now)
         self._stack.push_async_callback(self.workers[name].close)
 
@@ -215,7 +196,7 @@ class LiveCluster:
 
     def _environment(self, name: str) -> Mapping[str, str]:
         library = libfaketime()
-        if not self._own_clocks or library is None:
+        if "clock" not in self._plan.nemeses or library is None:
             return {}
         self.set_clock(name, 0.0)
         return {
@@ -232,7 +213,7 @@ class LiveCluster:
         host, port = self.sink_url.removeprefix("http://").split(":")
         process = NodeProcess(NodePlace(root=self.root, name=SINK), enter=self._namespace_setter(SINK))
         self._stack.push_async_callback(process.close)
-        process.start([sys.executable, "-c", sink.ENTRY, host, port, str(self.sink_file), str(self._seed)])
+        process.start([sys.executable, "-c", sink.ENTRY, host, port, str(self.sink_file), str(self._plan.seed)])
         async with asyncio.timeout(SINK_START_S):
             while not await _listens(host, int(port)):  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(POLL_EVERY_S)
@@ -264,18 +245,11 @@ class LiveCluster:
 
     # Operations for nemeses.
 
-    async def cut(self, cuts: Iterable[Cut]) -> None:
+    @property
+    def network(self) -> BridgedNetwork:
+        """The namespaces and their links, which only an isolated cluster has."""
         assert self._network is not None
-        await self._network.cut(cuts)
-
-    async def heal(self, cuts: Iterable[Cut]) -> None:
-        assert self._network is not None
-        await self._network.heal(cuts)
-
-    def moved(self, name: str) -> AbstractAsyncContextManager[str]:
-        """Return a context in which the node's Raft name has a new address, and the old address is dead."""
-        assert self._network is not None
-        return self._network.moved(name, RAFT_PORT)
+        return self._network
 
     def set_clock(self, name: str, offset_s: float) -> None:
         """Set the wall clock offset of both processes of a node. It takes effect within a second."""
@@ -289,7 +263,7 @@ class LiveCluster:
 
     def wipe(self, name: str) -> None:
         """Empty the data directory of a stopped node."""
-        self._replicas[name].close()
+        self.replicas[name].close()
         for entry in self.nodes[name].place.data_dir.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
@@ -319,7 +293,7 @@ class LiveCluster:
 
     def applied(self, name: str) -> int:
         """Return the applied index on the node's disk, or 0 if it has no state."""
-        reader = self._replicas[name].state()
+        reader = self.replicas[name].state()
         if reader is None:
             return 0
         with reader.read_view() as view:
@@ -328,9 +302,6 @@ class LiveCluster:
     def applied_max(self) -> int:
         return max(self.applied(name) for name in self.nodes)
 
-    def replica(self, name: str) -> Replica:
-        return self._replicas[name]
-
     def archive(self, name: str) -> ArchiveFolder:
         return ArchiveFolder(self.nodes[name].place.data_dir / FOLDER_NAME)
 
@@ -338,7 +309,7 @@ class LiveCluster:
         """Wait until a node has every history file that its state lists. Returns False on timeout."""
 
         async def has_all() -> bool:
-            reader = self._replicas[name].state()
+            reader = self.replicas[name].state()
             if reader is None:
                 return False
             with reader.read_view() as view:
@@ -348,7 +319,7 @@ class LiveCluster:
 
     def poll_logs(self) -> None:
         """Read the newly committed entries of every node."""
-        for replica in self._replicas.values():
+        for replica in self.replicas.values():
             replica.poll(self.shared, self.now())
 
     async def wait_ready(self, timeout_s: float) -> bool:

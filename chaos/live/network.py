@@ -174,12 +174,15 @@ class BridgedNetwork:
 
         return enter
 
-    async def cut(self, cuts: Iterable[Cut]) -> None:
-        """Add the iptables rules for `cuts`. This finishes even if cancelled, so that no rule is left untracked."""
-        await asyncio.shield(self._change("-A", cuts))
-
-    async def heal(self, cuts: Iterable[Cut]) -> None:
-        await asyncio.shield(self._change("-D", cuts))
+    @asynccontextmanager
+    async def cut(self, cuts: Sequence[Cut]) -> AsyncIterator[None]:
+        """Block the traffic that `cuts` describe during the block."""
+        # The changes finish even if they are cancelled, so that no rule is left untracked.
+        try:
+            await asyncio.shield(self._change("-A", cuts))
+            yield
+        finally:
+            await asyncio.shield(self._change("-D", cuts))
 
     async def close(self) -> None:
         """Delete the namespaces and the bridge that this run created."""

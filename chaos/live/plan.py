@@ -1,4 +1,4 @@
-"""The fault schedule of a live run, drawn in advance from the seed alone.
+"""The options of a live run, and its fault schedule, which is drawn in advance from the seed alone.
 
 Victims are drawn as roles ("leader", "any") and resolved when the fault starts, because the leader is not known before.
 """
@@ -8,63 +8,17 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from node.launcher.process import HORAE
 
 Role = Literal["leader", "any", "minority", "all"]
 Part = Literal["both", "node", "log"]
 
 WORKER_KINDS = ("kill-worker", "pause-worker", "partition-worker", "kill-gateway", "revoke-token")
 WITHOUT_NAMESPACES = ("kill", "pause", *(kind for kind in WORKER_KINDS if kind != "partition-worker"))
-KINDS = (
-    "kill",
-    "pause",
-    "kill-supervisor",
-    "partition",
-    "one-way",
-    "isolate-leader",
-    "majority-ring",
-    "flap",
-    "reset",
-    "disk-full",
-    "clock",
-    "restart",
-    "rolling",
-    "upgrade",
-    "transfer",
-    "wipe",
-    "corrupt",
-    "stale-disk",
-    "members",
-    "long-restart",
-    "long-outage",
-    "lose-majority",
-    "defrag",
-    "rotate-secret",
-    "readdress",
-    "pause-cluster",
-    *WORKER_KINDS,
-)
-EXCLUSIVE = (
-    "corrupt",
-    "stale-disk",
-    "kill-supervisor",
-    "long-restart",
-    "long-outage",
-    "wipe",
-    "rolling",
-    "upgrade",
-    "readdress",
-    "lose-majority",
-    "defrag",
-    "pause-cluster",
-    "revoke-token",
-)
-"""Faults that never overlap another. Losing a disk is only safe while a majority keeps its data, and another fault
-would hide whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses. A delayed
-request could pause the cluster after it was resumed.
-"""
-SERIAL = ("rotate-secret",)
-"""Faults that never overlap one of their own kind. Horae refuses a second rotation while one is running."""
+WORKERS = 2
 
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
 """Pause durations, chosen to fall just below and above the Raft and session timeouts."""
@@ -73,6 +27,8 @@ CUTS_S = (0.5, 2.0, 5.0, 8.0, 15.0)
 """Partition durations, chosen around the heartbeat, election and connection timeouts and the session TTL."""
 OUTAGE_S = 20.0
 """Time without a quorum that a command with default settings must survive."""
+AT_ONCE = (0.0,)
+"""For a fault that is over once its nemesis has injected it."""
 OFFSETS_S = (1.0, 3.0, 30.0, 300.0, 3600.0)
 PERIODS_S = (0.2, 0.7, 2.0)
 GAPS_S = (0.3, 1.0, 3.0)
@@ -80,6 +36,80 @@ FIRST_S = 3.0
 """Time of the first fault, so that the cluster already has data to lose."""
 SHORT_RUN_S = 120.0
 LASTS_IN_SHORT_RUN_S = 8.0
+
+
+class Kind(NamedTuple):
+    """How the faults of one kind are scheduled. Each lasts about as long as one of `durations_s`."""
+
+    durations_s: Sequence[float]
+    exclusive: bool = False
+    """It never overlaps another fault. Losing a disk is only safe while a majority keeps its data, and another fault
+    would hide whether a rolling restart loses quorum. Partitions are defined by the nodes' original addresses. A
+    delayed request could pause the cluster after it was resumed.
+    """
+    serial: bool = False
+    """It never overlaps a fault of its own kind. Horae refuses a second rotation while one is running."""
+
+
+KINDS = {
+    "kill": Kind(DOWNTIMES_S),
+    "pause": Kind(PAUSES_S),
+    "kill-supervisor": Kind(AT_ONCE, exclusive=True),
+    "partition": Kind(CUTS_S),
+    "one-way": Kind(CUTS_S),
+    "isolate-leader": Kind(CUTS_S),
+    "majority-ring": Kind(CUTS_S),
+    "flap": Kind(CUTS_S),
+    "reset": Kind(CUTS_S),
+    "disk-full": Kind(CUTS_S),
+    "clock": Kind(CUTS_S),
+    "restart": Kind(AT_ONCE),
+    "rolling": Kind(AT_ONCE, exclusive=True),
+    "upgrade": Kind(AT_ONCE, exclusive=True),
+    "transfer": Kind(CUTS_S),
+    "wipe": Kind(AT_ONCE, exclusive=True),
+    "corrupt": Kind(AT_ONCE, exclusive=True),
+    "stale-disk": Kind(AT_ONCE, exclusive=True),
+    "members": Kind(CUTS_S),
+    "long-restart": Kind(AT_ONCE, exclusive=True),
+    "long-outage": Kind((OUTAGE_S,), exclusive=True),
+    "lose-majority": Kind(AT_ONCE, exclusive=True),
+    "defrag": Kind(AT_ONCE, exclusive=True),
+    "rotate-secret": Kind(AT_ONCE, serial=True),
+    "readdress": Kind(CUTS_S, exclusive=True),
+    "pause-cluster": Kind(CUTS_S, exclusive=True),
+    "kill-worker": Kind(DOWNTIMES_S),
+    "pause-worker": Kind(PAUSES_S),
+    "partition-worker": Kind(CUTS_S),
+    "kill-gateway": Kind(DOWNTIMES_S),
+    "revoke-token": Kind(AT_ONCE, exclusive=True),
+}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LivePlan:
+    seed: int
+    nodes: int
+    duration_s: float
+    """Duration of the fault phase, excluding recovery and checking."""
+    nemeses: tuple[str, ...] = tuple(KINDS)
+    workers: int = WORKERS
+    isolated: bool = True
+    """Use network namespaces. Without them, only kills and pauses are available."""
+    hostile: bool = False
+    """Run the hostile-tenant workload instead of the ordinary one."""
+    upgrade_to: Path | None = None
+    """The directory of the next build, which the `upgrade` nemesis needs."""
+    program: tuple[str, ...] = HORAE
+    commit: str = ""
+
+    @property
+    def command(self) -> str:
+        chosen = "" if self.nemeses == tuple(KINDS) else f" --nemesis {','.join(self.nemeses)}"
+        chosen += " --hostile" if self.hostile else ""
+        chosen += "" if self.workers == WORKERS else f" --workers {self.workers}"
+        chosen += "" if self.upgrade_to is None else f" --upgrade-to {self.upgrade_to}"
+        return f"horae chaos live --seed {self.seed} --nodes {self.nodes} --duration {self.duration_s:g}s{chosen}"
 
 
 class FaultFailed(Exception):
@@ -129,7 +159,7 @@ def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list
 def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFault:
     role: Role = rng.choice(("leader", "any", "any", "minority", "all"))
     part: Part = rng.choice(("both", "both", "node", "log"))
-    lasts_s = rng.choice(_lengths(kind)) * rng.uniform(0.8, 1.2)
+    lasts_s = rng.choice(KINDS[kind].durations_s) * rng.uniform(0.8, 1.2)
     amount = rng.choice(OFFSETS_S) * rng.choice((-1, 1)) if kind == "clock" else rng.choice(PERIODS_S)
     return PlannedFault(
         number=number,
@@ -141,27 +171,3 @@ def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFa
         amount=amount,
         variant=rng.random() < 0.5,
     )
-
-
-def _lengths(kind: str) -> Sequence[float]:
-    if kind in ("kill", "kill-worker", "kill-gateway"):
-        return DOWNTIMES_S
-    if kind in ("lose-majority", "defrag", "revoke-token"):
-        return (0.0,)
-    if kind == "long-outage":
-        return (OUTAGE_S,)
-    if kind in ("pause", "pause-worker"):
-        return PAUSES_S
-    if kind in (
-        "corrupt",
-        "stale-disk",
-        "kill-supervisor",
-        "restart",
-        "long-restart",
-        "rolling",
-        "rotate-secret",
-        "upgrade",
-        "wipe",
-    ):
-        return (0.0,)
-    return CUTS_S

@@ -19,7 +19,6 @@ from chaos.history.events import (
     History,
     Metadata,
     Notification,
-    Outage,
     TargetCall,
     TargetCallEnd,
     Truth,
@@ -32,16 +31,15 @@ from chaos.live.attacks import hostile_workload
 from chaos.live.client import HttpScheduler, LiveClient
 from chaos.live.cluster import READY_S, LiveCluster
 from chaos.live.nemeses.injector import Nemeses
-from chaos.live.plan import KINDS, draw_schedule
+from chaos.live.plan import LivePlan, draw_schedule
 from chaos.recording.archived import with_archived_args
 from chaos.recording.replica_replay import Replayed, replay_across_upgrade
 from chaos.recording.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.requests import Call
-from node.launcher.process import HORAE
+from node.base.clock import SystemClock
 
 CLIENTS = 3
-WORKERS = 2
 JOBS_PER_CLIENT = 4
 CALL_EVERY_S = (0.2, 0.5, 1.5)
 SETTLES_S_MIN = 25.0
@@ -57,32 +55,6 @@ HISTORY_NAME = "history.jsonl"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LivePlan:
-    seed: int
-    nodes: int
-    duration_s: float
-    """Duration of the fault phase, excluding recovery and checking."""
-    nemeses: tuple[str, ...] = KINDS
-    workers: int = WORKERS
-    isolated: bool = True
-    """Use network namespaces. Without them, only kills and pauses are available."""
-    hostile: bool = False
-    """Run the hostile-tenant workload instead of the ordinary one."""
-    upgrade_to: Path | None = None
-    """The directory of the next build, which the `upgrade` nemesis needs."""
-    program: tuple[str, ...] = HORAE
-    commit: str = ""
-
-    @property
-    def command(self) -> str:
-        chosen = "" if self.nemeses == KINDS else f" --nemesis {','.join(self.nemeses)}"
-        chosen += " --hostile" if self.hostile else ""
-        chosen += "" if self.workers == WORKERS else f" --workers {self.workers}"
-        chosen += "" if self.upgrade_to is None else f" --upgrade-to {self.upgrade_to}"
-        return f"horae chaos live --seed {self.seed} --nodes {self.nodes} --duration {self.duration_s:g}s{chosen}"
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class LiveVerdict:
     history: History
     violations: list[Violation]
@@ -93,33 +65,12 @@ class LiveVerdict:
 class LiveRun:
     """One live run. Node data, logs and the history are kept in `root`, which must exist. `progress` prints a line."""
 
-    def __init__(
-        self,
-        plan: LivePlan,
-        root: Path,
-        *,
-        monotonic: Callable[[], float],
-        wall_ms: Callable[[], int],
-        progress: Callable[[str], None],
-    ) -> None:
+    def __init__(self, plan: LivePlan, root: Path, progress: Callable[[str], None]) -> None:
+        clock = SystemClock()
         self._plan = plan
         self._root = root
-        self._monotonic = monotonic
-        self._started_ms = wall_ms()
-        self._cluster = LiveCluster(
-            root,
-            plan.nodes,
-            seed=plan.seed,
-            isolated=plan.isolated,
-            small_disks="disk-full" in plan.nemeses,
-            own_clocks="clock" in plan.nemeses,
-            monotonic=monotonic,
-            progress=progress,
-            program=plan.program,
-            workers=plan.workers,
-            upgrade_to=plan.upgrade_to,
-        )
-        self._epoch_ms = wall_ms() - round(self._cluster.now() * 1000)
+        self._cluster = LiveCluster(root, plan, monotonic=clock.monotonic, progress=progress)
+        self._epoch_ms = clock.wall_ms() - round(self._cluster.now() * 1000)
         self._progress = progress
         self._clients: list[LiveClient | HostileWorkload] = []
         self._backlog = Backlog()
@@ -127,6 +78,7 @@ class LiveRun:
         self._caught_up_s: float | None = None
         self._leader_agreed_s: float | None = None
         self._healed_s = 0.0
+        self._index_at_healing = 0
         self._end_s = 0.0
 
     async def run(self) -> LiveVerdict:
@@ -142,8 +94,8 @@ class LiveRun:
             await nemeses.run(cluster.now() + self._plan.duration_s)
             if cluster.transfers:
                 self._progress(f"{cluster.now():7.1f} s  completed {cluster.transfers} leadership transfers")
-            await self._heal(work)
-            await self._settle()
+            await self._heal()
+            await self._settle(work)
             states = await self._stop()
         self._progress("replaying and checking")
         history = self._history(nemeses, states)
@@ -183,7 +135,7 @@ class LiveRun:
             client.sink_url = cluster.sink_url
         return [asyncio.create_task(client.work(every_s, JOBS_PER_CLIENT)) for client in clients]
 
-    async def _heal(self, work: Sequence[asyncio.Task[None]]) -> None:
+    async def _heal(self) -> None:
         """Restart all nodes, record the healing time, and stop the clients.
 
         The cluster counts as healed once every process responds, because Python's start-up time is not under test.
@@ -196,12 +148,11 @@ class LiveRun:
             cluster.errors.append(f"not all nodes responded {READY_S:g} s after everything was healed")
         self._healed_s = cluster.now()
         self._progress(f"{self._healed_s:7.1f} s  healed")
-        self._target = cluster.applied_max()
+        self._index_at_healing = cluster.applied_max()
         for client in self._clients:
             client.stop()
-        self._work = work
 
-    async def _settle(self) -> None:
+    async def _settle(self, work: Sequence[asyncio.Task[None]]) -> None:
         """Wait for the cluster to recover and drain its backlog, then for the clients to stop."""
         cluster = self._cluster
         while True:
@@ -211,10 +162,10 @@ class LiveRun:
             if since_s > SETTLES_S_MAX or (done and since_s > SETTLES_S_MIN):
                 break
             await asyncio.sleep(POLL_EVERY_S)
-        pending = [task for task in self._work if not task.done()]
+        pending = [task for task in work if not task.done()]
         if pending:
             await asyncio.wait(pending, timeout=CLIENT_STOP_S)
-        for task in self._work:
+        for task in work:
             if not task.done() or task.exception() is not None:
                 cluster.failed(task.exception() if task.done() else TimeoutError("a client did not stop"))
                 task.cancel()
@@ -227,14 +178,14 @@ class LiveRun:
         now_s = cluster.now()
         if self._leader_agreed_s is None and cluster.agrees_on_leader:
             self._leader_agreed_s = now_s
-        if self._caught_up_s is None and all(cluster.applied(name) >= self._target for name in cluster.nodes):
+        if self._caught_up_s is None and all(cluster.applied(name) >= self._index_at_healing for name in cluster.nodes):
             self._caught_up_s = now_s
         if self._drained_s is None and self._caught_up_s is not None and self._is_drained():
             self._drained_s = now_s
 
     def _is_drained(self) -> bool:
         before_ms = self._epoch_ms + round(self._healed_s * 1000)
-        reader = self._cluster.replica(next(iter(self._cluster.nodes))).state()
+        reader = self._cluster.replicas[next(iter(self._cluster.nodes))].state()
         if reader is None:
             return False
         with reader.read_view() as view:
@@ -258,7 +209,7 @@ class LiveRun:
         job_ids = self._job_ids()
         states = []
         for name in cluster.nodes:
-            reader = cluster.replica(name).state()
+            reader = cluster.replicas[name].state()
             if reader is None:
                 cluster.errors.append(f"{name} has no state at the end")
                 continue
@@ -277,6 +228,7 @@ class LiveRun:
         build = next((node.build for node in cluster.nodes.values() if node.build), {})
         replayed = replay_across_upgrade(cluster.shared, self._root / "replay", marks, build)
         calls, ends = self._recorded_calls(replayed.truth)
+        outages = [outage for node in cluster.processes.values() for outage in node.outages]
         return History(
             operations=[operation for source in (*self._clients, cluster) for operation in source.operations],
             truth=replayed.truth,
@@ -295,7 +247,7 @@ class LiveRun:
                 *self._contained_errors(),
             ]
             + ([] if calls else ["no target was called, so the run checked nothing"]),
-            outages=sorted(self._outages(), key=lambda outage: outage.from_s),
+            outages=sorted(outages, key=lambda outage: outage.from_s),
             leaders=cluster.leaders,
             notifications=self._notifications(),
             samples=cluster.samples,
@@ -309,13 +261,10 @@ class LiveRun:
                 nodes=self._plan.nodes,
                 commit=self._plan.commit,
                 command=self._plan.command,
-                started_ms=self._started_ms,
+                started_ms=self._epoch_ms,
                 real_s=cluster.now(),
             ),
         )
-
-    def _outages(self) -> list[Outage]:
-        return [outage for node in self._cluster.processes.values() for outage in node.outages]
 
     def _compare_with_replay(self, replayed: Replayed, states: list[FinalState]) -> list[str]:
         """Compare each node's final state with the replayed log at the same index, and describe the differences."""

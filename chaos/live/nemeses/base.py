@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Coroutine, Iterable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, TypeVar
 
 from chaos.live.cluster import READY_S, LiveCluster
-from chaos.live.network import Cut
 from chaos.live.node import LiveNode
-from chaos.live.plan import FaultFailed, PlannedFault
+from chaos.live.plan import FaultFailed, Part, PlannedFault
 
 T = TypeVar("T")
 
@@ -58,14 +57,16 @@ async def kept_down(*nodes: LiveNode) -> AsyncIterator[None]:
             node.up()
 
 
-@asynccontextmanager
-async def cut(cluster: LiveCluster, cuts: list[Cut]) -> AsyncIterator[None]:
-    """Block the traffic that `cuts` describe during the block."""
+@contextmanager
+def paused(*nodes: LiveNode, part: Part = "both") -> Iterator[None]:
+    """Send SIGSTOP to the nodes, and SIGCONT after the block."""
+    for node in nodes:
+        node.pause(part)
     try:
-        await cluster.cut(cuts)
         yield
     finally:
-        await cluster.heal(cuts)
+        for node in nodes:
+            node.resume()
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from typing import Any
 
 from chaos.history.events import Operation
 from chaos.live.cluster import READY_S, LiveCluster
-from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of
+from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of, paused
 from chaos.live.node import LiveNode
 from chaos.live.plan import FaultFailed, PlannedFault
 from chaos.workload.requests import NodeUnreachable
@@ -49,13 +49,8 @@ async def long_outage(cluster: LiveCluster, planned: PlannedFault, rng: random.R
     """Suspend every node except the one that runs a command, so that there is no quorum."""
     async with _long_command(cluster, planned) as holder:
         others = [node for node in cluster.nodes.values() if node is not holder]
-        for node in others:
-            node.pause("both")
-        try:
+        with paused(*others):
             yield f"{names_of(others)} {planned.lasts_s:.1f} s"
-        finally:
-            for node in others:
-                node.resume()
 
 
 @asynccontextmanager

@@ -11,7 +11,7 @@ from contextlib import AbstractAsyncContextManager
 from chaos.history.events import Fault
 from chaos.live.cluster import LiveCluster
 from chaos.live.nemeses import administration, commands, partitions, processes, storage, worker_faults
-from chaos.live.plan import EXCLUSIVE, SERIAL, FaultFailed, PlannedFault
+from chaos.live.plan import KINDS, FaultFailed, PlannedFault
 
 CONCURRENT_MAX = 2
 """Maximum number of concurrent faults."""
@@ -80,10 +80,11 @@ class Nemeses:
             await self._heal()
 
     async def _start_fault(self, planned: PlannedFault) -> None:
-        allowed = 0 if planned.kind in EXCLUSIVE else CONCURRENT_MAX - 1
-        while len(self._active) > allowed or (planned.kind in SERIAL and planned.kind in self._active.values()):
+        kind = KINDS[planned.kind]
+        allowed = 0 if kind.exclusive else CONCURRENT_MAX - 1
+        while len(self._active) > allowed or (kind.serial and planned.kind in self._active.values()):
             await asyncio.wait(self._active, return_when=asyncio.FIRST_COMPLETED)
-        if planned.kind in EXCLUSIVE:
+        if kind.exclusive:
             await self._inject(planned)
             return
         task = asyncio.create_task(self._inject(planned))

@@ -7,8 +7,8 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from chaos.live.cluster import RETRY_S, LiveCluster
-from chaos.live.nemeses.base import REJOIN_S, cut, in_background, require_ready, victims_of
+from chaos.live.cluster import RAFT_PORT, RETRY_S, LiveCluster
+from chaos.live.nemeses.base import REJOIN_S, in_background, require_ready, victims_of
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.plan import PlannedFault
 
@@ -27,7 +27,7 @@ async def partition(cluster: LiveCluster, planned: PlannedFault, rng: random.Ran
     """Cut off one node, or half of the cluster if the fault's `variant` is set."""
     one = None if planned.variant else rng.choice(list(cluster.nodes))
     left, right = _split(cluster, rng, one)
-    async with cut(cluster, both_ways(left, right)):
+    async with cluster.network.cut(both_ways(left, right)):
         yield f"{'+'.join(left)} | {'+'.join(right)} {planned.lasts_s:.1f} s"
 
 
@@ -36,7 +36,7 @@ async def isolate_leader(cluster: LiveCluster, planned: PlannedFault, rng: rando
     """Cut off the leader."""
     leader = cluster.leader or rng.choice(list(cluster.nodes))
     left, right = _split(cluster, rng, leader)
-    async with cut(cluster, both_ways(left, right)):
+    async with cluster.network.cut(both_ways(left, right)):
         yield f"{leader} {planned.lasts_s:.1f} s"
 
 
@@ -52,7 +52,7 @@ async def one_way(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     pairs = [(name, node.name) if inbound else (node.name, name) for name in far]
     cuts = [Cut(source=source, target=target, at="source" if at == "source" else "target") for source, target in pairs]
     way = "<-" if inbound else "->"
-    async with cut(cluster, cuts):
+    async with cluster.network.cut(cuts):
         yield f"{node.name} {way} {'+'.join(far)} {planned.lasts_s:.1f} s"
 
 
@@ -61,7 +61,7 @@ async def majority_ring(cluster: LiveCluster, planned: PlannedFault, rng: random
     """Partition the nodes so that each sees a different majority."""
     order = list(cluster.nodes)
     rng.shuffle(order)
-    async with cut(cluster, ring_cuts(order)):
+    async with cluster.network.cut(ring_cuts(order)):
         yield f"{'-'.join(order)} {planned.lasts_s:.1f} s"
 
 
@@ -76,7 +76,7 @@ async def flap(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
 
 async def _flapping(cluster: LiveCluster, cuts: list[Cut], period_s: float) -> None:
     while True:
-        async with cut(cluster, cuts):
+        async with cluster.network.cut(cuts):
             await asyncio.sleep(period_s)
         await asyncio.sleep(period_s)
 
@@ -86,7 +86,7 @@ async def reset(cluster: LiveCluster, planned: PlannedFault, rng: random.Random)
     """Reject traffic to a node with TCP resets."""
     [node] = victims_of(cluster, planned, rng)[:1]
     cuts = [Cut(source=name, target=node.name, at="target", how="reset") for name in cluster.nodes if name != node.name]
-    async with cut(cluster, cuts):
+    async with cluster.network.cut(cuts):
         yield f"{node.name} {planned.lasts_s:.1f} s"
 
 
@@ -95,7 +95,7 @@ async def readdress(cluster: LiveCluster, planned: PlannedFault, rng: random.Ran
     """Change the address behind a node's name. It gets new log entries only if its peers resolve the name again."""
     [node] = victims_of(cluster, planned, rng)[:1]
     await require_ready(cluster)
-    async with cluster.moved(node.name) as address:
+    async with cluster.network.moved(node.name, RAFT_PORT) as address:
         await _wait_reached(cluster, node.name)
         yield f"{node.name} to {address}"
     await _wait_reached(cluster, node.name)

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 
 from chaos.live.cluster import READY_S, LiveCluster
-from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of, victims_of
+from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of, paused, victims_of
 from chaos.live.node import LiveNode
 from chaos.live.plan import PlannedFault
 
@@ -33,13 +33,8 @@ async def kill(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
 async def pause(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Send SIGSTOP, and SIGCONT when the fault ends."""
     victims = victims_of(cluster, planned, rng)
-    for node in victims:
-        node.pause(planned.part)
-    try:
+    with paused(*victims, part=planned.part):
         yield f"{names_of(victims)} {planned.part} {planned.lasts_s:.1f} s"
-    finally:
-        for node in victims:
-            node.resume()
 
 
 @asynccontextmanager

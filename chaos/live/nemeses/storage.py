@@ -18,6 +18,7 @@ from chaos.live.nemeses.base import (
     REJOIN_S,
     kept_down,
     names_of,
+    paused,
     require_ready,
     uninterrupted,
     victims_of,
@@ -60,7 +61,7 @@ async def corrupt(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     await require_ready(cluster)
     data, target, rounds = node.place.data_dir / "db" / "data.mdb", cluster.applied_max(), 0
     inode = data.stat().st_ino
-    cluster.replica(node.name).wait_for_rebuild()
+    cluster.replicas[node.name].wait_for_rebuild()
 
     def is_unnoticed() -> bool:
         return not (node.place.data_dir / "damaged").exists() and data.exists() and data.stat().st_ino == inode
@@ -83,19 +84,16 @@ async def stale_disk(cluster: LiveCluster, planned: PlannedFault, rng: random.Ra
     [node] = victims_of(cluster, planned, rng)[:1]
     await require_ready(cluster)
     database, copy = node.place.data_dir / "db", cluster.root / f"stale-{planned.number}"
-    node.pause()
-    try:
+    with paused(node):
         shutil.copytree(database, copy)
-    finally:
-        node.resume()
     await asyncio.sleep(rng.uniform(1.0, 3.0))
     await cluster.wait_applied(node.name, cluster.applied_max() + 1, READY_S)
     target = cluster.applied_max()
     async with kept_down(node):
-        cluster.replica(node.name).close()
+        cluster.replicas[node.name].close()
         shutil.rmtree(database)
         shutil.move(copy, database)
-        cluster.replica(node.name).wait_for_rebuild()
+        cluster.replicas[node.name].wait_for_rebuild()
     await _wait_rebuilt(cluster, node, target)
     yield node.name
 
@@ -136,7 +134,7 @@ async def _recover(cluster: LiveCluster) -> str:
         positions = await asyncio.gather(*(_offline(node, "recover", "--dry-run") for node in nodes))
         survivor = cluster.nodes[max(positions, key=lambda found: (found["last_term"], found["last_index"]))["node"]]
         cluster.poll_logs()
-        cluster.replica(survivor.name).record_recovery(cluster.shared, cluster.now())
+        cluster.replicas[survivor.name].record_recovery(cluster.shared, cluster.now())
         lost = [node for node in nodes if node is not survivor]
         for node in lost:
             with suppress(FileNotFoundError):

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from chaos.live.cluster import READY_S, LiveCluster
-from chaos.live.nemeses.base import cut, require_ready, uninterrupted
+from chaos.live.nemeses.base import paused, require_ready, uninterrupted
 from chaos.live.network import both_ways
 from chaos.live.node import LiveNode
 from chaos.live.plan import FaultFailed, PlannedFault
@@ -31,11 +31,8 @@ async def kill_worker(cluster: LiveCluster, planned: PlannedFault, rng: random.R
 async def pause_worker(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Send SIGSTOP to a worker, and SIGCONT when the fault ends."""
     worker = _pick(cluster, rng)
-    worker.pause()
-    try:
+    with paused(worker):
         yield f"{worker.name} {planned.lasts_s:.1f} s"
-    finally:
-        worker.resume()
 
 
 @asynccontextmanager
@@ -43,7 +40,7 @@ async def partition_worker(cluster: LiveCluster, planned: PlannedFault, rng: ran
     """Cut a worker off from all members or, if the fault's `variant` is set, from the one it is connected to."""
     worker = _pick(cluster, rng)
     members = [(await _gateway_of(cluster, worker, rng)).name] if planned.variant else list(cluster.nodes)
-    async with cut(cluster, both_ways([worker.name], members)):
+    async with cluster.network.cut(both_ways([worker.name], members)):
         yield f"{worker.name} | {'+'.join(members)} {planned.lasts_s:.1f} s"
 
 

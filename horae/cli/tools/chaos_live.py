@@ -7,6 +7,7 @@ import secrets
 import shutil
 import signal
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import click
@@ -16,25 +17,15 @@ from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
 from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
-from chaos.live.plan import KINDS, WITHOUT_NAMESPACES, WORKER_KINDS
-from chaos.live.run import WORKERS, LivePlan, LiveRun, LiveVerdict
+from chaos.live.plan import KINDS, WITHOUT_NAMESPACES, WORKER_KINDS, WORKERS, LivePlan
+from chaos.live.run import LiveRun, LiveVerdict
 from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.tools.chaos_report import PAGE, write_page
-from node.base.clock import SystemClock
+from horae.cli.tools.chaos_sim import parse_kinds, show_some
 
 SHOWN_MAX = 20
 COULD_NOT_RUN = 2
 SEEDS = 2**31
-
-
-def _nemeses(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[str, ...] | None:
-    if text is None:
-        return None
-    chosen = tuple(part.strip() for part in text.split(","))
-    unknown = [kind for kind in chosen if kind not in KINDS]
-    if unknown:
-        raise click.BadParameter(f"unknown nemesis {unknown[0]!r}; choose from {', '.join(KINDS)}")
-    return chosen
 
 
 def _build(context: click.Context, parameter: click.Parameter, folder: Path | None) -> Path | None:
@@ -58,7 +49,11 @@ def _build(context: click.Context, parameter: click.Parameter, folder: Path | No
     type=POSITIVE_DURATION,
     help="Duration of fault injection, excluding recovery and checks.",
 )
-@click.option("--nemesis", callback=_nemeses, help="Comma-separated fault types to inject. [default: all]")
+@click.option(
+    "--nemesis",
+    callback=partial(parse_kinds, "nemesis", KINDS),
+    help="Comma-separated fault types to inject. [default: all]",
+)
 @click.option(
     "--upgrade-to",
     type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
@@ -83,7 +78,7 @@ def live(
     nodes: str,
     workers: int,
     duration: float,
-    nemesis: tuple[str, ...] | None,
+    nemesis: tuple[str, ...],
     upgrade_to: Path | None,
     hostile: bool,
     out: Path | None,
@@ -101,13 +96,22 @@ def live(
       horae chaos live --duration 2m
       horae chaos live --nodes 5 --nemesis kill,pause,partition --seed 7
     """
-    clock = SystemClock()
-    seed = secrets.randbelow(SEEDS) if seed is None else seed
-    plan = _plan(seed, int(nodes), duration, nemesis, workers=workers, hostile=hostile, upgrade_to=upgrade_to)
+    missing = missing_tools()
+    kinds = tuple(kind for kind in nemesis if workers or kind not in WORKER_KINDS)
+    plan = LivePlan(
+        seed=secrets.randbelow(SEEDS) if seed is None else seed,
+        nodes=int(nodes),
+        workers=workers,
+        duration_s=duration,
+        nemeses=_available(kinds, missing, upgrade_to),
+        hostile=hostile,
+        upgrade_to=upgrade_to,
+        isolated=not missing,
+        commit=commit_of_build(),
+    )
     root = Path(tempfile.mkdtemp(prefix="horae-chaos-")) if out is None else out
     root.mkdir(parents=True, exist_ok=True)
-    progress = click.echo if verbose else lambda line: None
-    run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, progress=progress)
+    run = LiveRun(plan, root, click.echo if verbose else lambda line: None)
     try:
         verdict = asyncio.run(_run_until_signal(run))
     except (CommandFailed, OSError) as error:
@@ -124,18 +128,8 @@ def live(
         shutil.rmtree(root)
 
 
-def _plan(
-    seed: int,
-    nodes: int,
-    duration_s: float,
-    nemesis: tuple[str, ...] | None,
-    *,
-    workers: int,
-    hostile: bool,
-    upgrade_to: Path | None,
-) -> LivePlan:
-    missing = missing_tools()
-    kinds = tuple(kind for kind in nemesis or KINDS if workers or kind not in WORKER_KINDS)
+def _available(kinds: tuple[str, ...], missing: list[str], upgrade_to: Path | None) -> tuple[str, ...]:
+    """Return the fault types that can be injected, and say which are skipped. Exits if none is left."""
     possible = kinds if not missing else tuple(kind for kind in kinds if kind in WITHOUT_NAMESPACES)
     if missing:
         kept = ", ".join(WITHOUT_NAMESPACES)
@@ -149,17 +143,7 @@ def _plan(
     if not possible:
         click.echo("COULD NOT RUN: none of the selected faults is available on this machine", err=True)
         raise SystemExit(COULD_NOT_RUN)
-    return LivePlan(
-        seed=seed,
-        nodes=nodes,
-        workers=workers,
-        duration_s=duration_s,
-        nemeses=possible,
-        hostile=hostile,
-        upgrade_to=upgrade_to,
-        isolated=not missing,
-        commit=commit_of_build(),
-    )
+    return possible
 
 
 async def _run_until_signal(run: LiveRun) -> LiveVerdict:
@@ -167,18 +151,12 @@ async def _run_until_signal(run: LiveRun) -> LiveVerdict:
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    try:
-        return await run.run()
-    except TimeoutError as error:
-        raise OSError(str(error)) from None
+    return await run.run()
 
 
 def _show(plan: LivePlan, verdict: LiveVerdict) -> None:
     history, late = verdict.history, start_delay(verdict.history, verdict.history.healed_s + RECOVERED_S)
-    for violation in verdict.violations[:SHOWN_MAX]:
-        click.echo(f"  {violation}")
-    if len(verdict.violations) > SHOWN_MAX:
-        click.echo(f"  and {len(verdict.violations) - SHOWN_MAX} more")
+    show_some(verdict.violations, SHOWN_MAX)
     result = "FAILED" if verdict.violations else "passed"
     faults = ", ".join(f"{count} {kind}" for kind, count in sorted(verdict.faults.items()))
     click.echo(

@@ -5,14 +5,16 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import click
 
 from bench.harness.machine import commit_of_build
+from chaos.history.events import Violation
 from chaos.history.file import write_history
 from chaos.sim.campaign import FAULT_KINDS, STEPS, Campaign, SeedVerdict
 from chaos.sim.parallel import run_campaign
@@ -28,11 +30,14 @@ SHRUNK_MAX = 3
 """Maximum number of failed simulations to reduce to a minimal set of faults."""
 
 
-def _kinds(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[str, ...]:
-    chosen = FAULT_KINDS if value is None else tuple(part.strip() for part in value.split(","))
-    unknown = [kind for kind in chosen if kind not in FAULT_KINDS]
+def parse_kinds(
+    noun: str, known: Collection[str], context: click.Context, parameter: click.Parameter, value: str | None
+) -> tuple[str, ...]:
+    """Parse a comma-separated list of fault types. The default is all that are `known`."""
+    chosen = tuple(known if value is None else (part.strip() for part in value.split(",")))
+    unknown = [kind for kind in chosen if kind not in known]
     if unknown:
-        raise click.BadParameter(f"unknown fault {unknown[0]!r}; choose from {', '.join(FAULT_KINDS)}")
+        raise click.BadParameter(f"unknown {noun} {unknown[0]!r}; choose from {', '.join(known)}")
     return chosen
 
 
@@ -69,7 +74,11 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
     help="Test isolation between teams: one team abuses the API while another runs normal jobs.",
 )
 @click.option("--leases", is_flag=True, help="Test lease expiry, using long-running attempts and frequent job changes.")
-@click.option("--faults", callback=_kinds, help="Comma-separated fault types to inject. [default: all]")
+@click.option(
+    "--faults",
+    callback=partial(parse_kinds, "fault", FAULT_KINDS),
+    help="Comma-separated fault types to inject. [default: all]",
+)
 @click.option(
     "--only",
     callback=_numbers,
@@ -143,9 +152,11 @@ def sim(
     clock = SystemClock()
     report = _Report(seeds=seeds, started_s=clock.monotonic())
     with closing(run_campaign(campaign, clock.monotonic, jobs=workers)) as verdicts:
-        for verdict in _until(verdicts, stop_after):
+        for verdict in verdicts:
             report.take(verdict, clock.monotonic())
             _write_outputs(verdict, page, record)
+            if len(report.failed) == stop_after:
+                break
     for failed in report.failed[:SHRUNK_MAX] if shrink else ():
         _shrink(failed, campaign, clock)
     report.conclude(clock.monotonic())
@@ -167,15 +178,6 @@ def _write_outputs(verdict: SeedVerdict, page: Path | None, record: Path | None)
         write_page(page, verdict.history)
     if record is not None:
         write_history(record, verdict.history)
-
-
-def _until(verdicts: Iterable[SeedVerdict], stop_after: int | None) -> Iterator[SeedVerdict]:
-    failed = 0
-    for verdict in verdicts:
-        yield verdict
-        failed += bool(verdict.violations)
-        if failed == stop_after:
-            return
 
 
 @dataclass(kw_only=True)
@@ -228,16 +230,17 @@ def _show(verdict: SeedVerdict) -> None:
         f" {verdict.operations} requests, {verdict.calls} attempts, {verdict.entries} entries,"
         f" late p99 {late.p99_s * 1000:.0f} ms, trace {verdict.trace[:16]}"
     )
-    _show_some([str(violation) for violation in verdict.violations])
+    show_some(verdict.violations, SHOWN_MAX)
     if verdict.violations:
         click.echo(f"  reproduce: {verdict.replay}")
 
 
-def _show_some(lines: Sequence[str]) -> None:
-    for line in lines[:SHOWN_MAX]:
-        click.echo(f"  {line}")
-    if len(lines) > SHOWN_MAX:
-        click.echo(f"  and {len(lines) - SHOWN_MAX} more")
+def show_some(violations: Sequence[Violation], shown_max: int) -> None:
+    """Print the first violations, and count the rest."""
+    for violation in violations[:shown_max]:
+        click.echo(f"  {violation}")
+    if len(violations) > shown_max:
+        click.echo(f"  and {len(violations) - shown_max} more")
 
 
 def _shrink(failed: SeedVerdict, campaign: Campaign, clock: SystemClock) -> None:

@@ -12,6 +12,7 @@ import pytest
 from chaos.history.events import Outage
 from chaos.live.cluster import LiveCluster
 from chaos.live.node import RESTART_S, Exit, LiveNode
+from chaos.live.plan import LivePlan
 from node.base.clock import SystemClock
 from node.launcher.process import NodePlace
 
@@ -107,16 +108,8 @@ async def test_samples_report_resource_usage(node: LiveNode) -> None:
 
 
 def test_exit_is_an_error_unless_a_fault_explains_it(tmp_path: Path) -> None:
-    cluster = LiveCluster(
-        tmp_path,
-        1,
-        seed=0,
-        isolated=False,
-        small_disks=False,
-        own_clocks=False,
-        monotonic=lambda: 100.0,
-        progress=lambda line: None,
-    )
+    plan = LivePlan(seed=0, nodes=1, duration_s=0)
+    cluster = LiveCluster(tmp_path, plan, monotonic=lambda: 100.0, progress=lambda line: None)
     node = node_of(tmp_path, FAILS)
     cluster.nodes["n1"] = node
     node.exits = [Exit(at_s=1.0, node="n1", code=0), Exit(at_s=2.0, node="n1", code=-9)]

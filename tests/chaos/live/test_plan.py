@@ -116,11 +116,12 @@ async def test_flap_nemesis_removes_all_rules_when_interrupted(monkeypatch: pyte
     network = live_network.BridgedNetwork(FIVE[:3], Path("unused"))
     network.addresses = dict(ADDRESSES)
     nodes = {name: SimpleNamespace(name=name) for name in FIVE[:3]}
-    cluster = SimpleNamespace(nodes=nodes, leader=None, cut=network.cut, heal=network.heal)
+    cluster = SimpleNamespace(nodes=nodes, leader=None, network=network)
     planned = PlannedFault(
         number=1, at_s=0.0, kind="flap", lasts_s=1.0, role="any", part="both", amount=0.0, variant=False
     )
     async with NEMESES["flap"](cast(Any, cluster), planned, random.Random(1)):
         await is_time.wait()
-    await network.heal([])
+    async with network.cut([]):  # Waits for the changes in progress.
+        pass
     assert actions.count("-A") == actions.count("-D")

@@ -10,9 +10,8 @@ import pytest
 from chaos.history.file import read_history
 from chaos.live import run as live_run
 from chaos.live.network import missing_tools
-from chaos.live.plan import PlannedFault
-from chaos.live.run import HISTORY_NAME, LivePlan, LiveRun, LiveVerdict
-from node.base.clock import SystemClock
+from chaos.live.plan import LivePlan, PlannedFault
+from chaos.live.run import HISTORY_NAME, LiveRun, LiveVerdict
 from tests.support.next_build import NEXT_VERSION, make_next_build
 
 WITHOUT_LEASE_CHECK = """
@@ -28,9 +27,7 @@ PAUSED_S = 14.0
 
 
 async def run_chaos(plan: LivePlan, root: Path) -> LiveVerdict:
-    clock, lines = SystemClock(), list[str]()
-    run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, progress=lines.append)
-    return await run.run()
+    return await LiveRun(plan, root, print).run()
 
 
 def read_logs(root: Path) -> list[str]:
