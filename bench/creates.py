@@ -17,7 +17,6 @@ from bench.harness.targets import Target, at_least, at_most
 RATE, MISSING = "creates per s", "sampled jobs missing"
 SAMPLE = 500
 """Number of acknowledged jobs that are read back."""
-POLL_EVERY_S = 0.1
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

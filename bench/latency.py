@@ -9,11 +9,10 @@ import asyncio
 import os
 import socket
 import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
 from typing import ClassVar
 
 from bench.harness.api import Api
@@ -64,11 +63,11 @@ class Latency:
     async def _measure(self, api: Api, clock: Clock, directory: Path) -> Round:
         leader, follower = await _leader_and_follower(api)
         samples: list[Sample] = []
-        with Disk(directory / "probe") as disk, Loopback() as loopback:
+        with _disk_probe(directory / "probe") as write, _loopback_probe() as round_trip:
             for number in range(WARM_UP + self.writes):
                 sample = Sample(
-                    fdatasync_ms=await asyncio.to_thread(_took_ms, clock, disk.write),
-                    round_trip_ms=await asyncio.to_thread(_took_ms, clock, loopback.round_trip),
+                    fdatasync_ms=await asyncio.to_thread(_took_ms, clock, write),
+                    round_trip_ms=await asyncio.to_thread(_took_ms, clock, round_trip),
                     leader_ms=await _write_ms(api, clock, leader, f"leader-{number}"),
                     follower_ms=await _write_ms(api, clock, follower, f"follower-{number}"),
                 )
@@ -122,47 +121,36 @@ def _took_ms(clock: Clock, act: Callable[[], None]) -> float:
     return (clock.monotonic() - started) * 1000
 
 
-class Disk(AbstractContextManager["Disk"]):
-    """A scratch file that is appended to and flushed, like the Raft log."""
+@contextmanager
+def _disk_probe(path: Path) -> Iterator[Callable[[], None]]:
+    """Yield a function that appends to a scratch file and flushes it, like the Raft log."""
+    with path.open("ab", buffering=0) as file:
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_APPEND)
+        def write() -> None:
+            file.write(BLOCK)
+            os.fdatasync(file)
 
-    def write(self) -> None:
-        os.write(self._file, BLOCK)
-        os.fdatasync(self._file)
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        os.close(self._file)
-        self._path.unlink()
+        yield write
 
 
-class Loopback(AbstractContextManager["Loopback"]):
-    """A TCP connection to an echo thread."""
+@contextmanager
+def _loopback_probe() -> Iterator[Callable[[], None]]:
+    """Yield a function that makes a TCP round trip to an echo thread."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        near = socket.create_connection(server.getsockname())
+        far, _ = server.accept()
+    for end in (near, far):
+        end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
-    def __init__(self) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as server:
-            self._near = socket.create_connection(server.getsockname())
-            self._far, _ = server.accept()
-        for item in (self._near, self._far):
-            item.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._echo = threading.Thread(target=self._echo_forever, daemon=True)
-        self._echo.start()
+    def echo() -> None:
+        with far:
+            while message := far.recv(len(MESSAGE), socket.MSG_WAITALL):
+                far.sendall(message)
 
-    def round_trip(self) -> None:
-        self._near.sendall(MESSAGE)
-        self._near.recv(len(MESSAGE), socket.MSG_WAITALL)
+    def round_trip() -> None:
+        near.sendall(MESSAGE)
+        near.recv(len(MESSAGE), socket.MSG_WAITALL)
 
-    def _echo_forever(self) -> None:
-        while message := self._far.recv(len(MESSAGE), socket.MSG_WAITALL):
-            self._far.sendall(message)
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self._near.close()
-        self._echo.join()
-        self._far.close()
+    threading.Thread(target=echo, daemon=True).start()
+    with near:
+        yield round_trip

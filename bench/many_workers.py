@@ -58,7 +58,7 @@ class Workers:
 
     async def measure(self, env: Environment) -> Round:
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # The members inherit it.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # The members and workers inherit it.
         async with env.cluster() as (cluster, api):
             token_file = env.directory / "worker.token"
             token_file.write_text(await _create_token(api))

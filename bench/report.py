@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from rich.console import Group
 from rich.table import Table
 from rich.text import Text
@@ -17,21 +15,18 @@ NOT_MEASURED = "not measured"
 
 def result_table(results: Results, name: str, benchmark: Benchmark) -> Group:
     """Return the table of one benchmark. Its targets may refer to other benchmarks in `results`."""
-    return Group(*_result_parts(results, name, benchmark))
-
-
-def _result_parts(results: Results, name: str, benchmark: Benchmark) -> Iterator[Table | Text]:
     result = results[name]
     table = Table("figure", "result", "must", "aim", title=f"{name}: {result.description}", title_justify="left")
     for figure in result.figures:
         target = benchmark.targets.get(figure)
         limits = () if target is None else format_limits(results, name, figure, target)
         table.add_row(figure, format_value(result, figure), *limits)
-    if result.figures:
-        yield table
+    parts: list[Table | Text] = [table] if result.figures else []
     if result.error is not None:
-        yield Text(f"{name} failed: {result.error}", style="red")
-    yield Text("; ".join(f"{key}: {value}" for key, value in result.machine.items()) + "\n", style="dim")
+        parts.append(Text(f"{name} failed: {result.error}", style="red"))
+    return Group(
+        *parts, Text("; ".join(f"{key}: {value}" for key, value in result.machine.items()) + "\n", style="dim")
+    )
 
 
 def format_value(result: Result | None, figure: str) -> str:

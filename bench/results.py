@@ -45,8 +45,6 @@ Results = Mapping[str, Result]
 class Verdict:
     """One limit of a target, compared with a result."""
 
-    stated: float
-    """The limit as the target states it."""
     limit: float | None
     """The limit after scaling, or None if the result that scales it is missing."""
     is_met: bool | None
@@ -72,7 +70,7 @@ def judge(results: Results, benchmark: str, figure: str, target: Target, stated:
     if value is not None and stated == 0 and not target.is_minimum:
         value = max(results[benchmark].values(figure))
     is_met = None if limit is None or value is None else target.is_met(value, limit)
-    return Verdict(stated=stated, limit=limit, is_met=is_met)
+    return Verdict(limit=limit, is_met=is_met)
 
 
 def encode_results(results: Results) -> str:

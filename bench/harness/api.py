@@ -44,13 +44,11 @@ class Refused(Exception):
 class Api:
     """A round-robin client for `urls`. Writes sent through `call` are retried, so they must be idempotent."""
 
-    def __init__(
-        self, urls: Mapping[str, str], *, connections: int = CONNECTIONS_MAX, token: str | None = None
-    ) -> None:
+    def __init__(self, urls: Mapping[str, str], *, token: str | None = None) -> None:
         self._turn = itertools.cycle(urls)
         self._idle: dict[str, list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = {node: [] for node in urls}
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=connections),
+            connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX),
             headers={} if token is None else {"Authorization": f"Bearer {token}"},
             timeout=aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S),
         )

@@ -71,9 +71,8 @@ class Deliveries:
 class Receiver:
     """A running nginx that responds to every request with 200."""
 
-    def __init__(self, url: str, pid: int, log: Path) -> None:
+    def __init__(self, url: str, log: Path) -> None:
         self.url = url
-        self.pid = pid
         self._log = log
 
     @property
@@ -159,7 +158,7 @@ async def run_receiver(directory: Path) -> AsyncIterator[Receiver]:
         )
     try:
         await _wait_started(process, directory)
-        yield Receiver(f"http://127.0.0.1:{port}/", process.pid, directory / "access.log")
+        yield Receiver(f"http://127.0.0.1:{port}/", directory / "access.log")
     finally:
         if process.returncode is None:
             process.kill()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import resource
 import sys
 from pathlib import Path
 
@@ -35,8 +34,6 @@ async def run_workers(settings: WorkerSettings, prefix: str, count: int) -> None
 
 
 def main(join: str, token_file: str, prefix: str, count: str) -> None:
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     set_up_logging(node=prefix, level="warning", log_format="text")
     gc.set_threshold(*GC_THRESHOLDS)
     settings = WorkerSettings(join=join, token_file=Path(token_file), allow_loopback=True)
