@@ -44,9 +44,5 @@ def table(headings: list[str], rows: list[list[Child]], *, empty: str) -> Elemen
     )
 
 
-def chip(text: str, kind: str) -> Element:
-    return element("span", text, class_=f"chip {kind}")
-
-
 def to_html(root: Element) -> str:
     return "<!doctype html>\n" + tostring(root, encoding="unicode", method="html") + "\n"

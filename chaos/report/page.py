@@ -12,7 +12,7 @@ from chaos.checkers.timing import DELAY_P99_MAX_S, StartDelay, start_delay_by_ph
 from chaos.checkers.verdict import CheckVerdict, GuaranteeVerdict, Status, check_history, has_passed, summary_line
 from chaos.history.events import History, Metadata
 from chaos.report.charts import delay_histogram, resource_charts
-from chaos.report.elements import Child, chip, element, table, to_html
+from chaos.report.elements import Child, element, table, to_html
 from chaos.report.scale import clock, duration
 from chaos.report.style import STYLE
 from chaos.report.timeline import RESULT_LABELS, Timeline, node_class, nodes_of
@@ -113,7 +113,7 @@ def _guarantee(verdict: GuaranteeVerdict) -> Element:
         element(
             "h3", verdict.title, element("small", ", ".join(f"{count:,} {noun}" for noun, count in counts.items()))
         ),
-        chip(verdict.status, CHIPS[verdict.status]),
+        element("span", verdict.status, class_=f"chip {CHIPS[verdict.status]}"),
     )
     lines = [line for check in verdict.checks for line in _check_lines(check)]
     is_open = "" if verdict.violations else None

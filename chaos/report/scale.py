@@ -22,14 +22,8 @@ class Scale:
         return round(self.start + fraction * (self.end - self.start), 1)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class LogScale:
+class LogScale(Scale):
     """Logarithmic version of Scale. `low` and `high` must be positive."""
-
-    low: float
-    high: float
-    start: float
-    end: float
 
     def at(self, value: float) -> float:
         inside = min(max(value, self.low), self.high)

@@ -35,7 +35,7 @@ class Timeline:
     def svg(self) -> Element:
         self._leaders()
         for node in self._nodes:
-            self._node(node)
+            self._lane(node, [fault for fault in self._history.faults if fault.node == node])
         self._lane("cluster", [fault for fault in self._history.faults if fault.node not in self._nodes])
         self._requests()
         self._start_delay()
@@ -60,21 +60,16 @@ class Timeline:
                 self._band(leader.at_s, until_s, node_class(self._nodes, leader.node), title)
         self._y += LANE + GAP
 
-    def _node(self, node: str) -> None:
-        self._lane(node, [fault for fault in self._history.faults if fault.node == node], advance=False)
-        for outage in self._history.outages:
-            if outage.node == node:
-                self._band(outage.from_s, outage.until_s, outage.kind, _describe(outage), inset=5.0)
-        self._y += LANE + GAP
-
-    def _lane(self, label: str, faults: Iterable[Fault], *, advance: bool = True) -> None:
+    def _lane(self, label: str, faults: Iterable[Fault]) -> None:
         self._label(label)
         for fault in faults:
             shown_s = self._history.end_s * POINT_S / 100
             until_s = fault.at_s + shown_s if fault.until_s is None else max(fault.until_s, fault.at_s + shown_s)
             self._band(fault.at_s, until_s, "fault", f"{clock(fault.at_s)} {fault.description}")
-        if advance:
-            self._y += LANE + GAP
+        for outage in self._history.outages:
+            if outage.node == label:
+                self._band(outage.from_s, outage.until_s, outage.kind, _describe(outage), inset=5.0)
+        self._y += LANE + GAP
 
     def _requests(self) -> None:
         for result, label in RESULT_LABELS.items():
