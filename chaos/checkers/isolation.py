@@ -6,7 +6,6 @@ Timing is checked only in fault-free windows: before the first fault, and after 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import datetime
 from http import HTTPStatus
 
 from chaos.checkers.timing import RECOVERED_S
@@ -20,6 +19,7 @@ from chaos.history.events import (
 )
 from chaos.history.queries import first_deliveries
 from chaos.history.tick_oracle import ticks_of
+from node.base.clock import unix_ms
 
 ON_TIME_S = 2.0
 RSS_BYTES_MAX = 512 * 1024 * 1024
@@ -28,7 +28,7 @@ RSS_BYTES_MAX = 512 * 1024 * 1024
 def bystander_ticks_are_on_time(history: History) -> Iterator[Violation]:
     """Check that in fault-free periods, every tick of the well-behaved team reaches its target within 2 s."""
     arrived_ms = {
-        (call.job_id, round(datetime.fromisoformat(call.due_at).timestamp() * 1000)): history.wall_ms(call.at_s)
+        (call.job_id, unix_ms(call.due_at)): history.wall_ms(call.at_s)
         for call in first_deliveries(history)
         if call.due_at is not None
     }

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from datetime import datetime
 from typing import Any
 
 import msgspec
@@ -41,6 +40,7 @@ from chaos.history.queries import (
     runs_of,
 )
 from chaos.history.tick_oracle import ticks_of
+from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, SkipReason
 
@@ -273,7 +273,7 @@ def _differences(job: Job, definition: JobRequest) -> list[str]:
         "exclude_calendars": tuple(definition.exclude_calendars),
     }
     for name in ("run_at", "starts_at", "ends_at"):
-        expected[f"{name}_ms"] = expected[name] and round(datetime.fromisoformat(expected[name]).timestamp() * 1000)
+        expected[f"{name}_ms"] = expected[name] and unix_ms(expected[name])
     return [
         name
         for name, value in expected.items()

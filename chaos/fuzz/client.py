@@ -12,8 +12,9 @@ from aiohttp import web
 
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Span
-from chaos.fuzz.scenario import REFERENCE, Json, Step, unix_ms
+from chaos.fuzz.scenario import REFERENCE, Json, Step
 from httpapi.app import build_app
+from node.base.clock import unix_ms
 from node.service.scheduler import Scheduler
 from statemachine.model.job_spec import JobRequest
 

@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
 from chaos.fuzz.cluster import NAMES
-from chaos.fuzz.scenario import Json, unix_ms
+from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call
 from chaos.history.tick_oracle import ticks_of
+from node.base.clock import unix_ms
 from node.cron.schedule import stable_jitter_ms
 
 FINAL = ("succeeded", "dead", "cancelled", "skipped")

@@ -13,8 +13,9 @@ from itertools import pairwise
 from math import inf
 
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Revision
-from chaos.fuzz.scenario import Json, second, unix_ms
+from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
+from node.base.clock import unix_ms
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
 
 PROMPT_MS = 1_500

@@ -18,7 +18,6 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any
 
 EPOCH_MS = 1_796_083_170_000
@@ -66,11 +65,6 @@ def parse_scenario(text: str) -> list[Step]:
         except ValueError as error:
             raise ValueError(f"line {number}: invalid JSON: {error}") from None
     return steps
-
-
-def unix_ms(timestamp: str) -> int:
-    """Convert an RFC 3339 timestamp to Unix milliseconds."""
-    return round(datetime.fromisoformat(timestamp).timestamp() * 1000)
 
 
 def second(at_ms: float) -> str:

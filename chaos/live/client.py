@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import datetime
 from typing import Any
 
 import aiohttp
@@ -11,7 +10,7 @@ import msgspec
 
 from chaos.live.http import NodeHttp
 from chaos.workload.workload import Client
-from node.base.clock import rfc3339
+from node.base.clock import rfc3339, unix_ms
 from node.interface.dead_runs import DeadFilter, DeadGroups
 from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
@@ -195,7 +194,7 @@ class _Backfills(_Service):
 
 
 def _unix_ms(text: str | None) -> int | None:
-    return None if text is None else round(datetime.fromisoformat(text).timestamp() * 1000)
+    return None if text is None else unix_ms(text)
 
 
 def _read(headers: Mapping[str, str]) -> Read:

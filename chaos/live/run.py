@@ -6,9 +6,9 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import aiohttp
 
@@ -52,6 +52,8 @@ CLIENT_STOP_S = 40.0
 """Time allowed for a client's last request, including retries."""
 POLL_EVERY_S = 0.2
 HISTORY_NAME = "history.jsonl"
+
+CallEvent = TypeVar("CallEvent", TargetCall, TargetCallEnd)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -227,13 +229,14 @@ class LiveRun:
         marks = {state.applied_index for state in states}
         build = next((node.build for node in cluster.nodes.values() if node.build), {})
         replayed = replay_across_upgrade(cluster.shared, self._root / "replay", marks, build)
-        calls, ends = self._recorded_calls(replayed.truth)
+        lines = list(sink.read_record(cluster.sink_file))
+        calls = self._located([line.call for line in lines if line.call], replayed.truth)
         outages = [outage for node in cluster.processes.values() for outage in node.outages]
         return History(
             operations=[operation for source in (*self._clients, cluster) for operation in source.operations],
             truth=replayed.truth,
             calls=calls,
-            call_ends=ends,
+            call_ends=self._located([line.end for line in lines if line.end], replayed.truth),
             faults=sorted(nemeses.injected, key=lambda fault: fault.at_s),
             states=[with_archived_args(state, replayed.truth) for state in states],
             healed_s=self._healed_s,
@@ -249,7 +252,7 @@ class LiveRun:
             + ([] if calls else ["no target was called, so the run checked nothing"]),
             outages=sorted(outages, key=lambda outage: outage.from_s),
             leaders=cluster.leaders,
-            notifications=self._notifications(),
+            notifications=[self._notification(line.notified) for line in lines if line.notified],
             samples=cluster.samples,
             workers=tuple(cluster.workers),
             caught_up_s=self._caught_up_s,
@@ -282,43 +285,23 @@ class LiveRun:
                 found.append(f"the state of {state.node} at index {state.applied_index} differs from the replayed log")
         return found
 
-    def _notifications(self) -> list[Notification]:
+    def _notification(self, received: sink.Notified) -> Notification:
         cluster = self._cluster
-        return [
-            parse_notification(
-                line.at - cluster.origin_s,
-                cluster.node_of_peer.get(line.peer, "?"),
-                cluster.sink_url + line.path,
-                line.body.encode(),
-                line.message_id,
-                accepted=line.accepted,
-            )
-            for line in sink.read_record(cluster.sink_file)
-            if isinstance(line, sink.Notified)
-        ]
+        return parse_notification(
+            received.at - cluster.origin_s,
+            cluster.node_of_peer.get(received.peer, "?"),
+            cluster.sink_url + received.path,
+            received.body.encode(),
+            received.message_id,
+            accepted=received.accepted,
+        )
 
-    def _recorded_calls(self, truth: Sequence[Truth]) -> tuple[list[TargetCall], list[TargetCallEnd]]:
-        """Return the recorded calls and their ends. The caller is found by address or, on loopback, by its claim."""
+    def _located(self, events: Sequence[CallEvent], truth: Sequence[Truth]) -> list[CallEvent]:
+        """Give the sink's events their run time and node. The caller is found by address or, on loopback, by claim."""
         cluster = self._cluster
         holders = {(one.run_id, one.token): one.node for one in truth if isinstance(one, Claimed)}
-        calls, ends = list[TargetCall](), list[TargetCallEnd]()
-        for line in sink.read_record(cluster.sink_file):
-            if isinstance(line, sink.Notified):
-                continue
-            node = cluster.node_of_peer.get(line.peer) or holders.get((line.run, line.token), "?")
-            at_s = line.at - cluster.origin_s
-            if isinstance(line, sink.Call):
-                call = TargetCall(
-                    at_s=at_s,
-                    node=node,
-                    run_id=line.run,
-                    job_id=line.job,
-                    attempt=line.attempt,
-                    token=line.token,
-                    args=line.args,
-                    due_at=line.due_at,
-                )
-                calls.append(call)
-            else:
-                ends.append(TargetCallEnd(at_s=at_s, node=node, run_id=line.run, token=line.token, outcome=line.how))
-        return calls, ends
+        located = []
+        for event in events:
+            node = cluster.node_of_peer.get(event.node) or holders.get((event.run_id, event.token), "?")
+            located.append(replace(event, at_s=event.at_s - cluster.origin_s, node=node))
+        return located

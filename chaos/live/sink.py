@@ -18,9 +18,10 @@ from typing import Literal
 import msgspec
 from aiohttp import web
 
+from chaos.history.events import TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail
-from chaos.workload.hostile import INTERIM, STALL
-from chaos.workload.policies import LASTING, LASTING_S
+from chaos.workload.hostile import INTERIM
+from chaos.workload.jobs import call_duration_s
 from node.base.clock import SystemClock
 
 ENTRY = "from chaos.live.sink import main; main()"
@@ -31,29 +32,8 @@ BACKLOG = 1024
 RECEIVERS = ("/bell", "/flaky")
 
 
-class Call(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="call"):
-    """The start of a target call. `at` is in seconds of the machine's monotonic clock."""
-
-    at: float
-    peer: str
-    run: str
-    job: str
-    attempt: int
-    token: int
-    args: str = ""
-    due_at: str | None = None
-
-
-class CallEnd(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="end"):
-    at: float
-    peer: str
-    run: str
-    token: int
-    how: Literal["succeeded", "failed", "killed"]
-
-
-class Notified(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="notified"):
-    """A received notification."""
+class Notified(msgspec.Struct, frozen=True, kw_only=True):
+    """A notification as it was received. It is parsed after the run, so that a malformed one fails the run."""
 
     at: float
     peer: str
@@ -63,7 +43,12 @@ class Notified(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag=
     accepted: bool
 
 
-Line = Call | CallEnd | Notified
+class Line(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One event. Its time is on the machine's monotonic clock, and the caller's address stands for its node."""
+
+    call: TargetCall | None = None
+    end: TargetCallEnd | None = None
+    notified: Notified | None = None
 
 
 class Record:
@@ -100,17 +85,6 @@ def read_record(path: Path) -> Iterator[Line]:
         yield msgspec.json.decode(line, type=Line)
 
 
-def duration_s(script: str, rng: random.Random) -> float:
-    """Return the duration of a call to the given script."""
-    if script == LASTING:
-        return LASTING_S
-    if script == "slow":
-        return rng.uniform(0.8, 3.0)
-    if script == STALL or (script == "hang" and rng.random() < 0.3):
-        return HANG_S
-    return rng.uniform(0.001, 0.05)
-
-
 class Sink:
     """The request handlers. Random behaviour is seeded per call, so it does not depend on arrival order."""
 
@@ -126,16 +100,15 @@ class Sink:
         self._tries[message_id] += 1
         can_fail = may_fail(request.path, self._tries[message_id])
         which = random.Random(f"{self._seed} {message_id}").random() if can_fail else 1.0
-        self._record.write(
-            Notified(
-                at=self._clock.monotonic(),
-                peer=request.remote or "",
-                path=request.path,
-                message_id=message_id,
-                body=body,
-                accepted=which >= REFUSED,
-            )
+        notified = Notified(
+            at=self._clock.monotonic(),
+            peer=request.remote or "",
+            path=request.path,
+            message_id=message_id,
+            body=body,
+            accepted=which >= REFUSED,
         )
+        self._record.write(Line(notified=notified))
         await self._record.wait_on_disk()
         return web.Response(status=FAILED if which < REFUSED + LOST else SUCCEEDED)
 
@@ -143,23 +116,23 @@ class Sink:
         headers = request.headers
         run, token = headers["Horae-Run-Id"], int(headers["Horae-Fence-Token"])
         peer = request.remote or ""
-        self._record.write(
-            Call(
-                at=self._clock.monotonic(),
-                peer=peer,
-                run=run,
-                job=headers["Horae-Job-Id"],
-                attempt=int(headers["Horae-Attempt"]),
-                token=token,
-                args=await request.text(),
-                due_at=headers.get("Horae-Due-At"),
-            )
+        call = TargetCall(
+            at_s=self._clock.monotonic(),
+            node=peer,
+            run_id=run,
+            job_id=headers["Horae-Job-Id"],
+            attempt=int(headers["Horae-Attempt"]),
+            token=token,
+            args=await request.text(),
+            due_at=headers.get("Horae-Due-At"),
         )
+        self._record.write(Line(call=call))
         how: Literal["succeeded", "failed", "killed"] = "killed"
         try:
             how = await self._act(request, random.Random(f"{self._seed} {run} {token}"))
         finally:
-            self._record.write(CallEnd(at=self._clock.monotonic(), peer=peer, run=run, token=token, how=how))
+            end = TargetCallEnd(at_s=self._clock.monotonic(), node=peer, run_id=run, token=token, outcome=how)
+            self._record.write(Line(end=end))
         await self._record.wait_on_disk()
         return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED)
 
@@ -168,7 +141,7 @@ class Sink:
         while script == INTERIM:  # Until the caller disconnects.
             await request.writer.write(b"HTTP/1.1 102 Processing\r\n\r\n" * 2000)
             await asyncio.sleep(0.01)
-        await asyncio.sleep(duration_s(script, rng))
+        await asyncio.sleep(min(call_duration_s(script, rng), HANG_S))
         if script == "deadly" and rng.random() < 0.1 and request.transport is not None:
             request.transport.abort()  # The call took effect, but its response is lost.
             return "failed"

@@ -9,7 +9,8 @@ from typing import Any
 
 import msgspec
 
-from chaos.workload.policies import LEASE_S, PolicyJobGenerator
+from chaos.workload.hostile import INTERIM, STALL
+from chaos.workload.policies import LASTING, LASTING_S, LEASE_S, PolicyJobGenerator
 from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
@@ -211,3 +212,14 @@ class JobGenerator:
             expression, tz = self._dice.choice(CRON_SCHEDULES)
             return {"schedule": expression, "tz": tz}
         return {"schedule": f"@every {self._dice.choice(PERIODS_S)}s"}
+
+
+def call_duration_s(script: str, rng: random.Random) -> float:
+    """Return how long a call takes whose URL path is `script`. It is infinite if the target never responds."""
+    if script == LASTING:
+        return LASTING_S
+    if script == "slow":
+        return rng.uniform(0.8, 3.0)
+    if script in (STALL, INTERIM) or (script == "hang" and rng.random() < 0.3):
+        return float("inf")
+    return rng.uniform(0.001, 0.05)

@@ -43,3 +43,8 @@ class SystemClock:
 def rfc3339(time_ms: int) -> str:
     """Format Unix milliseconds as RFC 3339 in UTC, such as "2026-11-30T01:00:00.000Z"."""
     return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds") + "Z"
+
+
+def unix_ms(timestamp: str) -> int:
+    """Convert a timestamp that `rfc3339` formatted to Unix milliseconds. Raises ValueError."""
+    return round(datetime.fromisoformat(timestamp).timestamp() * 1000)

@@ -10,9 +10,7 @@ from dataclasses import dataclass
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notification
-from chaos.workload.hostile import INTERIM, STALL
-from chaos.workload.jobs import LATER
-from chaos.workload.policies import LASTING, LASTING_S
+from chaos.workload.jobs import LATER, call_duration_s
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
@@ -127,7 +125,7 @@ class ScriptedHttp:
             self._faults.crash_point = AFTER_CALL
         if script == LATER:
             self._recorder.on_accepted(assignment)
-        duration_s = self._duration_s(script) * self._faults.slowdown
+        duration_s = call_duration_s(script, self._rng) * self._faults.slowdown
         if duration_s >= assignment.timeout_s:
             await asyncio.sleep(assignment.timeout_s)
             return TIMED_OUT
@@ -146,15 +144,6 @@ class ScriptedHttp:
             self._faults.crash_point = None
             self._faults.crash()
             await asyncio.sleep(0)  # The process is dead, so this never returns unless the faults were healed.
-
-    def _duration_s(self, script: str) -> float:
-        if script == LASTING:
-            return LASTING_S
-        if script == "slow":
-            return self._rng.uniform(0.8, 3.0)
-        if script in (STALL, INTERIM) or (script == "hang" and self._rng.random() < 0.3):
-            return float("inf")
-        return self._rng.uniform(0.001, 0.05)
 
     def _failure_rate(self, script: str) -> float:
         return {"failing": 0.7, "broken": 1.0}.get(script, self._failing)

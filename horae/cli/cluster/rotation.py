@@ -18,7 +18,6 @@ import subprocess
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
 
 import click
@@ -29,7 +28,7 @@ from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.connection import current_token, read_secret_file
 from horae.cli.support.output import Json, sanitize
 from node.base.access_keys import CLUSTER, CLUSTER_TOKEN_S, cluster_token, completion_key, parse_token
-from node.base.clock import SystemClock
+from node.base.clock import SystemClock, unix_ms
 from node.base.keyring import KEY_BYTES, Keyring, Keys, RetiredCompletionKey, fingerprint
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
@@ -112,7 +111,7 @@ class Rotation:
             write_private(archive, keyring.encode(), like=self.file)
             _say(f"Saved {archive}. Keep it for as long as you keep backups from before this rotation.")
         _say("Step 3 of 3: removing the old keys.")
-        now_ms = round(datetime.fromisoformat(view["keys"]["checked_at"]).timestamp() * 1000)
+        now_ms = unix_ms(view["keys"]["checked_at"])
         return self._publish(remove(keyring, now_ms))
 
     def _publish(self, keyring: Keyring) -> Keyring:

@@ -21,13 +21,13 @@ FIVE = tuple(ADDRESSES)
 
 
 def test_schedule_is_determined_by_the_seed() -> None:
-    schedule = draw_schedule(7, duration_s=600, kinds=KINDS)
-    assert schedule == draw_schedule(7, duration_s=600, kinds=KINDS)
-    assert schedule != draw_schedule(8, duration_s=600, kinds=KINDS)
+    schedule = draw_schedule(7, duration_s=600, kinds=tuple(KINDS))
+    assert schedule == draw_schedule(7, duration_s=600, kinds=tuple(KINDS))
+    assert schedule != draw_schedule(8, duration_s=600, kinds=tuple(KINDS))
 
 
 def test_all_fault_kinds_occur_equally_often() -> None:
-    schedule = draw_schedule(7, duration_s=1800, kinds=KINDS)
+    schedule = draw_schedule(7, duration_s=1800, kinds=tuple(KINDS))
     counts = Counter(planned.kind for planned in schedule)
     assert set(counts) == set(KINDS) == set(NEMESES)
     assert max(counts.values()) - min(counts.values()) <= 1

@@ -13,8 +13,10 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from chaos.history.events import TargetCallEnd
 from chaos.history.notifications import MESSAGE_ID, parse_notification
-from chaos.live.sink import RECEIVERS, Call, CallEnd, Notified, Record, Sink, duration_s, read_record
+from chaos.live.sink import RECEIVERS, Line, Record, Sink, read_record
+from chaos.workload.jobs import call_duration_s
 
 HEADERS = {"Horae-Run-Id": "r1", "Horae-Job-Id": "j1", "Horae-Attempt": "2", "Horae-Fence-Token": "5"}
 
@@ -52,15 +54,15 @@ async def test_call_is_recorded_before_the_response(waiting: tuple[Waiting, str]
     async with aiohttp.ClientSession() as session:
         pending = asyncio.create_task(_post(session, url))
         await sink.called.wait()
-        [call] = read_record(tmp_path / "record")
-        assert isinstance(call, Call)
-        assert (call.run, call.job, call.attempt, call.token, call.peer) == ("r1", "j1", 2, 5, "127.0.0.1")
+        [call] = (line.call for line in read_record(tmp_path / "record"))
+        assert call is not None
+        assert (call.run_id, call.job_id, call.attempt, call.token, call.node) == ("r1", "j1", 2, 5, "127.0.0.1")
         sink.release.set()
         assert await pending == 200
-    end = list(read_record(tmp_path / "record"))[-1]
-    assert isinstance(end, CallEnd)
-    assert (end.run, end.token, end.how) == ("r1", 5, "succeeded")
-    assert end.at >= call.at
+    end = list(read_record(tmp_path / "record"))[-1].end
+    assert end is not None
+    assert (end.run_id, end.token, end.outcome) == ("r1", 5, "succeeded")
+    assert end.at_s >= call.at_s
 
 
 async def test_slow_disk_delays_responses_but_not_timestamps(
@@ -90,9 +92,9 @@ async def test_disconnected_call_is_recorded_as_killed(waiting: tuple[Waiting, s
         pending.cancel()
         await sink.finished.wait()
     await asyncio.sleep(0)
-    end = list(read_record(tmp_path / "record"))[-1]
-    assert isinstance(end, CallEnd)
-    assert end.how == "killed"
+    end = list(read_record(tmp_path / "record"))[-1].end
+    assert end is not None
+    assert end.outcome == "killed"
 
 
 BODY = (
@@ -120,7 +122,7 @@ async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_pat
     assert all(second == 200 for _, second in statuses)
     assert {first for first, _ in statuses[:20]} == {200}
     assert {first for first, _ in statuses[20:]} == {200, 500}
-    received = [line for line in read_record(tmp_path / "record") if isinstance(line, Notified)]
+    received = [line.notified for line in read_record(tmp_path / "record") if line.notified]
     rejected = [one for one in received if not one.accepted]
     assert 0 < len(rejected) < len([first for first, _ in statuses if first == 500])
     notification = parse_notification(
@@ -143,16 +145,16 @@ async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_pat
 
 def test_truncated_last_line_is_ignored(tmp_path: Path) -> None:
     record = Record(tmp_path / "record")
-    record.write(CallEnd(at=1.0, peer="", run="r", token=1, how="failed"))
+    record.write(Line(end=TargetCallEnd(at_s=1.0, node="", run_id="r", token=1, outcome="failed")))
     with (tmp_path / "record").open("ab") as file:
-        file.write(b'{"what":"call","at":')
+        file.write(b'{"call":{"at_s":')
     assert len(list(read_record(tmp_path / "record"))) == 1
 
 
 def test_script_durations() -> None:
-    assert all(0.8 <= duration_s("slow", random.Random(seed)) <= 3.0 for seed in range(50))
-    assert {duration_s("hang", random.Random(seed)) > 10 for seed in range(50)} == {True, False}
-    assert all(duration_s("quick", random.Random(seed)) < 0.1 for seed in range(50))
+    assert all(0.8 <= call_duration_s("slow", random.Random(seed)) <= 3.0 for seed in range(50))
+    assert {call_duration_s("hang", random.Random(seed)) > 10 for seed in range(50)} == {True, False}
+    assert all(call_duration_s("quick", random.Random(seed)) < 0.1 for seed in range(50))
 
 
 async def _notify(session: aiohttp.ClientSession, url: str, message_id: str) -> int:
