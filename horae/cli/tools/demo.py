@@ -1,10 +1,31 @@
-"""The `horae demo` command."""
+"""The `horae demo` command: start the nodes, create jobs, show runs and clean up."""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import signal
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
 import click
+from click import ClickException
+from rich.live import Live
 
 from horae.cli.support.options import DURATION
+from horae.cli.tools.demo_jobs import sample_jobs, serve_sink
+from horae.cli.tools.demo_nodes import DemoNodes
+from horae.cli.tools.demo_view import Feed, line, screen
+from httpapi.client.client import Client, ClientError, Refused
+
+START_TIMEOUT_S = 30.0
+POLL_S = 0.5
+CALL_TIMEOUT_S = 2.0
+"""Request timeout, kept short so that a stopped node does not freeze the screen."""
+RUNS_POLLED = 20
 
 
 @click.command()
@@ -20,16 +41,135 @@ def demo(duration: float | None, plain: bool) -> None:
       horae demo
       horae demo --duration 30 --plain
     """
-    import asyncio
-    import sys
-    import tempfile
-    from pathlib import Path
-
-    from horae.cli.tools.demo_runner import Demo, DemoFailed
-
     with tempfile.TemporaryDirectory(prefix="horae-demo-", ignore_cleanup_errors=True) as directory:
-        runner = Demo(Path(directory), plain=plain or not sys.stdout.isatty())
+        asyncio.run(Demo(Path(directory), plain=plain or not sys.stdout.isatty()).run(duration))
+
+
+class Demo:
+    """One demo session. With `plain`, it prints lines instead of drawing a live view."""
+
+    def __init__(self, directory: Path, *, plain: bool) -> None:
+        self._plain = plain
+        self._feed = Feed()
+        self._nodes = DemoNodes(directory=directory, on_change=self._note)
+        self._cluster: Mapping[str, Any] | None = None
+        self._is_unreachable = False
+        self._stop = asyncio.Event()
+
+    async def run(self, duration_s: float | None) -> None:
+        """Run the demo and clean up. Raises ClickException if the cluster does not start."""
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(number, self._stop.set)
         try:
-            asyncio.run(runner.run(duration))
-        except DemoFailed as failure:
-            raise click.ClickException(str(failure)) from None
+            async with serve_sink() as sink, Client(self._nodes.addresses, timeout_s=CALL_TIMEOUT_S) as client:
+                self._nodes.start()
+                self._print_nodes()
+                if await self._wait_ready(client):
+                    await self._create_jobs(client, sink)
+                    await self._show(client, duration_s)
+        finally:
+            click.echo("stopping the nodes")
+            await self._nodes.stop()
+            for number in (signal.SIGINT, signal.SIGTERM):
+                loop.remove_signal_handler(number)
+
+    def _print_nodes(self) -> None:
+        for node in self._nodes.nodes:
+            click.echo(f"{node.name}  pid {node.pid}  API {node.place.url}")
+        click.echo(f"\nexport HORAE_URL={self._nodes.addresses}\n\nwaiting for a quorum …")
+
+    async def _wait_ready(self, client: Client) -> bool:
+        """Wait for a ready node. Return False if the user interrupts first."""
+        reason = "no response yet"
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(START_TIMEOUT_S):
+                while not self._stop.is_set():
+                    exited = self._nodes.exited()
+                    if exited is not None:
+                        raise ClickException(f"{exited.name} {exited.exit_status}:\n{exited.log_tail()}")
+                    try:
+                        await client.ready()
+                        return True
+                    except ClientError as failure:
+                        reason = str(failure)
+                    await self._pause()
+                return False
+        raise ClickException(f"no quorum within {START_TIMEOUT_S:g} s ({reason}):\n{self._nodes.nodes[0].log_tail()}")
+
+    async def _create_jobs(self, client: Client, sink: str) -> None:
+        for request in sample_jobs(sink):
+            created = await self._create(client, request)
+            self._feed.add_job(created["job_id"], request["name"])
+            click.echo(f"job {request['name']:<12}  {request['schedule']:<10}  next run {created['next_run_at']}")
+        await self._poll(client)
+        click.echo(f"\nto watch a failover, run: {self._hint()}\n")
+
+    async def _create(self, client: Client, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Create a job, retrying during elections. The idempotency key makes retries safe."""
+        reason = "no response yet"
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(START_TIMEOUT_S):
+                while True:
+                    try:
+                        return await client.create_job(request, idempotency_key=f"demo-{request['name']}")
+                    except Refused as rejection:
+                        if rejection.status < 500:
+                            raise ClickException(
+                                f"job {request['name']}: {rejection} {list(rejection.errors)}"
+                            ) from None
+                        reason = str(rejection)
+                    except ClientError as failure:
+                        reason = str(failure)
+                    await asyncio.sleep(POLL_S)
+        raise ClickException(f"job {request['name']} could not be created within {START_TIMEOUT_S:g} s ({reason})")
+
+    async def _show(self, client: Client, duration_s: float | None) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(duration_s):
+                await (self._show_lines(client) if self._plain else self._show_screen(client))
+
+    async def _show_lines(self, client: Client) -> None:
+        while not self._stop.is_set():
+            for run in await self._poll(client):
+                click.echo(line(self._feed, run))
+            await self._pause()
+
+    async def _show_screen(self, client: Client) -> None:
+        with Live(refresh_per_second=4) as live:
+            while not self._stop.is_set():
+                await self._poll(client)
+                height = live.console.size.height
+                live.update(screen(self._feed, self._nodes.nodes, self._cluster, hint=self._hint(), height=height))
+                await self._pause()
+
+    async def _poll(self, client: Client) -> list[Mapping[str, Any]]:
+        """Return the runs that changed since the last poll."""
+        runs: list[Mapping[str, Any]] = []
+        try:
+            self._cluster = await client.cluster(consistency="local")
+            for job_id in self._feed.names:
+                page = await client.runs(job_id, limit=RUNS_POLLED, consistency="local")
+                runs += page["items"]
+            self._is_unreachable = False
+        except ClientError as failure:
+            if not self._is_unreachable:
+                self._note(f"no response from the cluster: {failure}")
+            self._is_unreachable = True
+        return self._feed.record(runs)
+
+    def _hint(self) -> str:
+        leader = (self._cluster or {}).get("leader")
+        running = [node for node in self._nodes.nodes if node.pid is not None] or self._nodes.nodes
+        chosen = next((node for node in running if node.name == leader), running[0])
+        subject = "the leader" if chosen.name == leader else chosen.name
+        return f"kill -9 {chosen.pid}   ({subject}; Ctrl-C stops the demo)"
+
+    def _note(self, text: str) -> None:
+        if self._plain:
+            click.echo(f"*** {text}")
+        self._feed.add_note(text)
+
+    async def _pause(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._stop.wait(), POLL_S)

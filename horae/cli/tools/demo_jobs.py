@@ -16,37 +16,31 @@ SLOW_S = 4.5
 """Response delay of the slow endpoint. It exceeds its job's period, so that the demo shows skipped ticks."""
 
 
-class Sink:
-    """HTTP target with an immediate, a flaky and a slow endpoint."""
+def sink_application(rng: random.Random) -> web.Application:
+    """Return an HTTP target with an immediate, a flaky and a slow endpoint."""
 
-    def __init__(self, random_source: random.Random | None = None) -> None:
-        self._random = random_source or random.Random()
-
-    def application(self) -> web.Application:
-        app = web.Application()
-        app.router.add_post("/hello", self.hello)
-        app.router.add_post("/flaky", self.flaky)
-        app.router.add_post("/slow", self.slow)
-        return app
-
-    async def hello(self, request: web.Request) -> web.Response:
+    async def hello(request: web.Request) -> web.Response:
         run_id, attempt = request.headers.get("Horae-Run-Id", "?"), request.headers.get("Horae-Attempt", "?")
         return web.Response(text=f"hello, run {run_id}, attempt {attempt}\n")
 
-    async def flaky(self, request: web.Request) -> web.Response:
-        if self._random.random() < FLAKY_FAILS:
+    async def flaky(request: web.Request) -> web.Response:
+        if rng.random() < FLAKY_FAILS:
             return web.Response(status=500, text="simulated failure\n")
         return web.Response(text="ok\n")
 
-    async def slow(self, request: web.Request) -> web.Response:
+    async def slow(request: web.Request) -> web.Response:
         await asyncio.sleep(SLOW_S)
         return web.Response(text="done\n")
 
+    app = web.Application()
+    app.add_routes([web.post("/hello", hello), web.post("/flaky", flaky), web.post("/slow", slow)])
+    return app
+
 
 @asynccontextmanager
-async def serve_sink(sink: Sink) -> AsyncIterator[str]:
+async def serve_sink() -> AsyncIterator[str]:
     """Serve the sink on a free loopback port and yield its base URL."""
-    runner = web.AppRunner(sink.application(), access_log=None, shutdown_timeout=0.1)
+    runner = web.AppRunner(sink_application(random.Random()), access_log=None, shutdown_timeout=0.1)
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", 0).start()

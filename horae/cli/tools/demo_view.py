@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-    from rich.table import Table
+from rich.console import Group, RenderableType
+from rich.table import Table
+from rich.text import Text
 
-    from node.launcher.process import NodeProcess
+from horae.cli.support.output import STATE_COLORS
+from node.base.clock import unix_ms
+from node.launcher.process import NodeProcess
 
 Run = Mapping[str, Any]
 
@@ -93,7 +95,7 @@ def details(run: Run) -> str:
     if run["attempt"] > 1:
         parts.append(f"attempt {run['attempt']}")
     if run["attempts"] and run["attempts"][0]["started_at"] is not None:
-        parts.append(f"+{delay_ms(run['release_at'], run['attempts'][0]['started_at'])} ms")
+        parts.append(f"+{unix_ms(run['attempts'][0]['started_at']) - unix_ms(run['release_at'])} ms")
     if run["state"] in ("retrying", "dead") and run["attempts"]:
         parts.append(str(run["attempts"][-1].get("detail") or run["attempts"][-1]["outcome"]))
     elif run["reason"] is not None:
@@ -101,21 +103,10 @@ def details(run: Run) -> str:
     return ", ".join(parts)
 
 
-def delay_ms(release_at: str, started_at: str) -> int:
-    """Return the delay between a run's planned start and its first attempt."""
-    from datetime import datetime, timedelta
-
-    delay = datetime.fromisoformat(started_at) - datetime.fromisoformat(release_at)
-    return delay // timedelta(milliseconds=1)
-
-
 def screen(
     feed: Feed, nodes: Sequence[NodeProcess], cluster: Mapping[str, Any] | None, *, hint: str, height: int
 ) -> RenderableType:
     """Render the live view in `height` lines. Runs come last because overflow is cut at the bottom."""
-    from rich.console import Group
-    from rich.text import Text
-
     blank = Text("")
     parts: list[RenderableType] = [_nodes_table(nodes, cluster), blank, _jobs_table(feed), blank]
     parts += [Text(hint, style="bold"), *(Text(note, style="yellow") for note in feed.notes), blank]
@@ -124,8 +115,6 @@ def screen(
 
 
 def _grid(*columns: str) -> Table:
-    from rich.table import Table
-
     return Table(*columns, box=None, padding=(0, 3, 0, 0), header_style="dim")
 
 
@@ -150,8 +139,6 @@ def _jobs_table(feed: Feed) -> RenderableType:
 
 
 def _runs_table(feed: Feed, *, rows: int) -> RenderableType:
-    from horae.cli.support.output import STATE_COLORS
-
     grid = _grid("DUE (UTC)", "JOB", "STATE", "")
     for run in list(reversed(feed.latest))[:rows]:
         style = STATE_COLORS.get(run["state"])

@@ -12,8 +12,9 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from rich.console import Console
 
-from horae.cli.tools.demo_jobs import Sink, sample_jobs
-from horae.cli.tools.demo_view import LATEST_RUNS_MAX, SEEN_RUNS_MAX, Feed, delay_ms, details, line, screen
+from horae.cli.tools.demo_jobs import sample_jobs, sink_application
+from horae.cli.tools.demo_view import LATEST_RUNS_MAX, SEEN_RUNS_MAX, Feed, details, line, screen
+from node.base.clock import unix_ms
 from node.launcher.process import NodePlace, NodeProcess
 from tests.support.httpapi.backend import open_backend
 
@@ -83,7 +84,7 @@ def test_line_shows_time_job_state_and_details(feed: Feed) -> None:
 
 
 def test_a_delay_may_cross_a_second() -> None:
-    assert delay_ms("2026-11-30T01:00:00.900Z", "2026-11-30T01:00:01.100Z") == 200
+    assert unix_ms("2026-11-30T01:00:01.100Z") - unix_ms("2026-11-30T01:00:00.900Z") == 200
 
 
 def node_of(name: str, http: str, exit_code: int | None = None) -> NodeProcess:
@@ -137,7 +138,7 @@ async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
 
 
 async def test_flaky_endpoint_fails_intermittently() -> None:
-    async with TestClient(TestServer(Sink(random.Random(7)).application())) as client:
+    async with TestClient(TestServer(sink_application(random.Random(7)))) as client:
         statuses = {(await client.post("/flaky", json=None)).status for _ in range(20)}
         assert statuses == {200, 500}
         hello = await client.post("/hello", json=None, headers={"Horae-Run-Id": "r1", "Horae-Attempt": "2"})
