@@ -19,7 +19,7 @@ import lmdb
 
 from raftlog.base.addresses import parse_address
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogStartError
+from raftlog.base.errors import LogHalted, LogStartError
 from raftlog.base.interface import Applier
 from raftlog.driver import Driver
 from raftlog.ipc.protocol import socket_path
@@ -129,7 +129,7 @@ def run_raft_process(
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
             return EXIT_DONE
-        except version_errors as error:
+        except (LogHalted, *version_errors) as error:
             logger.critical("Raft process of %s is halting: %s", settings.node, error)
             return EXIT_UNSUPPORTED_VERSION
         except Exception as error:

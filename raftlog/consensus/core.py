@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftlog.base.errors import LogFatalError, MessageRejected
+from raftlog.base.errors import LogFatalError, LogHalted, MessageRejected
 from raftlog.base.messages import (
     AppendEntries,
     AppendResponse,
@@ -40,7 +40,6 @@ class Core(ConfChanges):
         self._take_envelopes = dependencies.take_envelopes
         self._responses = ResponseBuffer()
         self._request_seq = 0
-        self._unreplayable_index = 0
         self.last_applied = applied_index
         if applied_index:
             self._joining.applied(self._journal.entry(applied_index)[2], applied_index)
@@ -69,10 +68,6 @@ class Core(ConfChanges):
         )
         commits = alone and self.commit_index < self.durable_index
         return waits or commits or (self.last_applied < self.commit_index and not self._wants_snapshot())
-
-    def _wants_snapshot(self) -> bool:
-        """Return True if the applier cannot replay the next entry."""
-        return self.last_applied < self._unreplayable_index
 
     # Read index.
 
@@ -123,11 +118,19 @@ class Core(ConfChanges):
         self._sync_membership()
 
     def tick(self) -> None:
-        """Run the election timer, advance the commit index, apply entries and append queued proposals."""
+        """Run the election timer, advance the commit index, apply entries and append queued proposals.
+
+        Raises LogHalted on a leader that cannot replay an entry, because it would block the cluster.
+        """
         before, term = self.commit_index, self.current_term
         self._start_forced_campaign()
         self._run_tick()
         self._clear_forced_campaign()
+        if self._wants_snapshot() and self.is_leader():
+            raise LogHalted(
+                f"this release cannot replay Raft log entry {self._unreplayable_index}, and a leader cannot request a "
+                "snapshot; run the previous release on this node until it has caught up (docs/runbooks/upgrade.md)"
+            )
         if self.current_term != term:
             self._candidacy_ends_at = self._clock() + self._config.election_max_s
         if self.commit_index > before and not guards.is_durable(self.commit_index, self.durable_index):
@@ -135,7 +138,7 @@ class Core(ConfChanges):
                 f"entry {self.commit_index} was committed before it was durable (durable index {self.durable_index})"
             )
         self._advance_transfer()
-        self._snapshots_in.step(self.commit_index)
+        self._snapshots_in.step(self._snapshot_floor())
 
     def send_pending_appends(self, read_seq: int) -> None:
         """Send append_entries to followers that lack entries or the commit index, or must confirm a pending read."""
@@ -169,7 +172,7 @@ class Core(ConfChanges):
         self._assert_committed_prefix(peer, message)
         if message.initial_members is not None and not self._joining.has_joined():
             self._journal.membership.adopt_initial_members(message.initial_members)
-        if self._wants_snapshot():  # A snapshot is accepted only if it is ahead of the commit index.
+        if self._wants_snapshot():  # The commit index must not overtake the snapshot.
             message = replace(message, entries=[], leader_commit=self.commit_index)
         self._handle_append(peer, message)
         self._pre_votes.reset()

@@ -41,8 +41,7 @@ class Dependencies:
     applier: Applier
     outbox: Outbox
     apply: Callable[[Entry], bool]
-    """Applies an entry, or returns False if only a snapshot can take the state past it."""
-    """Applies the next committed entry. An exception stops the process."""
+    """Applies the next committed entry, or returns False if only a snapshot can take the state past it."""
     take_envelopes: Callable[[], Iterable[bytes]]
     """Returns the envelopes that this node, as leader, should append."""
 

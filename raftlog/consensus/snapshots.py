@@ -89,9 +89,27 @@ class Snapshots(Elections):
         self._snapshots_in = SnapshotReceiver(disk=disk, meta=dependencies.meta, applier=applier)
         self.snapshots_received = 0
         self.durable_applied_index = 0
+        self._unreplayable_index = 0
 
     def log_bytes(self) -> int:
         return self._compactor.log_bytes
+
+    def waiting_reason(self) -> str:
+        """Return why this node applies nothing until it gets a snapshot, or "" if it can replay the log."""
+        if not self._wants_snapshot():
+            return ""
+        return f"this release cannot replay Raft log entry {self._unreplayable_index}; waiting for a leader's snapshot"
+
+    def _wants_snapshot(self) -> bool:
+        """Return True if the applier cannot replay the next entry."""
+        return self.last_applied < self._unreplayable_index
+
+    def _snapshot_floor(self) -> int:
+        """Return the index that a snapshot must be past.
+
+        A node that wants a snapshot accepts one at its commit index, because the leader may need it to commit more.
+        """
+        return self.commit_index - 1 if self._wants_snapshot() else self.commit_index
 
     # Tick.
 
@@ -125,12 +143,12 @@ class Snapshots(Elections):
 
     def _on_snapshot_offer(self, peer: str, message: SnapshotOffer) -> None:
         if self._is_from_leader(peer, message):
-            self._snapshots_in.offered(peer, message, self.commit_index)
+            self._snapshots_in.offered(peer, message, self._snapshot_floor())
 
     def _on_snapshot_chunk(self, peer: str, message: SnapshotChunk) -> None:
         if not self._is_from_leader(peer, message):
             return
-        installed = self._snapshots_in.received(peer, message, self.commit_index)
+        installed = self._snapshots_in.received(peer, message, self._snapshot_floor())
         if installed is not None:
             self._install(peer, message, installed.index, installed.index_term)
             self._journal.membership.installed(installed.index, installed.members)
@@ -148,7 +166,8 @@ class Snapshots(Elections):
 
     def _install(self, peer: str, message: SnapshotChunk, index: int, term: int) -> None:
         """Update the log and indexes to match the installed snapshot, in the same commit."""
-        self._journal.install(index, term)
+        if index != self.commit_index or not self._wants_snapshot():  # Otherwise the log already fits the snapshot.
+            self._journal.install(index, term)
         self.commit_index = self.last_applied = index
         self._joining.applied(term, index)
         self.snapshots_received += 1

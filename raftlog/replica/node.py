@@ -539,7 +539,7 @@ class RaftNode:
             members=self._core.committed_members(),
             disconnected=self._core.disconnected_members(),
             cluster_id=self._founding.cluster_id,
-            waiting_reason=self._founding.waiting_reason(),
+            waiting_reason=self._founding.waiting_reason() or self._core.waiting_reason(),
             proposals_pending=len(self._proposals),
             commit_seconds=self._commit_seconds,
             first_index=self._journal.first_index,
