@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import signal
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from datetime import datetime
@@ -125,6 +126,37 @@ async def test_cluster_from_0_3_is_refused_until_it_has_run_0_4(tmp_path: Path, 
         assert [job["job_id"] for job in await api.pages("/v1/jobs?health=failing&label=from=0.3")] == [job_id]
         await check_dismissal_covers_each_dead_run(api, job_id)
         assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+
+async def test_members_halt_in_a_cluster_that_the_previous_release_founds(
+    tmp_path: Path, previous: dict[str, str]
+) -> None:
+    """The log starts at version 1. As a majority, the two new members must neither lead nor wait silently."""
+    cluster = LocalCluster(tmp_path)
+    cluster.node_environments["n1"] = previous
+    try:
+        cluster.start("n2", "n3")
+        for name in ("n2", "n3"):
+            await wait_logged(cluster, name, "API listening")
+            cluster.processes[name].signal(signal.SIGSTOP)  # Only the Raft process runs, so n1 opens the first session.
+        cluster.start("n1")
+        for name in ("n2", "n3"):
+            await wait_logged(cluster, name, "is halting")
+        for name in ("n2", "n3"):
+            cluster.processes[name].signal(signal.SIGCONT)
+            assert await cluster.wait_exit(name) == EXIT_UNSUPPORTED_VERSION
+            assert "Traceback" not in cluster.log_tail(name, 200)
+            await restart_on(cluster, name, previous, wait=False)
+        await cluster.wait_ready(*cluster.places)
+    finally:
+        await cluster.close()
+
+
+async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:
+    async def is_logged() -> bool:
+        return text in cluster.log_tail(name, 200)
+
+    await until(f"{name} to log {text!r}", is_logged, 60)
 
 
 async def back_up(cluster: LocalCluster, path: Path) -> str:
