@@ -121,6 +121,7 @@ def run_raft_process(
     _ignore_termination_signals()
     on_database_crash(settings.data_dir, lambda reason: _report_damage(settings, reason))
     driver = None
+    halts: ErrorTypes = (LogHalted, *version_errors)
     with (
         ExitStack() as stack
     ):  # A failure is recorded first: once the socket closes, the node process may kill this one.
@@ -129,7 +130,7 @@ def run_raft_process(
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
             return EXIT_DONE
-        except (LogHalted, *version_errors) as error:
+        except halts as error:
             logger.critical("Raft process of %s is halting: %s", settings.node, error)
             return EXIT_UNSUPPORTED_VERSION
         except Exception as error:
