@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.harness.api import Api, Refused
+from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.jobs import create_jobs, names
@@ -91,14 +91,8 @@ class Workers:
 
 
 async def _create_token(api: Api) -> str:
-    """Create a worker token, once the new cluster has reached the cluster version that has them."""
-    async with asyncio.timeout(JOIN_TIMEOUT_S):
-        while True:
-            try:
-                created = await api.call("POST", "/v1/tokens", json={"name": "bench", "role": "worker", "tags": TAGS})
-                return str(created["token"])
-            except Refused:
-                await asyncio.sleep(POLL_EVERY_S)
+    created = await api.call("POST", "/v1/tokens", json={"name": "bench", "role": "worker", "tags": TAGS})
+    return str(created["token"])
 
 
 async def _measure_start_up(env: Environment, cluster: LocalCluster, token_file: Path) -> Round:
