@@ -14,7 +14,8 @@ from node.base.clock import rfc3339, unix_ms
 from node.interface.dead_runs import DeadFilter, DeadGroups
 from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
-from node.interface.runs import Redriven, RunCancelled
+from node.interface.responses import RedrivenResponse
+from node.interface.runs import RunCancelled
 from node.service.backfills import BackfillPlan, BackfillView
 from node.service.calendars import CalendarRequest
 from node.service.teams import TeamRequest
@@ -141,9 +142,9 @@ class _Runs(_Service):
         body, _ = await self._http.request("POST", f"/v1/runs/{run_id}:redrive", body={})
         return _run(body)
 
-    async def redrive_dead(self, *, job_id: str) -> Redriven:
+    async def redrive_dead(self, *, job_id: str) -> RedrivenResponse:
         body, _ = await self._http.request("POST", "/v1/runs:redrive", body={"job_id": job_id})
-        return Redriven(redriven=body["redriven"], refused=body["refused"], remaining=body["remaining"])
+        return RedrivenResponse(**body)
 
 
 class _DeadRuns(_Service):

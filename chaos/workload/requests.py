@@ -13,7 +13,8 @@ from chaos.history.events import BackfillPlanned, Observation, Operation, Operat
 from node.interface.errors import HoraeError, OutcomeUnknown
 from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView
 from node.interface.paging import Read
-from node.interface.runs import Heartbeat, Redriven, RunCancelled
+from node.interface.responses import RedrivenResponse
+from node.interface.runs import Heartbeat, RunCancelled
 from node.service.backfills import BackfillPlan, BackfillView
 from node.service.scheduler import Scheduler
 from statemachine.model.records import Calendar, Run
@@ -155,7 +156,7 @@ def _response_fields(value: object) -> Mapping[str, Any]:
         case BackfillPlan():
             planned = BackfillPlanned(count=value.count, first_ms=value.first_ms, last_ms=value.last_ms)
             return {"planned": planned}
-        case Redriven():
+        case RedrivenResponse():
             return {"redriven": value.redriven}
         case Calendar():
             return {"version": value.version}

@@ -11,7 +11,7 @@ from executor.base.secret_refs import is_reference
 from executor.http.signing import SECRET_MASK
 from httpapi.formats.decode import unknown_names
 from node.alerts.destinations import masked as masked_destination
-from node.base.clock import rfc3339
+from node.base.clock import rfc3339_or_none
 from node.interface.errors import FieldError, Invalid
 from statemachine.model.job_spec import DEFINITION_FIELDS, Notify
 from statemachine.model.records import (
@@ -20,10 +20,6 @@ from statemachine.model.records import (
 from statemachine.model.targets import Target
 
 Json = dict[str, Any]
-
-
-def instant_or_null(unix_ms: int | None) -> str | None:
-    return None if unix_ms is None else rfc3339(unix_ms)
 
 
 def with_secrets_masked(part: Target | Notify | None) -> Json | None:
@@ -44,9 +40,9 @@ def job_definition(record: Job) -> Json:
     schedules = record.expressions
     converted = {
         "schedule": schedules[0] if len(schedules) == 1 else list(schedules) or None,
-        "run_at": instant_or_null(record.run_at_ms),
-        "starts_at": instant_or_null(record.starts_at_ms),
-        "ends_at": instant_or_null(record.ends_at_ms),
+        "run_at": rfc3339_or_none(record.run_at_ms),
+        "starts_at": rfc3339_or_none(record.starts_at_ms),
+        "ends_at": rfc3339_or_none(record.ends_at_ms),
         "args": msgspec.json.decode(record.args),
         "source": msgspec.to_builtins(record.source),
         "target": with_secrets_masked(record.target),

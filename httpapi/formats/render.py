@@ -10,17 +10,16 @@ from typing import Any
 import msgspec
 
 from httpapi.formats import responses
-from httpapi.formats.job_definition import instant_or_null, job_definition, with_secrets_masked
-from node.base.clock import rfc3339
+from httpapi.formats.job_definition import job_definition, with_secrets_masked
+from node.base.clock import rfc3339, rfc3339_or_none
 from node.interface.access import Caller
-from node.interface.cluster import ClusterView, NodeView
+from node.interface.cluster import ClusterView
 from node.interface.dead_runs import DeadGroups
 from node.interface.explanations import Explanation
-from node.interface.jobs import JobCreated, JobView, LabelsInUse, Preview, Upcoming, job_state
+from node.interface.jobs import JobCreated, JobView, Preview, Upcoming, job_state
 from node.interface.runs import Heartbeat, RunCancelled
 from node.service.backfills import BackfillPlan, BackfillView
 from node.service.cluster.pause import ResumePreview
-from node.service.secrets import SecretView
 from node.service.teams import TeamView
 from statemachine.dead.causes import cause_of
 from statemachine.model.records import (
@@ -43,10 +42,10 @@ Json = dict[str, Any]
 def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
     """Return the fields of a response type, taken from `given` or else from the attributes of `source`.
 
-    A time field `x_at` comes from the attribute `x_ms`. Optional (UNSET) fields are left to the caller.
+    A time field `x_at` comes from the attribute `x_ms`, and `at` from `at_ms`. Optional (UNSET) fields are left out.
     """
     return {
-        key: given[key] if key in given else instant_or_null(getattr(source, ms)) if ms else getattr(source, key)
+        key: given[key] if key in given else rfc3339_or_none(getattr(source, ms)) if ms else getattr(source, key)
         for key, ms in _fields(kind)
     }
 
@@ -55,10 +54,16 @@ def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
 def _fields(kind: type[msgspec.Struct]) -> list[tuple[str, str | None]]:
     """Return the JSON name of each field that is always present, with its `_ms` attribute if it is a time."""
     return [
-        (field.encode_name, f"{field.name[:-3]}_ms" if field.name.endswith("_at") else None)
+        (field.encode_name, _ms_attribute(field.name))
         for field in msgspec.structs.fields(kind)
         if field.default is not msgspec.UNSET
     ]
+
+
+def _ms_attribute(name: str) -> str | None:
+    if name == "at":
+        return "at_ms"
+    return f"{name.removesuffix('_at')}_ms" if name.endswith("_at") else None
 
 
 def job_created(created: JobCreated) -> Json:
@@ -72,26 +77,21 @@ def job(view: JobView) -> Json:
         **job_definition(record),
         "state": job_state(record),
         "health": view.health,
-        "last_error": error and _fill(responses.JobErrorResponse, error, at=rfc3339(error.at_ms)),
-        "paused_at": instant_or_null(record.paused_ms),
+        "last_error": error and _fill(responses.JobErrorResponse, error),
+        "paused_at": rfc3339_or_none(record.paused_ms),
         "pause_reason": record.pause_reason,
         "paused_by": record.paused_by,
         "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
         "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
         "version": record.version,
-        "next_run_at": instant_or_null(view.next_run_ms),
+        "next_run_at": rfc3339_or_none(view.next_run_ms),
         "created_at": rfc3339(record.created_ms),
         "updated_at": rfc3339(record.updated_ms),
         "stats": _stats(view.stats),
         "notification_failures": [
-            _fill(responses.NotificationFailureResponse, failure, at=rfc3339(failure.at_ms))
-            for failure in view.notification_failures
+            _fill(responses.NotificationFailureResponse, failure) for failure in view.notification_failures
         ],
     }
-
-
-def labels(found: LabelsInUse) -> Json:
-    return _fill(responses.LabelListResponse, found, items=[_fill(responses.LabelResponse, one) for one in found.items])
 
 
 def explanation(found: Explanation) -> Json:
@@ -179,7 +179,7 @@ def dead_run_groups(groups: DeadGroups) -> Json:
 
 
 def heartbeat(run_id: str, beat: Heartbeat) -> Json:
-    return {"run_id": run_id, "lease_until": instant_or_null(beat.until_ms)}
+    return {"run_id": run_id, "lease_until": rfc3339_or_none(beat.until_ms)}
 
 
 def backfill_plan(plan: BackfillPlan) -> Json:
@@ -218,11 +218,10 @@ def cluster(view: ClusterView) -> Json:
         database=_fill(responses.DatabaseResponse, view.database),
         archive=_fill(responses.ArchiveResponse, view.archive),
         backups=_fill(responses.BackupsResponse, view.backups, interval_s=view.backup_interval_s),
-        keys=_fill(responses.KeyUseResponse, view.keys),
         alarms=[_fill(responses.AlarmResponse, alarm) for alarm in view.alarms],
         pause=_pause(view.pause),
         workers=_fill(responses.WorkerTotalsResponse, view.workers),
-        nodes=[node(member) for member in view.nodes],
+        nodes=msgspec.to_builtins(view.nodes),
     )
 
 
@@ -231,13 +230,7 @@ def _pause(pause: ClusterPause | None) -> Json | None:
 
 
 def resume_preview(view: ResumePreview) -> Json:
-    jobs = [_fill(responses.ResumePreviewJobResponse, job) for job in view.jobs]
-    return _fill(responses.ResumePreviewResponse, view, pause=_pause(view.pause), jobs=jobs)
-
-
-def node(view: NodeView) -> Json:
-    keys = None if view.keys is None else _fill(responses.NodeKeysResponse, view.keys)
-    return _fill(responses.NodeResponse, view, keys=keys, kind_slots=dict(view.kind_slots), tags=dict(view.tags))
+    return _fill(responses.ResumePreviewResponse, view, pause=_pause(view.pause))
 
 
 def worker(session: WorkerSession) -> Json:
@@ -257,7 +250,7 @@ def _worker_state(session: WorkerSession) -> responses.WorkerState:
 
 def upcoming(item: Upcoming) -> Json:
     of_run = {name: item.run and getattr(item.run, name) for name in ("run_id", "state", "attempt")}
-    return _fill(responses.UpcomingResponse, item, at=rfc3339(item.at_ms), **of_run)
+    return _fill(responses.UpcomingResponse, item, **of_run)
 
 
 def preview(view: Preview, *, schedule: Iterable[str], tz: str) -> Json:
@@ -280,10 +273,6 @@ def caller(record: Caller) -> Json:
     return _fill(responses.CallerResponse, record)
 
 
-def secret(view: SecretView) -> Json:
-    return _fill(responses.SecretResponse, view)
-
-
 def audit_entry(record: AuditEntry) -> Json:
     renamed = {"caller": record.caller_id, "caller_name": record.caller, "outcome": record.code}
-    return _fill(responses.AuditResponse, record, at=rfc3339(record.at_ms), **renamed)
+    return _fill(responses.AuditResponse, record, **renamed)

@@ -1,4 +1,4 @@
-"""Response body types. They define the OpenAPI schemas, and render.py fills them from records.
+"""Response bodies that render.py fills from records. With node/interface/responses.py, they define the OpenAPI schemas.
 
 Times are RFC 3339 UTC with milliseconds. A field whose default is UNSET is present only when it applies.
 """
@@ -10,6 +10,21 @@ from msgspec import UNSET, UnsetType
 
 from node.interface.explanations import FindingCode, Severity
 from node.interface.jobs import JobState
+from node.interface.responses import (
+    Count,
+    CreatedAt,
+    DeliveryResultResponse,
+    Instant,
+    KeyUseResponse,
+    NextCursor,
+    NodeResponse,
+    ResponseBody,
+    ResumePreviewJobResponse,
+    SecretResponse,
+    Team,
+    UpdatedAt,
+    Version,
+)
 from node.service.teams import TeamRequest
 from node.service.tokens import TokenRequest
 from statemachine.model.fields import doc, field_doc
@@ -19,20 +34,13 @@ from statemachine.model.records import AttemptOutcome, RunKind, RunState, TokenR
 
 Item = TypeVar("Item")
 
-Instant = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})]
-Count = Annotated[int, msgspec.Meta(ge=0)]
 
 JobId = Annotated[str, doc("Job ID.")]
 RunId = Annotated[str, doc("Run ID.")]
-Team = Annotated[str, doc("Owning team.")]
-Version = Annotated[int, doc("Version, incremented by every change. It is also the `ETag`.")]
-CreatedAt = Annotated[Instant, doc("Creation time.")]
-UpdatedAt = Annotated[Instant, doc("Time of the last change.")]
 DueAt = Annotated[Instant, doc("Scheduled time of the tick.")]
 StartedAt = Annotated[Instant | None, doc("Start time, or null if no start has been reported.")]
 FinishedAt = Annotated[Instant | None, doc("Finish time, or null if unfinished.")]
 NextRunAt = Annotated[Instant | None, doc("Time of the next run, or null if there is none.")]
-NextCursor = Annotated[str | None, doc("Cursor for the next page, or null on the last page.")]
 Effective = Annotated[
     bool,
     doc(
@@ -40,10 +48,6 @@ Effective = Annotated[
         "until its session expires a few seconds later."
     ),
 ]
-
-
-class ResponseBody(msgspec.Struct, frozen=True, kw_only=True):
-    """Base class of response bodies."""
 
 
 class PageResponse(ResponseBody, Generic[Item], frozen=True, kw_only=True):
@@ -115,13 +119,6 @@ class JobStatsResponse(ResponseBody, frozen=True, kw_only=True):
     last_failure: Annotated[EndedRun | None, doc("Last dead run.")]
 
 
-class DeliveryResultResponse(ResponseBody, frozen=True, kw_only=True):
-    """The result of a test notification."""
-
-    destination: Annotated[str, doc("Webhook URL or entry of `notify.to`. Apprise URLs are masked.")]
-    error: Annotated[str | None, doc("Reason for the failure, or null if the message was delivered.")]
-
-
 class NotificationTestResponse(ResponseBody, frozen=True, kw_only=True):
     """The results of a test notification."""
 
@@ -152,21 +149,6 @@ class JobErrorResponse(ResponseBody, frozen=True, kw_only=True):
         ),
     ]
     detail: Annotated[str | None, doc("Details, up to 500 characters.")]
-
-
-class LabelResponse(ResponseBody, frozen=True, kw_only=True):
-    """A label name in use."""
-
-    name: Annotated[str, doc("Label name.")]
-    values: Annotated[list[str], doc("Up to 50 of its values, in order.")]
-    has_more_values: Annotated[bool, doc("Whether it has other values too.")]
-
-
-class LabelListResponse(ResponseBody, frozen=True, kw_only=True):
-    """The labels of jobs."""
-
-    items: Annotated[list[LabelResponse], doc("Up to 100 labels, in order of name.")]
-    has_more: Annotated[bool, doc("Whether jobs may have other labels too.")]
 
 
 class JobResponse(JobSpec, frozen=True, kw_only=True):
@@ -372,22 +354,6 @@ class DeadRunGroupPageResponse(PageResponse[DeadRunGroupResponse], frozen=True, 
     complete: Annotated[bool, doc("Always true. Clients of release 0.4.0 require it.")]
 
 
-class DismissedResponse(ResponseBody, frozen=True, kw_only=True):
-    """The result of dismissing a batch of dead runs."""
-
-    dismissed: Annotated[Count, doc("Runs that were dismissed.")]
-    next_cursor: NextCursor
-
-
-class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):
-    """The result of redriving a batch of dead runs."""
-
-    redriven: Annotated[Count, doc("Runs that were redriven.")]
-    refused: Annotated[Count, doc("Runs that could not be redriven.")]
-    remaining: Annotated[bool, doc("True if more dead runs remain.")]
-    next_cursor: NextCursor
-
-
 class HeartbeatResponse(ResponseBody, frozen=True, kw_only=True):
     """The lease after a heartbeat."""
 
@@ -490,16 +456,6 @@ class CallerResponse(ResponseBody, frozen=True, kw_only=True):
     expires_at: Annotated[Instant | None, doc("Expiry time of an API token that has one.")]
 
 
-class SecretResponse(ResponseBody, frozen=True, kw_only=True):
-    """A secret, without its value."""
-
-    name: Annotated[str, doc("Secret name. Jobs refer to it as `${secret:NAME}`.")]
-    team: Team
-    version: Version
-    created_at: CreatedAt
-    updated_at: UpdatedAt
-
-
 class SecretPageResponse(PageResponse[SecretResponse], frozen=True, kw_only=True):
     """A page of secrets."""
 
@@ -526,62 +482,6 @@ class AuditPageResponse(PageResponse[AuditResponse], frozen=True, kw_only=True):
 
 
 # Cluster
-
-
-class NodeKeysResponse(ResponseBody, frozen=True, kw_only=True):
-    """The cluster secret file that a node uses. Fingerprints do not reveal the keys."""
-
-    version: Annotated[int, doc("Version of the file. Each step of a rotation adds one.")]
-    cluster_secrets: Annotated[list[str], doc("Fingerprints of the accepted cluster secrets, the primary one first.")]
-    encryption_keys: Annotated[list[str], doc("Fingerprints of the encryption keys, the primary one first.")]
-    file_invalid: Annotated[bool, doc("True if the file on disk is unusable, so the node uses an earlier one.")]
-
-
-class KeyUseResponse(ResponseBody, frozen=True, kw_only=True):
-    """The encryption keys that stored secrets need."""
-
-    checked_at: Annotated[str, doc("Time of this response on the node's clock (RFC 3339).")]
-    secrets_by_key: Annotated[dict[str, int], doc("Number of stored secrets for each key fingerprint.")]
-    secrets_without_key: Annotated[int, doc("Stored secrets whose key is not in the responding node's file.")]
-
-
-class NodeResponse(ResponseBody, frozen=True, kw_only=True):
-    """A node of the cluster."""
-
-    node: Annotated[str, doc("Node ID.")]
-    http: Annotated[str, doc("API address.")]
-    raft: Annotated[str, doc("Raft address.")]
-    role: Annotated[str, doc("`leader`, `follower`, `learner` (not yet or no longer a voter) or `worker`.")]
-    live: Annotated[
-        bool | None,
-        doc("True if the node's session has not ended. Without a quorum, null (unknown) unless the node is reachable."),
-    ]
-    reachable: Annotated[
-        bool | None,
-        doc("True if the responding node has a Raft connection to the node. Null between two non-members."),
-    ]
-    connection_error: Annotated[str | None, doc("Why the responding node cannot connect to this member.")]
-    buckets: Annotated[int, doc("Number of buckets (groups of jobs) that the node schedules.")]
-    running: Annotated[int, doc("Attempts in progress.")]
-    claims: Annotated[
-        int, doc("Runs that the node holds, started or not. A node that is down holds started attempts for `lease_s`.")
-    ]
-    slots: Annotated[int, doc("Maximum number of attempts in progress.")]
-    kind_slots: Annotated[dict[str, int], doc("Slot limits by target type.")]
-    tags: Annotated[dict[str, str], doc("Tags that a job's `run_on` is matched against.")]
-    applied_index: Annotated[int | None, doc("Index of the last Raft log entry that the node applied.")]
-    skew_s: Annotated[float | None, doc("Seconds by which the node's clock is ahead of the other nodes'.")]
-    draining: Annotated[bool, doc("True if the node accepts no new claims or buckets.")]
-    disk_low: Annotated[bool, doc("True if the node's disk is nearly full.")]
-    digest_matches: Annotated[
-        bool | None, doc("True if the node's state digest equals the responding node's. Null if not compared yet.")
-    ]
-    digest_index: Annotated[int | None, doc("Raft log index at which the digests were last compared.")]
-    scrubbed_at: Annotated[Instant | None, doc("When the node last finished verifying all of its stored records.")]
-    version: Annotated[str, doc("Horae release that the node runs, or last ran.")]
-    cluster_version_min: Annotated[int | None, doc("Oldest cluster version that this release supports.")]
-    cluster_version_max: Annotated[int | None, doc("Newest cluster version that this release supports.")]
-    keys: Annotated[NodeKeysResponse | None, doc("The keys that the node last reported, or null.")]
 
 
 WorkerState = Literal["available", "draining", "unresponsive", "clock_skewed", "stopped"]
@@ -647,18 +547,6 @@ class ClusterPausedResponse(ResponseBody, frozen=True, kw_only=True):
     """The result of pausing the cluster."""
 
     effective: Annotated[bool, doc("True if no attempt can start. If false, repeat the request.")]
-
-
-class ResumePreviewJobResponse(ResponseBody, frozen=True, kw_only=True):
-    """A job that a resume would affect."""
-
-    job_id: Annotated[str, doc("Job ID.")]
-    name: Annotated[str, doc("Job name.")]
-    team: Annotated[str, doc("Team that owns the job.")]
-    misfire_policy: Annotated[str, doc("The job's misfire policy.")]
-    missed_to_run: Annotated[int, doc("Missed ticks that would run.")]
-    missed_to_skip: Annotated[int, doc("Missed ticks that would be recorded as skipped.")]
-    waiting_runs: Annotated[int, doc("Existing runs that would start, including retries and interrupted runs.")]
 
 
 class ResumePreviewResponse(ResponseBody, frozen=True, kw_only=True):
@@ -753,26 +641,6 @@ class DiagnosticsResponse(ResponseBody, frozen=True, kw_only=True):
     node: Annotated[str, doc("ID of the node that collected the reports.")]
     reports: Annotated[dict[str, NodeReportResponse], doc("Reports by node ID.")]
     errors: Annotated[dict[str, str], doc("Why a node sent no report, by node ID.")]
-
-
-class UnrunnableJobResponse(ResponseBody, frozen=True, kw_only=True):
-    """A job that no live node can run."""
-
-    job_id: Annotated[str, doc("Job ID.")]
-    team: Annotated[str, doc("The job's team.")]
-    name: Annotated[str, doc("The job's name.")]
-    reason: Annotated[str, doc("The requirement that is not met.")]
-
-
-class UnrunnableJobsResponse(ResponseBody, frozen=True, kw_only=True):
-    """The result of checking one page of jobs."""
-
-    checked: Annotated[int, doc("Jobs checked by this request.")]
-    total: Annotated[int, doc("Jobs in the cluster.")]
-    unrunnable: Annotated[int, doc("Checked jobs that have a next tick and that no live node can run.")]
-    examples: Annotated[list[UnrunnableJobResponse], doc("The first few of those jobs.")]
-    queued_runs: Annotated[int, doc("Queued runs of any job that no live node can run, up to 10,000.")]
-    next_cursor: Annotated[str | None, doc("Cursor of the next page, or null after the last job.")]
 
 
 class MembersResponse(ResponseBody, frozen=True, kw_only=True):

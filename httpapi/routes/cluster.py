@@ -17,7 +17,6 @@ from httpapi.formats.responses import (
     LeaderResponse,
     LostHistoryResponse,
     MembersResponse,
-    NodeResponse,
     PurgeResponse,
     ResumePreviewResponse,
     WorkerPageResponse,
@@ -43,6 +42,7 @@ from node.base.worker_protocol import CONNECT_PATH, WORKER_FRAME_BYTES_MAX
 from node.interface.access import CALLER
 from node.interface.errors import Malformed, NotFound, Unavailable
 from node.interface.paging import Consistency
+from node.interface.responses import NodeResponse
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
 from statemachine.model.limits import DETAIL_LENGTH_MAX
@@ -179,11 +179,10 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
     """
     peers = request.app[PEERS]
     if body.node is None or body.node == peers.node:
-        return json_response(render.node(await api.cluster.drain(undo=body.undo, deadline_s=body.deadline_s)))
+        return json_response(await api.cluster.drain(undo=body.undo, deadline_s=body.deadline_s))
     addresses, gateway = api.cluster.node_addresses(), api.cluster.worker_gateway(body.node)
     if FORWARDED_HEADER in request.headers or (gateway is not None and gateway == addresses.get(peers.node)):
-        drained = await api.cluster.drain_worker(body.node, undo=body.undo, deadline_s=body.deadline_s)
-        return json_response(render.node(drained))
+        return json_response(await api.cluster.drain_worker(body.node, undo=body.undo, deadline_s=body.deadline_s))
     address = gateway or addresses.get(body.node)
     if address is None:
         raise NotFound(

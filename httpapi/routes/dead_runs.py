@@ -10,13 +10,7 @@ from aiohttp import web
 
 from httpapi.formats import render
 from httpapi.formats.operations import Response
-from httpapi.formats.responses import (
-    DeadRunGroupPageResponse,
-    DismissedResponse,
-    RedrivenResponse,
-    RunPageResponse,
-    RunResponse,
-)
+from httpapi.formats.responses import DeadRunGroupPageResponse, RunPageResponse, RunResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import IdempotencyKey, JobIdFilter, Paging, TeamFilter
 from httpapi.framework.respond import READ_HEADERS, json_response, read_headers, run_page_response, run_response
@@ -25,6 +19,7 @@ from node.base.names import identifier_error
 from node.interface.dead_runs import DeadFilter
 from node.interface.errors import FieldError, Invalid
 from node.interface.paging import Consistency
+from node.interface.responses import DismissedResponse, RedrivenResponse
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
 from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX
@@ -110,7 +105,7 @@ async def redrive_many(api: Scheduler, body: BulkBody, _key: IdempotencyKey) -> 
     `next_cursor` as `cursor`.
     """
     where = await _selected(api, body)
-    return json_response(asdict(await api.runs.redrive_dead(**asdict(where), cursor=body.cursor)))
+    return json_response(await api.runs.redrive_dead(**asdict(where), cursor=body.cursor))
 
 
 @route(
@@ -149,7 +144,7 @@ async def dismiss_many(api: Scheduler, body: DismissManyBody, _key: IdempotencyK
     if not 0 <= body.as_of <= STAMP_MAX:
         raise Invalid(errors=[FieldError(path="as_of", message="must be the as_of of GET /v1/dead-run-groups")])
     where = await _selected(api, body)
-    return json_response(asdict(await api.dead_runs.dismiss_many(where, as_of=body.as_of, cursor=body.cursor)))
+    return json_response(await api.dead_runs.dismiss_many(where, as_of=body.as_of, cursor=body.cursor))
 
 
 async def _selected(api: Scheduler, body: BulkBody) -> DeadFilter:

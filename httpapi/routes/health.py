@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from dataclasses import asdict
 from typing import Annotated, Any
 
 import aiohttp
@@ -13,7 +12,7 @@ from aiohttp import web
 
 from httpapi.formats.operations import TEXT, Response
 from httpapi.formats.problem import PeerUnreachable
-from httpapi.formats.responses import DiagnosticsResponse, StatusResponse, UnrunnableJobsResponse
+from httpapi.formats.responses import DiagnosticsResponse, StatusResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.forwarding import FORWARDED_HEADER, PEERS
 from httpapi.framework.respond import json_response
@@ -21,6 +20,7 @@ from httpapi.framework.routing import Routes
 from httpapi.framework.scopes import visible_status
 from node.base.clock import SystemClock
 from node.interface.errors import Unavailable
+from node.interface.responses import UnrunnableJobsResponse
 from node.service.scheduler import Scheduler
 
 route = Routes(tag="cluster")
@@ -113,7 +113,7 @@ async def unrunnable_jobs(api: Scheduler, cursor: Annotated[str | None, paramete
     Each request checks up to 10,000 jobs against the tags and target types of the live nodes, and against the target
     types that their teams may use.
     """
-    return json_response(asdict(await api.cluster.unrunnable_jobs(cursor=cursor)))
+    return json_response(await api.cluster.unrunnable_jobs(cursor=cursor))
 
 
 @probe_route(

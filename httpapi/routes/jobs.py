@@ -20,7 +20,6 @@ from httpapi.formats.responses import (
     JobDeletedResponse,
     JobPageResponse,
     JobResponse,
-    LabelListResponse,
     RunResponse,
 )
 from httpapi.framework import parameters, scopes
@@ -54,6 +53,7 @@ from httpapi.framework.routing import Routes
 from httpapi.framework.time_slices import SLICES
 from node.interface.errors import FieldError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
 from node.interface.jobs import JobChanged, JobFilter, JobSort, JobState, ResumeFrom
+from node.interface.responses import LabelListResponse
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
@@ -200,7 +200,7 @@ async def list_jobs(
 async def list_labels(api: Scheduler, team: TeamFilter, consistency: ReadConsistency) -> web.Response:
     """List the labels of jobs, for suggestions in a filter."""
     found, read = await api.jobs.labels(team=scopes.team_filter(team), consistency=consistency)
-    return json_response(render.labels(found), headers=read_headers(read))
+    return json_response(found, headers=read_headers(read))
 
 
 @route(

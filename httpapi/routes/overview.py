@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict
 from typing import Annotated
 
 from aiohttp import web
@@ -11,7 +10,7 @@ from aiohttp import web
 from httpapi.formats import render
 from httpapi.formats.operations import Response
 from httpapi.formats.render import Json
-from httpapi.formats.responses import ClusterResponse, Count, Instant, JobResponse, ResponseBody, RunResponse
+from httpapi.formats.responses import ClusterResponse, JobResponse, RunResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import ReadConsistency, TeamFilter
 from httpapi.framework.respond import READ_HEADERS, json_response, read_headers
@@ -19,7 +18,8 @@ from httpapi.framework.routing import Routes
 from httpapi.framework.scopes import visible_status
 from node.base.clock import rfc3339
 from node.interface.jobs import JobFilter, JobView
-from node.service.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX, Forecast, IntervalView, Period
+from node.interface.responses import Count, Instant, IntervalResponse, ResponseBody
+from node.service.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX, Forecast, Period
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
 
@@ -42,20 +42,6 @@ class JobCountsResponse(ResponseBody, frozen=True, kw_only=True):
     paused: Annotated[Count, doc("Paused jobs.")]
     new: Annotated[Count, doc("Jobs without a result yet.")]
     healthy: Annotated[Count, doc("Healthy jobs.")]
-
-
-class IntervalResponse(ResponseBody, frozen=True, kw_only=True):
-    """Run statistics of an interval. A value is null if it was not measured, for example without a quorum."""
-
-    start_at: Annotated[Instant, doc("Start of the interval.")]
-    succeeded: Annotated[Count | None, doc("Runs that succeeded.")]
-    dead: Annotated[Count | None, doc("Runs that ended dead.")]
-    retried: Annotated[Count | None, doc("Attempts that failed and were to be retried.")]
-    skipped: Annotated[Count | None, doc("Runs that were skipped. A range of skipped ticks is one run.")]
-    cancelled: Annotated[Count | None, doc("Runs that were cancelled.")]
-    start_delay_p50_ms: Annotated[Count | None, doc("Median start delay, to within 7%. Null if no run started.")]
-    start_delay_p99_ms: Annotated[Count | None, doc("99th percentile of the start delay.")]
-    queued_max: Annotated[Count | None, doc("Highest value of `queued`, which is sampled every 15 seconds.")]
 
 
 class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
@@ -94,11 +80,6 @@ class ForecastResponse(ResponseBody, frozen=True, kw_only=True):
     jobs_examined: Annotated[Count, doc("Number of jobs that the forecast is based on.")]
     start_at: Annotated[Instant, doc("Start of the next minute, which is the first in `runs`.")]
     runs: Annotated[list[Count], doc("Runs that start in each minute.")]
-
-
-def render_interval(view: IntervalView) -> Json:
-    values = asdict(view)
-    return {"start_at": rfc3339(values.pop("start_ms")), **values}
 
 
 def render_forecast(forecast: Forecast, team: str | None) -> Json:
@@ -152,8 +133,8 @@ async def overview(
         "queued": view.queued,
         "dead": view.dead,
         "step_s": view.step_ms // 1000,
-        "intervals": [render_interval(interval) for interval in view.intervals],
-        "total": render_interval(view.total),
+        "intervals": view.intervals,
+        "total": view.total,
         "cluster": visible_status(await api.cluster.status(consistency=consistency)),
     }
     return json_response(body, headers=read_headers(view.read))

@@ -8,9 +8,8 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from httpapi.formats import render
 from httpapi.formats.operations import Response
-from httpapi.formats.responses import SecretPageResponse, SecretResponse
+from httpapi.formats.responses import SecretPageResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import (
     IfMatch,
@@ -26,6 +25,7 @@ from httpapi.framework.respond import (
     read_headers,
 )
 from httpapi.framework.routing import Routes
+from node.interface.responses import SecretResponse
 from node.service.scheduler import Scheduler
 from node.service.secrets import SecretRequest
 
@@ -47,7 +47,7 @@ async def list_secrets(api: Scheduler, team: TeamFilter, page: Paging) -> web.Re
 
     Values are never returned.
     """
-    return page_response(await api.secrets.list(team=scopes.team_filter(team), **page), render.secret)
+    return page_response(await api.secrets.list(team=scopes.team_filter(team), **page), msgspec.to_builtins)
 
 
 @route(
@@ -63,7 +63,7 @@ async def show(api: Scheduler, secret: str, team: Owner, consistency: ReadConsis
     The value is never returned.
     """
     view, read = await api.secrets.get(secret, team=scopes.team_filter(team), consistency=consistency)
-    return json_response(render.secret(view), headers=read_headers(read) | etag(view.version))
+    return json_response(view, headers=read_headers(read) | etag(view.version))
 
 
 @route(
@@ -83,7 +83,7 @@ async def put(api: Scheduler, secret: str, body: SecretRequest, version: IfMatch
     """
     body = msgspec.structs.replace(body, team=scopes.team_filter(body.team))
     view = await api.secrets.put(secret, body, expected_version=version)
-    return json_response(render.secret(view), headers=etag(view.version))
+    return json_response(view, headers=etag(view.version))
 
 
 @route(

@@ -48,3 +48,7 @@ def rfc3339(time_ms: int) -> str:
 def unix_ms(timestamp: str) -> int:
     """Convert a timestamp that `rfc3339` formatted to Unix milliseconds. Raises ValueError."""
     return round(datetime.fromisoformat(timestamp).timestamp() * 1000)
+
+
+def rfc3339_or_none(time_ms: int | None) -> str | None:
+    return None if time_ms is None else rfc3339(time_ms)

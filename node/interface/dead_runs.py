@@ -28,11 +28,3 @@ class DeadGroups:
     """Runs in the groups of all pages."""
     as_of: int
     """The stamp of the last run that had died when the page was read."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Dismissed:
-    """The result of a bulk dismissal. If runs may remain, pass `next_cursor` to the next request."""
-
-    dismissed: int
-    next_cursor: str | None

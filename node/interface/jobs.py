@@ -88,23 +88,6 @@ class JobView:
     """The destinations that its notifications do not reach, masked."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class LabelValues:
-    """A label name in use, with some of its values in order."""
-
-    name: str
-    values: list[str]
-    has_more_values: bool
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class LabelsInUse:
-    """Some of the labels of live jobs, in order of name."""
-
-    items: list[LabelValues]
-    has_more: bool
-
-
 class JobPage(Page[JobView]):
     """A page of jobs. It is a distinct class because the chaos checkers dispatch on result types."""
 

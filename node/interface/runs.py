@@ -39,16 +39,6 @@ class RunCancelled:
     effective: bool
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Redriven:
-    """The result of a bulk redrive. If dead runs remain, pass `next_cursor` to the next request."""
-
-    redriven: int
-    refused: int
-    remaining: bool
-    next_cursor: str | None = None
-
-
 class EventPlace(NamedTuple):
     """A position in the event stream: after change `number` of a Raft log entry. It is the same on every node."""
 

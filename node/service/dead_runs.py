@@ -8,9 +8,10 @@ from itertools import islice
 from typing import Unpack
 
 from node.archive.selection import FIRST, Newest, Selection, bound_at
-from node.interface.dead_runs import DeadFilter, DeadGroups, Dismissed
+from node.interface.dead_runs import DeadFilter, DeadGroups
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
 from node.interface.paging import Page, PageOptions, Read
+from node.interface.responses import DismissedResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, decode_cursor, encode_cursor, in_turns, invalid_cursor, take_page
 from node.service.core.proposer import expect_ok, in_slices
@@ -99,7 +100,7 @@ class DeadRuns(BaseService):
             if cut_at is None:
                 return runs
 
-    async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> Dismissed:
+    async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> DismissedResponse:
         """Dismiss runs of a team or a job that were dead at `as_of`, for a second or so. Idempotent."""
         with await self._reads.open() as (view, _):
             where = _with_team(view, where)
@@ -113,10 +114,10 @@ class DeadRuns(BaseService):
             reply = _check(await self._proposer.propose(command))
             dismissed += reply.dismissed
             if reply.start is None:
-                return Dismissed(dismissed=dismissed, next_cursor=None)
+                return DismissedResponse(dismissed=dismissed, next_cursor=None)
             start = reply.start
             if self._clock.monotonic() >= deadline_s:
-                return Dismissed(dismissed=dismissed, next_cursor=encode_cursor(listing, start.hex()))
+                return DismissedResponse(dismissed=dismissed, next_cursor=encode_cursor(listing, start.hex()))
 
 
 def _with_team(view: ReadView, where: DeadFilter) -> DeadFilter:

@@ -33,13 +33,13 @@ from node.interface.jobs import (
     JobPage,
     JobSort,
     JobView,
-    LabelsInUse,
     NewJob,
     Preview,
     ResumeFrom,
     Upcoming,
 )
 from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.interface.responses import LabelListResponse
 from node.policy import previews
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
@@ -130,7 +130,7 @@ class Jobs(BaseService):
 
     async def labels(
         self, *, team: str | None = None, consistency: Consistency = "linearizable"
-    ) -> tuple[LabelsInUse, Read]:
+    ) -> tuple[LabelListResponse, Read]:
         """Return label names and values of the live jobs of a team, or of all. The result is bounded."""
         async with self._reads.scan_at(await self._reads.read_index(consistency)) as (view, read):
             return await labels_in_use(view, team), read

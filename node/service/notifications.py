@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +15,7 @@ from node.alerts.message import Message
 from node.base.clock import rfc3339
 from node.base.names import identifier_error
 from node.interface.errors import Conflict, FieldError, Invalid
+from node.interface.responses import DeliveryResultResponse
 from node.interface.shared_limit import SharedLimit
 from node.leader.delivery import Delivery
 from node.policy.validation import field_errors, notify_errors
@@ -31,14 +31,6 @@ TEST_DELIVERIES_MAX = 16
 """Concurrent deliveries of test messages."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class DeliveryResult:
-    """The result of a test notification. `destination` is masked, and `error` is None on success."""
-
-    destination: str
-    error: str | None
-
-
 class Notifications(BaseService):
     """Test notifications. This node sends them once, without the outbox."""
 
@@ -47,14 +39,14 @@ class Notifications(BaseService):
         self._delivery = delivery
         self._tests = SharedLimit("test notifications", TEST_DELIVERIES_MAX)
 
-    async def test_job(self, job_id: str) -> Sequence[DeliveryResult]:
+    async def test_job(self, job_id: str) -> Sequence[DeliveryResultResponse]:
         """Send a test message to each of the job's destinations. Raises NotFound, or Conflict if it has none."""
         with await self._reads.open() as (view, _):
             job = live_job(view, job_id)
             notify = _notify_of(view, job)
         return await self._test(job.team, job, notify)
 
-    async def test_team(self, team: str, to: Sequence[str] = ()) -> Sequence[DeliveryResult]:
+    async def test_team(self, team: str, to: Sequence[str] = ()) -> Sequence[DeliveryResultResponse]:
         """Send a test message to `to`, or else to the team's default destinations. Raises Invalid or Conflict."""
         notify = Notify(to=tuple(to)) if to else None
         errors = [(path.removeprefix("notify."), text) for path, text in notify_errors(notify, allow_link_local=False)]
@@ -71,7 +63,7 @@ class Notifications(BaseService):
             record = view.team(team)
         return await self._test(team, None, notify or (record.notify if record else None))
 
-    async def _test(self, team: str, job: Job | None, notify: Notify | None) -> Sequence[DeliveryResult]:
+    async def _test(self, team: str, job: Job | None, notify: Notify | None) -> Sequence[DeliveryResultResponse]:
         if notify is None or not notify.destinations:
             owner = f"Team {team}" if job is None else f"Job {job.name}"
             raise Conflict(f"{owner} has no notification destinations. Set notify.to or notify.url.")
@@ -87,13 +79,13 @@ class Notifications(BaseService):
         data = {"job_id": job and job.job_id, "job_name": job and job.name, "team": team}
         body = msgspec.json.encode({"type": "test", "timestamp": rfc3339(self._clock.wall_ms()), "data": data})
 
-        async def send(destination: str) -> DeliveryResult:
+        async def send(destination: str) -> DeliveryResultResponse:
             CURRENT_TEAM.set(team)
             if destination in notify.to:
                 error = await self._delivery.alert(team, destination, message)
             else:
                 error = await self._delivery.post(team, destination, notify.signing_secret, number, body)
-            return DeliveryResult(destination=_shown(notify, destination), error=error)
+            return DeliveryResultResponse(destination=_shown(notify, destination), error=error)
 
         with self._tests.hold(len(notify.destinations)):
             await self._proposer.audit("test_notification", team if job is None else job.job_id)

@@ -13,8 +13,10 @@ from typing import Literal, NamedTuple
 from zlib import crc32
 
 from node.archive.selection import bound_at
+from node.base.clock import rfc3339
 from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
 from node.interface.paging import Consistency, Read
+from node.interface.responses import IntervalResponse
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of, spec_of
 from node.service.core.base import BaseService, Dependencies
@@ -48,21 +50,6 @@ OVERVIEW_LISTED_MAX = 10
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class IntervalView:
-    """The activity from `start_ms` on. See IntervalResponse for the fields. None means not measured."""
-
-    start_ms: int
-    succeeded: int | None = None
-    dead: int | None = None
-    retried: int | None = None
-    skipped: int | None = None
-    cancelled: int | None = None
-    start_delay_p50_ms: int | None = None
-    start_delay_p99_ms: int | None = None
-    queued_max: int | None = None
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class OverviewView:
     """Current counts and recent activity. See OverviewResponse for the fields."""
 
@@ -74,8 +61,8 @@ class OverviewView:
     queued: int | None
     dead: int
     step_ms: int
-    intervals: Sequence[IntervalView]
-    total: IntervalView
+    intervals: Sequence[IntervalResponse]
+    total: IntervalResponse
     read: Read
 
 
@@ -125,8 +112,8 @@ class Overview(BaseService):
                 queued=view.queued_runs(team, now_ms),
                 dead=view.dead_list.count(team),
                 step_ms=resolution.step_ms,
-                intervals=[_view_of(interval) for interval in series],
-                total=_view_of(_total_of(series)),
+                intervals=[_statistics(interval) for interval in series],
+                total=_statistics(_total_of(series)),
                 read=read,
             )
 
@@ -248,11 +235,11 @@ def _total_of(series: list[Interval]) -> Interval:
     return Interval(series[0].start_ms, combined(measured) if measured else None, queued)
 
 
-def _view_of(interval: Interval) -> IntervalView:
+def _statistics(interval: Interval) -> IntervalResponse:
     if (activity := interval.activity) is None:
-        return IntervalView(start_ms=interval.start_ms)
-    return IntervalView(
-        start_ms=interval.start_ms,
+        return IntervalResponse(start_at=rfc3339(interval.start_ms))
+    return IntervalResponse(
+        start_at=rfc3339(interval.start_ms),
         succeeded=activity.succeeded,
         dead=activity.dead,
         retried=activity.retried,

@@ -20,7 +20,8 @@ from node.archive.selection import END, Newest, Selection, bound_at
 from node.interface.dead_runs import DeadFilter
 from node.interface.errors import Conflict, Fenced, FieldError, HoraeError, Invalid, NotFound, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions, Read
-from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX, Completion, Heartbeat, Redriven, RunCancelled, RunFilter
+from node.interface.responses import RedrivenResponse
+from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX, Completion, Heartbeat, RunCancelled, RunFilter
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
@@ -188,7 +189,7 @@ class Runs(BaseService):
 
     async def redrive_dead(
         self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
-    ) -> Redriven:
+    ) -> RedrivenResponse:
         """Redrive up to 1,000 runs of the dead list, newest first. Skip and count those that are rejected."""
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
@@ -204,7 +205,7 @@ class Runs(BaseService):
         replies = await in_slices(self._propose_redrive, [run.run_id for run in dead])
         redriven = sum(reply.code == "ok" for reply in replies)
         next_cursor = encode_cursor(listing, cut_at)
-        return Redriven(
+        return RedrivenResponse(
             redriven=redriven, refused=len(dead) - redriven, remaining=bool(cut_at), next_cursor=next_cursor
         )
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Annotated, Unpack
 
 import msgspec
 
 from executor.base.secret_refs import NAME_RULE, is_secret_name
+from node.base.clock import rfc3339
 from node.base.encryption import MissingKey, SecretCipher
 from node.base.names import identifier_error
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.interface.responses import SecretResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.session.key_check import newer_reports
@@ -57,17 +58,6 @@ class SecretRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         return f"SecretRequest(team={self.team!r})"
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class SecretView:
-    """A secret's metadata."""
-
-    name: str
-    team: str
-    version: int
-    created_ms: int
-    updated_ms: int
-
-
 class Secrets(BaseService):
     """Team secrets. Values are write-only. A `team` of None means 'default', or all teams in `list`."""
 
@@ -77,7 +67,7 @@ class Secrets(BaseService):
 
     async def get(
         self, name: str, *, team: str | None = None, consistency: Consistency = "linearizable"
-    ) -> tuple[SecretView, Read]:
+    ) -> tuple[SecretResponse, Read]:
         """Return a secret's metadata, or raise NotFound."""
         team = team or DEFAULT_TEAM
         with await self._reads.open(consistency) as (view, read):
@@ -86,17 +76,17 @@ class Secrets(BaseService):
             raise _not_found(team, name)
         return _metadata(found), read
 
-    async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[SecretView]:
+    async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[SecretResponse]:
         """List secrets by team and name."""
 
-        def items_after(view: ReadView, after: str | None) -> Iterator[SecretView]:
+        def items_after(view: ReadView, after: str | None) -> Iterator[SecretResponse]:
             after_team, _, after_name = (after or "").partition("\0")
             return map(_metadata, view.secrets(team, None if after is None else (after_team, after_name)))
 
         listing = "secrets" if team is None else f"secrets of {team}"
         return await self._reads.page(listing, items_after, lambda secret: f"{secret.team}\0{secret.name}", page)
 
-    async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretView:
+    async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretResponse:
         """Create or replace a secret. Attempts that start later use the new value."""
         team = DEFAULT_TEAM if request.team is None else request.team
         _validate(name, team, request.value)
@@ -162,13 +152,13 @@ def _validate(name: str, team: str, value: str) -> None:
         raise Invalid(errors=errors)
 
 
-def _metadata(secret: Secret) -> SecretView:
-    return SecretView(
+def _metadata(secret: Secret) -> SecretResponse:
+    return SecretResponse(
         name=secret.name,
         team=secret.team,
         version=secret.version,
-        created_ms=secret.created_ms,
-        updated_ms=secret.updated_ms,
+        created_at=rfc3339(secret.created_ms),
+        updated_at=rfc3339(secret.updated_ms),
     )
 
 

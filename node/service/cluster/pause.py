@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from node.cron.schedule import InvalidSchedule
+from node.interface.responses import ResumePreviewJobResponse
 from node.policy.misfire import account_ticks
 from node.policy.plans import excluded_days_of, make_plan
 from node.service.core.base import BaseService
@@ -26,19 +27,6 @@ CLOCK_WAIT_S = 8.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ResumePreviewJob:
-    """The missed ticks and waiting runs of one job."""
-
-    job_id: str
-    name: str
-    team: str
-    misfire_policy: str
-    missed_to_run: int
-    missed_to_skip: int
-    waiting_runs: int
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class ResumePreview:
     """The effect of resuming the cluster now. `complete` is False if only part of the backlog was counted."""
 
@@ -48,7 +36,7 @@ class ResumePreview:
     missed_to_run: int
     missed_to_skip: int
     waiting_runs: int
-    jobs: Sequence[ResumePreviewJob]
+    jobs: Sequence[ResumePreviewJobResponse]
 
 
 class Pause(BaseService):
@@ -119,7 +107,7 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
         if job is not None and job.deleted_ms is None:
             missed, skipped = (0, 0) if first_ms is None else _count_missed(view, job, first_ms, now_ms)
             jobs.append(
-                ResumePreviewJob(
+                ResumePreviewJobResponse(
                     job_id=job_id,
                     name=job.name,
                     team=job.team,

@@ -10,17 +10,20 @@ from contextlib import (
     aclosing,
     suppress,
 )
-from dataclasses import replace
 from itertools import islice
 from operator import attrgetter
 from typing import Unpack
 
-from node.interface.cluster import ClusterView, KeyUse, NodeView
+from msgspec.structs import asdict, replace
+
+from node.base.clock import rfc3339, rfc3339_or_none
+from node.interface.cluster import ClusterView
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, OutcomeUnknown, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions
+from node.interface.responses import KeyUseResponse, NodeKeysResponse, NodeResponse, UnrunnableJobsResponse
 from node.service.backups.format import Backups
 from node.service.cluster.archive import Archive
-from node.service.cluster.unrunnable import UnrunnableJobs, find_unrunnable
+from node.service.cluster.unrunnable import find_unrunnable
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
 from node.session.alarms import current_alarms
@@ -82,8 +85,8 @@ class Cluster(BaseService):
             pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
             backups, workers = view.backup_status(), view.worker_totals()
         return ClusterView(
-            keys=KeyUse(
-                checked_ms=self._clock.wall_ms(),
+            keys=KeyUseResponse(
+                checked_at=rfc3339(self._clock.wall_ms()),
                 secrets_by_key=by_key,
                 secrets_without_key=sum(self._deps.keys.missing(by_key).values()),
             ),
@@ -124,7 +127,7 @@ class Cluster(BaseService):
         clock_ms = view.clock_ms()
         return None if clock_ms is None else max(self._clock.wall_ms() - clock_ms, 0) / 1000
 
-    async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobs:
+    async def unrunnable_jobs(self, *, cursor: str | None = None) -> UnrunnableJobsResponse:
         """Check a bounded number of jobs for those that no live node can run. Raise Malformed or Unavailable."""
         return await find_unrunnable(self._reads, cursor)
 
@@ -150,7 +153,7 @@ class Cluster(BaseService):
             async for chunk in chunks:
                 yield chunk
 
-    async def drain(self, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
+    async def drain(self, *, undo: bool = False, deadline_s: float | None = None) -> NodeResponse:
         """Drain this node, or with `undo` return it to service. Wait a few seconds for its buckets to move.
 
         After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
@@ -177,7 +180,7 @@ class Cluster(BaseService):
             )
         return next(member for member in (await self.status()).nodes if member.node == self._node)
 
-    async def drain_worker(self, node: str, *, undo: bool = False, deadline_s: float | None = None) -> NodeView:
+    async def drain_worker(self, node: str, *, undo: bool = False, deadline_s: float | None = None) -> NodeResponse:
         """Like `drain`, for a worker that is connected to this node. Raise Unavailable if it is not."""
         await self._proposer.audit("undrain" if undo else "drain", node)
         if not self._drain_worker(node, not undo, deadline_s):
@@ -306,7 +309,7 @@ class Cluster(BaseService):
             await asyncio.sleep(POLL_S)
         return False
 
-    def _node_views(self, status: LogStatus, view: ReadView, *, is_current: bool) -> list[NodeView]:
+    def _node_views(self, status: LogStatus, view: ReadView, *, is_current: bool) -> list[NodeResponse]:
         """Describe every member, the live learners, and any node with claims.
 
         Without a quorum, sessions cannot expire. So unless the state `is_current`, a session alone proves nothing.
@@ -322,13 +325,13 @@ class Cluster(BaseService):
 
     def _describe_nodes(
         self, sessions: Mapping[str, Session], status: LogStatus, view: ReadView, *, is_current: bool
-    ) -> list[NodeView]:
+    ) -> list[NodeResponse]:
         buckets = Counter(owner.node for owner in view.buckets())
         checks = view.replica_checks()
         skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live and is_current])
         reachable = {node: _is_reachable(node, status) for node in sessions}
         return [
-            NodeView(
+            NodeResponse(
                 node=node,
                 http=session.http,
                 raft=session.raft,
@@ -342,18 +345,17 @@ class Cluster(BaseService):
                 slots=session.slots,
                 kind_slots=session.kind_slots,
                 tags=session.tags,
-                keys=session.keys,
+                keys=None if session.keys is None else NodeKeysResponse(**asdict(session.keys)),
                 applied_index=session.applied_index or None,
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,
                 skew_s=skews_s.get(node),
                 digest_matches=checks[node].matches if node in checks else None,
                 digest_index=checks[node].report.index if node in checks else None,
-                scrubbed_ms=checks[node].report.scrubbed_ms if node in checks else None,
+                scrubbed_at=rfc3339_or_none(checks[node].report.scrubbed_ms) if node in checks else None,
                 version=session.version,
                 cluster_version_min=session.version_min if session.incarnation else None,
                 cluster_version_max=session.version_max if session.incarnation else None,
-                tzdata=session.tzdata,
             )
             for node, session in sorted(sessions.items())
         ]

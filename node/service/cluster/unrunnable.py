@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import islice
 
+from node.interface.responses import UnrunnableJobResponse, UnrunnableJobsResponse
 from node.policy.pending_reasons import describe_wait, obstacles_in, unplaceable
 from node.service.core.paging import decode_cursor, encode_cursor, in_turns
 from node.service.core.reads import Reads
@@ -15,27 +14,7 @@ JOBS_CHECKED_MAX = 10_000
 EXAMPLES_MAX = 10
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class UnrunnableJob:
-    job_id: str
-    team: str
-    name: str
-    reason: str
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class UnrunnableJobs:
-    """The result of checking one page of jobs. See UnrunnableJobsResponse for the fields."""
-
-    checked: int
-    total: int
-    unrunnable: int
-    examples: Sequence[UnrunnableJob]
-    queued_runs: int
-    next_cursor: str | None
-
-
-async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:
+async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsResponse:
     """Check the jobs after `cursor`, ignoring paused ones and those with no further tick."""
     after = decode_cursor(LISTING, cursor)
     checked, found = 0, []
@@ -46,9 +25,9 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobs:
             unmet = obstacles.unmet_requirement(job.team, job.run_on, job.target_type)
             reason = view.missing_grant(job) if unmet is None else describe_wait(unmet, job.team)
             if reason is not None and job.paused_ms is None and view.next_run_ms(job.job_id) is not None:
-                found.append(UnrunnableJob(job_id=job.job_id, team=job.team, name=job.name, reason=reason))
+                found.append(UnrunnableJobResponse(job_id=job.job_id, team=job.team, name=job.name, reason=reason))
         has_more = next(view.jobs_after(after_id=after), None) is not None
-        return UnrunnableJobs(
+        return UnrunnableJobsResponse(
             checked=checked,
             total=view.counters().jobs,
             unrunnable=len(found),

@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from node.interface.jobs import JobFilter, JobSort, LabelsInUse, LabelValues
+from node.interface.jobs import JobFilter, JobSort
+from node.interface.responses import LabelListResponse, LabelResponse
 from node.service.core.paging import PAGE_BYTES_MAX, in_turns, invalid_cursor, stored_bytes
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX
 from statemachine.model.records import BUCKETS, Job
@@ -63,16 +64,16 @@ async def find_jobs(view: ReadView, where: JobFilter, sort: JobSort | None, plac
     return found
 
 
-async def labels_in_use(view: ReadView, team: str | None) -> LabelsInUse:
+async def labels_in_use(view: ReadView, team: str | None) -> LabelListResponse:
     """Return up to LABEL_NAMES_MAX label names of a team's jobs, or of all, with up to LABEL_VALUES_MAX values each."""
     index, items = view.job_index(), []
     names = [name async for name in in_turns(islice(index.label_names(team), LABEL_NAMES_MAX + 1))]
     async for name in in_turns(sorted(names)[:LABEL_NAMES_MAX]):
         values = sorted(islice(index.label_values(team, name), LABEL_VALUES_MAX + 1))
         items.append(
-            LabelValues(name=name, values=values[:LABEL_VALUES_MAX], has_more_values=len(values) > LABEL_VALUES_MAX)
+            LabelResponse(name=name, values=values[:LABEL_VALUES_MAX], has_more_values=len(values) > LABEL_VALUES_MAX)
         )
-    return LabelsInUse(items=items, has_more=len(names) > LABEL_NAMES_MAX)
+    return LabelListResponse(items=items, has_more=len(names) > LABEL_NAMES_MAX)
 
 
 async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None) -> Entries:

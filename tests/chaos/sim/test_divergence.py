@@ -85,7 +85,7 @@ def test_without_a_majority_the_mismatch_is_only_reported(tmp_path: Path, member
         status = cluster.loop.create_task(cluster.nodes["n1"].call(lambda service: service.cluster.status()))
         run(cluster, 1.0)
         assert [one.node for one in status.result().nodes if not one.digest_matches] == victims
-        assert all(one.digest_index and one.scrubbed_ms for one in status.result().nodes)
+        assert all(one.digest_index and one.scrubbed_at for one in status.result().nodes)
 
 
 def test_comparisons_from_before_a_restart_are_ignored(tmp_path: Path) -> None:

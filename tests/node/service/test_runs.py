@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.interface.errors import Malformed, NotFound
-from node.interface.runs import Redriven
+from node.interface.responses import RedrivenResponse
 from node.service import runs
 from statemachine.model.records import RunState
 from tests.support.node.fixtures import LiveNode
@@ -25,7 +25,7 @@ async def test_bulk_redrive_continues_past_rejected_runs(
         await live.wait_for_run(await live.service.jobs.run_now(job_id), RunState.DEAD)
     await live.service.jobs.delete(gone.job_id)
     sink.status = 200
-    done: list[Redriven] = []
+    done: list[RedrivenResponse] = []
     while not done or done[-1].next_cursor is not None:
         cursor = done[-1].next_cursor if done else None
         done.append(await live.service.runs.redrive_dead(team="default", cursor=cursor))
