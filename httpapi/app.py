@@ -18,7 +18,7 @@ from httpapi.middleware.connections import CONNECTIONS, Connections
 from httpapi.middleware.core import add_security_headers, logged, problems
 from httpapi.middleware.origin_check import origin_checked
 from httpapi.middleware.rate_limit import RateLimit, failures_rate_limited, loop_time_s, rate_limited
-from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
+from httpapi.middleware.request_limits import bounded, with_tenant
 from httpapi.routes import access as access_routes
 from httpapi.routes import (
     backfills,
@@ -95,8 +95,6 @@ def build_app(
     version: str = "",
     access_log: bool = False,
     access: Access = Access(),  # noqa: B008 (frozen)
-    requests_max: int = REQUESTS_MAX,
-    writes_max: int = WRITES_MAX,
     requests_per_s: float = REQUESTS_PER_S_DEFAULT,
     peer_tls: ssl.SSLContext | None = None,
     more_metrics: Callable[[], bytes] = bytes,
@@ -115,7 +113,7 @@ def build_app(
     middlewares += [problems(slices), origin_checked(address, advertised, proxy.public_url)]
     middlewares += [failures_rate_limited(requests_per_s)]
     middlewares += [authorized(scheduler, access), with_tenant(scheduler), rate_limited(requests_per_s)]
-    middlewares += [until_revoked, bounded(slices, requests_max, writes_max)]
+    middlewares += [until_revoked, bounded(slices)]
     app = web.Application(middlewares=middlewares)
     app[SCHEDULER] = scheduler
     app[PROXY] = proxy

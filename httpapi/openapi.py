@@ -38,7 +38,6 @@ ERROR_DESCRIPTIONS: Mapping[int, str] = {
     422: "Some fields are unknown, missing or invalid. `errors` lists them.",
     429: "A rate limit was exceeded. Retry after the time in Retry-After.",
     500: "An internal error occurred. Search the node's log for the ID in `instance`.",
-    501: "This version does not support the operation.",
     502: "The node that holds the requested data is unreachable.",
     503: "There is no quorum, or the request timed out. `outcome` says whether a write may have been applied.",
     507: "The disk is nearly full.",
@@ -62,7 +61,6 @@ PATH_DESCRIPTIONS: Mapping[str, str] = {
     "team": "Team name.",
     "calendar": "Calendar name.",
     "secret": "Secret name.",
-    "node": "Node ID.",
     "token_id": "Token ID: the middle part of the token.",
 }
 MEDIA_SCHEMAS: Mapping[str, Json] = {

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -216,10 +215,9 @@ def _one_line(error: object) -> str:
 
 
 def _internal_error(request: web.BaseRequest, error: BaseException | None) -> web.Response:
-    occurrence = secrets.token_hex(8)
-    logger.error("request failed before it was routed: id=%s", occurrence, exc_info=error)
-    unexpected = Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
-    return problem_response(unexpected, method=request.method, instance=f"urn:horae:occurrence:{occurrence}")
+    unexpected = Unexpected()
+    logger.error("request failed before it was routed: id=%s", unexpected.occurrence, exc_info=error)
+    return problem_response(unexpected, method=request.method)
 
 
 @asynccontextmanager

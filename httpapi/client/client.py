@@ -110,17 +110,17 @@ class Client:
         headers = {"Content-Type": NDJSON} | _idempotency_header(idempotency_key)
         response = await self._transport.send("POST", "/v1/jobs:batch", headers=headers, content=b"\n".join(lines))
         try:
-            return [dict(msgspec.json.decode(line)) for line in response.body.splitlines() if line]
+            return [dict(msgspec.json.decode(line)) for line in response.splitlines() if line]
         except (msgspec.DecodeError, TypeError, ValueError):
             raise Unreachable([f"{self.address}: {NOT_HORAE}, or is incomplete"], definite=False) from None
 
     async def job(self, job_id: str, *, consistency: Consistency | None = None) -> Json:
         """Return a job."""
-        return await self._json("GET", path_of("jobs", job_id), query=query_of(consistency=consistency))
+        return await self._get(path_of("jobs", job_id), consistency=consistency)
 
     async def explain_job(self, job_id: str, *, at: str | None = None, run_id: str | None = None) -> Json:
         """Return what is wrong with a job now, or what happened to its tick at an RFC 3339 time, or to a run."""
-        return await self._json("GET", f"{path_of('jobs', job_id)}/explain", query=query_of(at=at, run_id=run_id))
+        return await self._get(f"{path_of('jobs', job_id)}/explain", at=at, run_id=run_id)
 
     async def jobs(
         self, *, limit: int | None = None, cursor: str | None = None, **filters: Sequence[str] | None
@@ -130,7 +130,7 @@ class Client:
         Filters: team, name, prefix, q, label, state, health, target, source, calendar, sort and consistency.
         `label` and `health` also take a list.
         """
-        return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
+        return await self._get("/v1/jobs", limit=limit, cursor=cursor, **filters)
 
     def all_jobs(self, **filters: Sequence[str] | None) -> AsyncIterator[Json]:
         """Iterate over all jobs that match the filters of `jobs`."""
@@ -138,24 +138,24 @@ class Client:
 
     async def labels(self, *, team: str | None = None) -> Json:
         """Return some of the label names and values that jobs have."""
-        return await self._json("GET", "/v1/labels", query=query_of(team=team))
+        return await self._get("/v1/labels", team=team)
 
     async def update_job(self, job_id: str, spec: Mapping[str, Any], *, version: int | None = None) -> Json:
         """Replace a job's definition and return the job.
 
         `effective` in the response is true once no run of the previous definition can start.
         """
-        return await self._change("PUT", job_id, version=version, body=spec)
+        return await self._json("PUT", path_of("jobs", job_id), headers=if_match(version), body=spec)
 
     async def patch_job(self, job_id: str, patch: Mapping[str, Any], *, version: int | None = None) -> Json:
         """Apply a JSON merge patch (RFC 7396; null resets a field) and return the job, as `update_job` does."""
-        return await self._change("PATCH", job_id, version=version, body=patch)
+        return await self._json("PATCH", path_of("jobs", job_id), headers=if_match(version), body=patch)
 
     async def delete_job(self, job_id: str, *, version: int | None = None) -> Json:
         """Delete a job and return `job_id` and `effective`."""
         response = await self._transport.send("DELETE", path_of("jobs", job_id), headers=if_match(version))
         # An empty body means that an earlier try deleted the job and its response was lost.
-        return dict(msgspec.json.decode(response.body)) if response.body else {"job_id": job_id, "effective": False}
+        return dict(msgspec.json.decode(response)) if response else {"job_id": job_id, "effective": False}
 
     async def pause_job(
         self,
@@ -166,8 +166,8 @@ class Client:
         idempotency_key: str | None = None,
     ) -> Json:
         """Pause a job's schedule and return the job, as `update_job` does."""
-        key = _idempotency_header(idempotency_key)
-        return await self._change("POST", job_id, ":pause", version=version, headers=key, body={"reason": reason})
+        headers = _idempotency_header(idempotency_key) | if_match(version)
+        return await self._json("POST", path_of("jobs", job_id, ":pause"), headers=headers, body={"reason": reason})
 
     async def resume_job(
         self,
@@ -178,12 +178,12 @@ class Client:
         idempotency_key: str | None = None,
     ) -> Json:
         """Resume a paused job from "now" or from "paused_at", and return the job, as `update_job` does."""
-        key = _idempotency_header(idempotency_key)
-        return await self._change("POST", job_id, ":resume", version=version, headers=key, body={"from": from_})
+        headers = _idempotency_header(idempotency_key) | if_match(version)
+        return await self._json("POST", path_of("jobs", job_id, ":resume"), headers=headers, body={"from": from_})
 
     async def release_job(self, job_id: str) -> Json:
         """Release a job from quarantine and return the job. Requires the admin role."""
-        return await self._change("POST", job_id, ":release", version=None, body={})
+        return await self._json("POST", path_of("jobs", job_id, ":release"), body={})
 
     async def run_job(
         self,
@@ -209,15 +209,13 @@ class Client:
         job_id: str | None = None,
     ) -> Json:
         """Return the next `n` ticks and a description of the given expressions, or of a job's schedule."""
-        query = [("schedule", expression) for expression in schedule]
-        query += query_of(tz=tz, from_=from_, n=n, job_id=job_id)
-        return await self._json("GET", "/v1/schedules:preview", query=query)
+        return await self._get("/v1/schedules:preview", schedule=list(schedule), tz=tz, from_=from_, n=n, job_id=job_id)
 
     # Runs
 
     async def run(self, run_id: str, *, consistency: Consistency | None = None) -> Json:
         """Return a run."""
-        return await self._json("GET", path_of("runs", run_id), query=query_of(consistency=consistency))
+        return await self._get(path_of("runs", run_id), consistency=consistency)
 
     async def runs(
         self,
@@ -239,20 +237,14 @@ class Client:
         self, job_id: str, *, states: Sequence[str] = (), from_: str | None = None, to: str | None = None
     ) -> AsyncIterator[Json]:
         """Iterate over all matching runs of a job, newest first."""
-
-        def page_at(cursor: str | None) -> Awaitable[Json]:
-            return self.runs(job_id, states=states, from_=from_, to=to, limit=LIST_LIMIT_MAX, cursor=cursor)
-
-        return items_of(page_at)
+        return items_of(
+            lambda cursor: self.runs(job_id, states=states, from_=from_, to=to, limit=LIST_LIMIT_MAX, cursor=cursor)
+        )
 
     def node_runs(self, run_id: str) -> AsyncIterator[Json]:
         """Iterate over the node runs of a run of an `all_nodes` job."""
-
-        def page_at(cursor: str | None) -> Awaitable[Json]:
-            query = query_of(limit=LIST_LIMIT_MAX, cursor=cursor)
-            return self._json("GET", path_of("runs", run_id, "/nodes"), query=query)
-
-        return items_of(page_at)
+        path = path_of("runs", run_id, "/nodes")
+        return items_of(lambda cursor: self._get(path, limit=LIST_LIMIT_MAX, cursor=cursor))
 
     async def search_runs(
         self,
@@ -275,8 +267,7 @@ class Client:
 
     async def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
         """Return the stored output of an attempt (default: the latest), from whichever node has it."""
-        response = await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))
-        return response.body
+        return await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))
 
     async def follow_log(
         self,
@@ -333,8 +324,9 @@ class Client:
         consistency: Consistency | None = None,
     ) -> Json:
         """Return a page of dead runs grouped by job and cause, latest failure first, with `total_runs` and `as_of`."""
-        query = query_of(team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency)
-        return await self._json("GET", "/v1/dead-run-groups", query=query)
+        return await self._get(
+            "/v1/dead-run-groups", team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency
+        )
 
     async def dead_runs(
         self,
@@ -347,8 +339,9 @@ class Client:
         consistency: Consistency | None = None,
     ) -> Json:
         """Return a page of dead runs that have not been dismissed, newest first. `cause` requires `job_id`."""
-        query = query_of(team=team, job_id=job_id, cause=cause, limit=limit, cursor=cursor, consistency=consistency)
-        return await self._json("GET", "/v1/dead-runs", query=query)
+        return await self._get(
+            "/v1/dead-runs", team=team, job_id=job_id, cause=cause, limit=limit, cursor=cursor, consistency=consistency
+        )
 
     async def dismiss_run(self, run_id: str, *, as_of: int | None = None) -> Json:
         """Remove a dead run from the dead list, and return it."""
@@ -431,8 +424,7 @@ class Client:
 
     async def backfills(self, job_id: str, *, limit: int | None = None, cursor: str | None = None) -> Json:
         """Return a page of a job's backfills, oldest first."""
-        path = path_of("jobs", job_id, "/backfills")
-        return await self._json("GET", path, query=query_of(limit=limit, cursor=cursor))
+        return await self._get(path_of("jobs", job_id, "/backfills"), limit=limit, cursor=cursor)
 
     async def cancel_backfill(self, backfill_id: str, *, reason: str | None = None) -> Json:
         """Stop a backfill, cancel its unfinished runs and return it."""
@@ -443,11 +435,11 @@ class Client:
 
     async def calendar(self, name: str) -> Json:
         """Return a calendar."""
-        return await self._json("GET", path_of("calendars", name))
+        return await self._get(path_of("calendars", name))
 
     async def calendars(self, *, limit: int | None = None, cursor: str | None = None) -> Json:
         """Return a page of calendars, ordered by name."""
-        return await self._json("GET", "/v1/calendars", query=query_of(limit=limit, cursor=cursor))
+        return await self._get("/v1/calendars", limit=limit, cursor=cursor)
 
     def all_calendars(self) -> AsyncIterator[Json]:
         """Iterate over all calendars."""
@@ -468,14 +460,13 @@ class Client:
 
     async def team(self, team: str, *, consistency: Consistency | None = None) -> Json:
         """Return a team's settings and usage."""
-        return await self._json("GET", path_of("teams", team), query=query_of(consistency=consistency))
+        return await self._get(path_of("teams", team), consistency=consistency)
 
     async def teams(
         self, *, limit: int | None = None, cursor: str | None = None, consistency: Consistency | None = None
     ) -> Json:
         """Return a page of teams, ordered by name."""
-        query = query_of(limit=limit, cursor=cursor, consistency=consistency)
-        return await self._json("GET", "/v1/teams", query=query)
+        return await self._get("/v1/teams", limit=limit, cursor=cursor, consistency=consistency)
 
     def all_teams(self) -> AsyncIterator[Json]:
         """Iterate over all teams that have settings, jobs or active runs."""
@@ -499,7 +490,7 @@ class Client:
 
     async def whoami(self) -> Json:
         """Return the `caller_id`, `name`, `role`, `team` and `expires_at` of this client's token."""
-        return await self._json("GET", "/v1/whoami")
+        return await self._get("/v1/whoami")
 
     async def create_token(
         self,
@@ -517,7 +508,7 @@ class Client:
 
     async def tokens(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
         """Return a page of API tokens, oldest first."""
-        return await self._json("GET", "/v1/tokens", query=query_of(team=team, limit=limit, cursor=cursor))
+        return await self._get("/v1/tokens", team=team, limit=limit, cursor=cursor)
 
     def all_tokens(self, *, team: str | None = None) -> AsyncIterator[Json]:
         """Iterate over all API tokens."""
@@ -556,11 +547,11 @@ class Client:
 
     async def secret(self, name: str, *, team: str | None = None) -> Json:
         """Return a secret's metadata. The API never returns the value."""
-        return await self._json("GET", path_of("secrets", name), query=query_of(team=team))
+        return await self._get(path_of("secrets", name), team=team)
 
     async def secrets(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
         """Return a page of secret metadata, ordered by team and name."""
-        return await self._json("GET", "/v1/secrets", query=query_of(team=team, limit=limit, cursor=cursor))
+        return await self._get("/v1/secrets", team=team, limit=limit, cursor=cursor)
 
     def all_secrets(self, *, team: str | None = None) -> AsyncIterator[Json]:
         """Iterate over the metadata of all secrets."""
@@ -578,29 +569,27 @@ class Client:
         self, *, team: str | None = None, period: str | None = None, consistency: str | None = None
     ) -> Json:
         """Return unhealthy jobs, running runs, cluster status and the time series of a `period` of `1h` or `24h`."""
-        return await self._json(
-            "GET", "/v1/overview", query=query_of(team=team, period=period, consistency=consistency)
-        )
+        return await self._get("/v1/overview", team=team, period=period, consistency=consistency)
 
     async def forecast(self, *, team: str | None = None, consistency: str | None = None) -> Json:
         """Return the runs per minute and the load peaks of the next 24 hours."""
-        return await self._json("GET", "/v1/forecast", query=query_of(team=team, consistency=consistency))
+        return await self._get("/v1/forecast", team=team, consistency=consistency)
 
     async def cluster(self, *, consistency: str | None = None) -> Json:
         """Return the cluster's leader, term and nodes."""
-        return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))
+        return await self._get("/v1/cluster", consistency=consistency)
 
     async def workers(self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
         """Return a page of workers, by node ID."""
-        return await self._json("GET", "/v1/cluster/workers", query=query_of(prefix=prefix, limit=limit, cursor=cursor))
+        return await self._get("/v1/cluster/workers", prefix=prefix, limit=limit, cursor=cursor)
 
     async def diagnostics(self) -> Json:
         """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
-        return await self._json("GET", "/v1/cluster/diagnostics")
+        return await self._get("/v1/cluster/diagnostics")
 
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> Json:
         """Check the next page of jobs for those that no live node can run."""
-        return await self._json("GET", "/v1/cluster/unrunnable-jobs", query=query_of(cursor=cursor))
+        return await self._get("/v1/cluster/unrunnable-jobs", cursor=cursor)
 
     async def transfer_leadership(self, *, to: str | None = None) -> Json:
         """Transfer leadership to a node (default: the most up-to-date one) and return the new `leader`."""
@@ -633,7 +622,7 @@ class Client:
 
     async def preview_resume(self, *, limit: int | None = None) -> Json:
         """Return the missed ticks and waiting runs that a resume would start, with up to `limit` jobs."""
-        return await self._json("GET", "/v1/cluster/resume-preview", query=query_of(limit=limit))
+        return await self._get("/v1/cluster/resume-preview", limit=limit)
 
     async def add_member(self, node: str, *, raft: str) -> Json:
         """Promote a running, caught-up node with the Raft address `raft` to a voter, and return the `members`."""
@@ -659,23 +648,13 @@ class Client:
         """Check that a node is ready. Raises NoQuorum with the node's reason if none is, or Unreachable."""
         await self._transport.send("GET", "/readyz")
 
-    async def _change(
-        self,
-        method: str,
-        job_id: str,
-        verb: str = "",
-        *,
-        version: int | None,
-        body: Mapping[str, Any],
-        headers: Mapping[str, str] | None = None,
-    ) -> Json:
-        sent = {**(headers or {}), **if_match(version)}
-        return await self._json(method, path_of("jobs", job_id, verb), headers=sent, body=body)
+    async def _get(self, path: str, **parameters: Sequence[str] | int | None) -> Json:
+        return await self._json("GET", path, query=query_of(**parameters))
 
     async def _json(self, method: str, path: str, **request: Any) -> Json:
         response = await self._transport.send(method, path, **request)
         try:
-            body = msgspec.json.decode(response.body)
+            body = msgspec.json.decode(response)
         except msgspec.DecodeError:
             body = None
         if not isinstance(body, dict):

@@ -30,14 +30,6 @@ DETAIL_LENGTH_MAX = 200
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
-class Response(msgspec.Struct, frozen=True, kw_only=True):
-    """A successful response."""
-
-    status: int
-    headers: Mapping[str, str]
-    body: bytes
-
-
 def parse_addresses(text: str) -> tuple[str, ...]:
     """Return the base URLs in a list such as "http://a:8101,b:8101". Raises BadAddress."""
     addresses = tuple(_base_url(part.strip()) for part in text.split(",") if part.strip())
@@ -115,10 +107,11 @@ class Transport:
         headers: Mapping[str, str] | None = None,
         body: Any = msgspec.UNSET,
         content: bytes | None = None,
-    ) -> Response:
-        """Send a request and return the first conclusive response. Raises Refused, NoQuorum, Unreachable or BadHeader.
+    ) -> bytes:
+        """Send a request and return the body of the first conclusive response.
 
-        `body` is encoded as JSON. `content` is sent unchanged and needs a Content-Type in `headers`.
+        `body` is encoded as JSON. `content` is sent unchanged and needs a Content-Type in `headers`. Raises Refused,
+        NoQuorum, Unreachable or BadHeader.
         """
         data = content if body is msgspec.UNSET else msgspec.json.encode(body)
         sent = _check_headers(headers or {})
@@ -133,7 +126,7 @@ class Transport:
             except Refused as rejection:
                 self._prefer(address)
                 if rejection.status == 404 and method == "DELETE" and _sent_before(sends, failures):
-                    return Response(status=204, headers={}, body=b"")  # An earlier try deleted it.
+                    return b""  # An earlier try deleted it.
                 if (
                     rejection.status in RETRY_CONFLICT_STATUSES
                     and not _is_safe(method)
@@ -203,7 +196,7 @@ class Transport:
         headers: Mapping[str, str],
         data: bytes | None,
         sends: list[str],
-    ) -> Response:
+    ) -> bytes:
         assert self._session is not None, "use `async with Client(...)`"
         sent = ({} if data is None else {"Content-Type": "application/json"}) | dict(headers)
         sends_before = len(sends)
@@ -228,7 +221,7 @@ class Transport:
             raise Unreachable([f"{address}: {error or type(error).__name__}"], definite=_is_safe(method)) from None
         if response.status >= 300:
             raise _response_error(response, content, method)
-        return Response(status=response.status, headers=response.headers, body=content)
+        return content
 
 
 async def _count_send(

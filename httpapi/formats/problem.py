@@ -6,6 +6,7 @@ Every error is returned through `problem_response`. An error class's docstring i
 from __future__ import annotations
 
 import re
+import secrets
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any
@@ -77,6 +78,11 @@ class Unexpected(HoraeError):
     status = 500
     definite = False
 
+    def __init__(self) -> None:
+        self.occurrence = secrets.token_hex(8)
+        """The ID under which the caller logs the cause."""
+        super().__init__(f"{Unexpected.__doc__} Id: {self.occurrence}")
+
 
 class PeerUnreachable(HoraeError):
     """The node that holds the requested data is unreachable."""
@@ -101,7 +107,7 @@ def problem_type(error: HoraeError) -> str:
     return "urn:horae:error:" + re.sub(r"(?<!^)(?=[A-Z])", "-", type(error).__name__).lower()
 
 
-def problem(error: HoraeError, *, write: bool, instance: str | None = None) -> dict[str, Any]:
+def problem(error: HoraeError, *, write: bool) -> dict[str, Any]:
     """Return the problem document for an error."""
     detail = str(error) if write else str(error).replace("; nothing was changed", "")
     members: dict[str, Any] = {
@@ -117,16 +123,14 @@ def problem(error: HoraeError, *, write: bool, instance: str | None = None) -> d
         ]
     if write:
         members["outcome"] = "definite" if error.definite else "indefinite"
-    if instance is not None:
-        members["instance"] = instance
     return members
 
 
-def problem_response(
-    error: HoraeError, *, method: str, headers: Mapping[str, str] | None = None, instance: str | None = None
-) -> web.Response:
-    """Return the response to a failed request. `instance` identifies the error in the node's log."""
-    body = problem(error, write=method not in SAFE_METHODS, instance=instance)
+def problem_response(error: HoraeError, *, method: str, headers: Mapping[str, str] | None = None) -> web.Response:
+    """Return the response to a failed request."""
+    body = problem(error, write=method not in SAFE_METHODS)
+    if isinstance(error, Unexpected):
+        body["instance"] = f"urn:horae:occurrence:{error.occurrence}"
     response = web.Response(
         body=msgspec.json.encode(body), status=error.status, content_type=CONTENT_TYPE, headers=headers
     )

@@ -10,6 +10,7 @@ Output that is not valid UTF-8 is sent as `base64` instead of `text`. A characte
 from __future__ import annotations
 
 import base64
+import codecs
 import re
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
@@ -103,14 +104,9 @@ def _as_json(data: bytes) -> dict[str, str]:
 
 def _incomplete_bytes(data: bytes) -> int:
     """Return the number of trailing bytes that form an incomplete UTF-8 character."""
-    for back in range(1, min(3, len(data)) + 1):
-        byte = data[-back]
-        if 0xC0 <= byte <= 0xF4:
-            length = 2 if byte < 0xE0 else 3 if byte < 0xF0 else 4
-            return back if back < length else 0
-        if not 0x80 <= byte < 0xC0:
-            return 0
-    return 0
+    decoder = codecs.getincrementaldecoder("utf-8")(errors="ignore")
+    decoder.decode(data[-3:])
+    return len(decoder.getstate()[0])
 
 
 # Decoding

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any
@@ -69,17 +68,13 @@ async def read_lines(request: web.Request) -> AsyncIterator[bytes]:
         first, *others = chunk.split(b"\n")
         rest += first
         for other in others:
-            yield _checked(rest)
+            _check_length(rest)
+            yield bytes(rest)
             rest = bytearray(other)
         _check_length(rest)
         await asyncio.sleep(0)  # reading buffered data does not yield
     if rest:
-        yield _checked(rest)
-
-
-def _checked(line: bytearray) -> bytes:
-    _check_length(line)
-    return bytes(line)
+        yield bytes(rest)
 
 
 def _check_length(line: bytearray) -> None:
@@ -238,9 +233,9 @@ class Batch:
 
 
 def _unexpected(number: int, error: Exception) -> HoraeError:
-    occurrence = secrets.token_hex(8)
-    logger.error("line %d of a batch failed: id=%s", number, occurrence, exc_info=error)
-    return Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
+    unexpected = Unexpected()
+    logger.error("line %d of a batch failed: id=%s", number, unexpected.occurrence, exc_info=error)
+    return unexpected
 
 
 def _result(number: int, outcome: JobCreated | HoraeError) -> Json:

@@ -7,12 +7,12 @@ import json
 import re
 from collections.abc import Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import web
 
-from httpapi.formats.decode import build, shorten
+from httpapi.formats.decode import shorten
 from httpapi.formats.problem import TooSlow, UnsupportedMediaType, unreadable_body
 from node.interface.errors import FieldError, Invalid, Malformed, NotFound, PreconditionFailed, TooLarge
 from statemachine.model.limits import TEAM_LENGTH_MAX
@@ -32,8 +32,6 @@ ID_LENGTH_MAX = 40
 """Length limit for job, backfill and token IDs. A ULID has 26 characters."""
 IDEMPOTENCY_KEY_LENGTH_MAX = 255
 
-T = TypeVar("T", bound=msgspec.Struct)
-
 _IDENTIFIER = re.compile(r"[0-9A-Za-z_-]+")
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
 _ENTITY_TAG = re.compile(r'"?([0-9]{1,15})"?')
@@ -42,30 +40,23 @@ REASON_LENGTH_MAX = 500
 """Length limit for the reason given for a pause or cancellation."""
 
 
-async def read_json(request: web.Request, kind: type[T]) -> T:
-    """Decode the body as `kind`. Raise the errors of `read_any_json`, or Invalid."""
-    return build(kind, await read_any_json(request))
+async def read_json(request: web.Request, *, optional: bool = False) -> Any:
+    """Decode the body as any JSON value. A missing body that is `optional` reads as an empty object.
 
-
-async def read_any_json(request: web.Request) -> Any:
-    """Decode the body as any JSON value. Raise TooLarge, TooSlow, UnsupportedMediaType or Malformed (not JSON)."""
-    # Browsers send cross-site forms without a preflight request, but never with this content type.
-    _require_json_type(request)
-    return decode_json(await read_body(request))
-
-
-async def read_json_or_empty(request: web.Request, kind: type[T]) -> T:
-    """Like `read_json`, but return `kind` with its defaults if there is no body."""
-    if not request.body_exists:
-        return kind()
-    body = await read_body(request)
+    Raise TooLarge, TooSlow, UnsupportedMediaType or Malformed (not JSON).
+    """
+    if not optional:
+        _require_json_type(request)  # before the body is read
+        return decode_json(await read_body(request))
+    body = await read_body(request) if request.body_exists else b""
     if not body:
-        return kind()
+        return {}
     _require_json_type(request)
-    return build(kind, decode_json(body))
+    return decode_json(body)
 
 
 def _require_json_type(request: web.Request) -> None:
+    # Browsers send cross-site forms without a preflight request, but never with this content type.
     kind = request.content_type
     if "Content-Type" in request.headers and (
         kind == "application/json" or (kind.startswith("application/") and kind.endswith("+json"))

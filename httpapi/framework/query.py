@@ -63,7 +63,7 @@ class Query:
     def texts(self, parameter: Parameter) -> list[str]:
         """Return all values of a repeatable parameter."""
         values = self.request.query.getall(parameter.name, [])
-        count_max = parameter.schema.get("maxItems", len(RunState))
+        count_max = parameter.schema["maxItems"]
         if len(values) > count_max:
             self.reject(parameter, f"is given more than {count_max} times")
         if any(len(value) > TEXT_LENGTH_MAX for value in values):

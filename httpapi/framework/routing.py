@@ -25,8 +25,9 @@ from typing import Any, Literal, TypeVar, get_type_hints
 
 from aiohttp import web
 
+from httpapi.formats.decode import build
 from httpapi.formats.operations import Operation, Parameter
-from httpapi.framework.parsing import path_id, path_name, read_json, read_json_or_empty
+from httpapi.framework.parsing import path_id, path_name, read_json
 from httpapi.framework.query import Query
 from httpapi.framework.scopes import Scope, caller_team
 from node.service.scheduler import Scheduler
@@ -125,8 +126,8 @@ class Endpoint:
             else:  # PUT creates the resource, so the service reports an invalid name as 422 instead of 404.
                 arguments[name] = request.match_info[name] if self._method == "PUT" else path_name(request, name)
         if "body" in self._hints:
-            read_body = read_json_or_empty if self._operation.body_optional else read_json
-            arguments["body"] = await read_body(request, self._hints["body"])
+            body = await read_json(request, optional=self._operation.body_optional)
+            arguments["body"] = build(self._hints["body"], body)
         arguments |= {name: _read(query, parameters) for name, parameters in self._headers.items()}
         if "api" in self._hints:
             arguments["api"] = request.app[SCHEDULER]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 from difflib import get_close_matches
 
 from aiohttp import web
@@ -68,11 +67,10 @@ def _unknown_path_message(request: web.Request) -> str:
 
 
 def _unexpected(request: web.Request, cause: BaseException) -> web.Response:
-    occurrence = secrets.token_hex(8)
+    error = Unexpected()
     message = "request failed: %s %s id=%s"
-    logger.error(message, request.method, request.path, occurrence, exc_info=cause, extra=_subject(request))
-    error = Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
-    return problem_response(error, method=request.method, instance=f"urn:horae:occurrence:{occurrence}")
+    logger.error(message, request.method, request.path, error.occurrence, exc_info=cause, extra=_subject(request))
+    return problem_response(error, method=request.method)
 
 
 def _subject(request: web.Request) -> dict[str, str]:

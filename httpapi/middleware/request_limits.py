@@ -63,10 +63,10 @@ async def _tenant_of(request: web.Request, scheduler: Scheduler) -> Tenant:
     return Tenant(f"admins of team {caller.team}" if caller.may("admin") else f"team {caller.team}")
 
 
-def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middleware:
+def bounded(slices: TimeSlices) -> Middleware:
     """Run handlers in time slices. Respond with 429, before reading the body, to a tenant that is over its share."""
-    requests = SharedLimit("concurrent requests", requests_max)
-    writes = SharedLimit("concurrent writes", writes_max)
+    requests = SharedLimit("concurrent requests", REQUESTS_MAX)
+    writes = SharedLimit("concurrent writes", WRITES_MAX)
     uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
     downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
 

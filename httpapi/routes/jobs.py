@@ -37,7 +37,7 @@ from httpapi.framework.parsing import (
     checked_reason,
     has_undecoded_body,
     merge_idempotency_keys,
-    read_any_json,
+    read_json,
 )
 from httpapi.framework.proxy import public_path
 from httpapi.framework.respond import (
@@ -333,7 +333,7 @@ async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMa
 
     The body is a JSON merge patch (RFC 7396). Null resets a field to its default.
     """
-    body = await read_any_json(request)
+    body = await read_json(request)
     for _ in range(PATCH_TRIES_MAX):
         job = (await api.jobs.get(job_id))[0].job
         scopes.check_owner(job.team, "job", job_id)  # the update below fails if the job changes meanwhile

@@ -45,9 +45,8 @@ class _Entry:
 class RunEvents:
     """State changes of all runs in the cluster."""
 
-    def __init__(self, log: Log, *, kept_bytes_max: int = KEPT_BYTES_MAX) -> None:
+    def __init__(self, log: Log) -> None:
         self._log = log
-        self._kept_bytes_max = kept_bytes_max
         self._entries: list[_Entry] = []
         self._bytes = 0
         self._complete_from: int | None = None
@@ -119,7 +118,7 @@ class RunEvents:
         entry = _Entry(index, bodies)
         self._entries.append(entry)
         self._bytes += entry.bytes
-        if self._bytes > self._kept_bytes_max:
+        if self._bytes > KEPT_BYTES_MAX:
             self._drop_oldest()
         self._changed.set()
 

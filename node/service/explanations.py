@@ -15,11 +15,11 @@ from node.interface.errors import NotFound
 from node.interface.explanations import Explanation
 from node.interface.paging import Consistency, Read
 from node.service.core.base import BaseService, Dependencies
+from node.service.core.reads import stored_job
 from node.service.search.history import RunHistory
 from statemachine.model.health import WAITING
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import Job, Run
-from statemachine.queries.read_view import ReadView
+from statemachine.model.records import Run
 from statemachine.store.keys import parse_run_id, run_id_of
 
 RECENT_RUNS_MAX = 200
@@ -43,14 +43,14 @@ class Explanations(BaseService):
     ) -> tuple[Explanation, Read]:
         """Explain one of a job's runs, its last tick up to a time, or else its present state. Raise NotFound."""
         with await self._reads.open(consistency) as (view, read):  # Later views are at least as recent.
-            _job(view, job_id)
+            stored_job(view, job_id)  # The remaining runs of a deleted job can still be explained.
         if run_id is not None:
             return await self._of_run(job_id, run_id), read
         return await (self._of_job(job_id) if at_ms is None else self._of_time(job_id, at_ms)), read
 
     async def _of_job(self, job_id: str) -> Explanation:
         with self._reads.open_at(0) as (view, _):
-            error, now_ms = current_error(view, _job(view, job_id)), self._clock.wall_ms()
+            error, now_ms = current_error(view, stored_job(view, job_id)), self._clock.wall_ms()
             runs = notable_runs(view.runs_of_job(job_id, to_ms=now_ms + 1, limit=RECENT_RUNS_MAX).items, now_ms)
         # The run of the error may be older than those, or archived.
         if error is not None and all(run.run_id != error.run_id for run in runs):
@@ -61,7 +61,7 @@ class Explanations(BaseService):
     async def _of_time(self, job_id: str, at_ms: int) -> Explanation:
         at_ms = min(max(at_ms, 0), TIME_MS_MAX)
         with self._reads.open_at(0) as (view, _):
-            job = _job(view, job_id)
+            job = stored_job(view, job_id)
             tick_ms, keep = tick_before(view, job, at_ms), self._history.retention(view, job)
         selection = Selection(job_id=job_id, before_id=bound_at(at_ms + 1))
         runs = (await self._history.newest(selection, RECENT_RUNS_MAX, 0))[0].runs
@@ -88,7 +88,7 @@ class Explanations(BaseService):
             return build(
                 Evidence(
                     view=view,
-                    job=_job(view, job_id),
+                    job=stored_job(view, job_id),
                     now_ms=self._clock.wall_ms(),
                     sees_all_teams=caller is None or caller.team is None,
                     archived={run.run_id: run for run in related},
@@ -102,10 +102,3 @@ class Explanations(BaseService):
             with suppress(NotFound):
                 runs.append((await self._history.get(run_id, "local"))[0])
         return runs
-
-
-def _job(view: ReadView, job_id: str) -> Job:
-    """Return a job, even if it is deleted: its remaining runs can still be explained."""
-    if (job := view.job(job_id)) is None:
-        raise NotFound.of("job", job_id)
-    return job

@@ -51,7 +51,7 @@ from node.service.core.create_groups import CreateGroups
 from node.service.core.idempotency import request_digest
 from node.service.core.paging import encode_cursor, in_turns
 from node.service.core.proposer import expect_ok, read_after_commit
-from node.service.core.reads import live_job
+from node.service.core.reads import live_job, stored_job
 from node.service.notifications import failures_of, with_destinations
 from node.service.search.history import RunHistory
 from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
@@ -172,10 +172,7 @@ class Jobs(BaseService):
     async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
         """Return a job after a write, even if it is now deleted. `index`, if given, is a read index taken later."""
         with self._reads.open_at(await self._reads.read_index() if index is None else index) as (view, _):
-            job = view.job(job_id)
-            if job is None:
-                raise NotFound.of("job", job_id)
-            return _job_view(view, job)
+            return _job_view(view, stored_job(view, job_id))
 
     # --- New jobs and manual runs
 

@@ -113,6 +113,13 @@ def _unavailable_if_damaged() -> Iterator[None]:
         raise Rebuilding from None
 
 
+def stored_job(view: ReadView, job_id: str) -> Job:
+    """Return a job, even if it is deleted. Raise NotFound."""
+    if (job := view.job(job_id)) is None:
+        raise NotFound.of("job", job_id)
+    return job
+
+
 def live_job(view: ReadView, job_id: str) -> Job:
     """Return a job. Raise NotFound if it does not exist or was deleted."""
     job = view.job(job_id)

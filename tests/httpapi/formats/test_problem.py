@@ -12,6 +12,7 @@ from aiohttp.test_utils import TestClient
 
 from executor.registry import REGISTRY
 from httpapi.formats.problem import problem
+from httpapi.middleware import request_limits
 from node.interface.errors import OutcomeUnknown, Overloaded, Unavailable
 from node.interface.jobs import JobCreated
 from tests.support.httpapi.backend import JOB, Backend
@@ -232,13 +233,16 @@ def test_only_a_failed_write_says_that_nothing_was_changed() -> None:
     assert problem(Unavailable(), write=False)["detail"].endswith("majority of the cluster.")
 
 
-async def test_too_many_concurrent_requests_return_429(backend: Backend) -> None:
-    async with serve(backend, requests_max=0) as client:
+async def test_too_many_concurrent_requests_return_429(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(request_limits, "REQUESTS_MAX", 0)
+    async with serve(backend) as client:
         await problem_of(await client.get("/v1/jobs"), 429)
         assert (await client.get("/healthz")).status == 200
 
 
-async def test_too_many_concurrent_writes_return_429_but_reads_succeed(backend: Backend) -> None:
+async def test_too_many_concurrent_writes_return_429_but_reads_succeed(
+    backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
     started, proceed = asyncio.Event(), asyncio.Event()
 
     async def slow_create(create_job: Any, *args: Any, **options: Any) -> JobCreated:
@@ -247,7 +251,8 @@ async def test_too_many_concurrent_writes_return_429_but_reads_succeed(backend: 
         return await create_job(*args, **options)
 
     backend.intercept("jobs.create", slow_create)
-    async with serve(backend, writes_max=1) as client:
+    monkeypatch.setattr(request_limits, "WRITES_MAX", 1)
+    async with serve(backend) as client:
         first = asyncio.create_task(client.post("/v1/jobs", json=JOB))
         await started.wait()
         rejected = await client.post("/v1/jobs", json=JOB)

@@ -71,9 +71,10 @@ async def test_position_before_the_buffer_yields_a_gap(idle: LiveNode) -> None:
     assert (await take_run(stream)).change.run_id == run.run_id
 
 
-async def test_slow_client_gets_a_gap(idle: LiveNode) -> None:
+async def test_slow_client_gets_a_gap(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.service.events.KEPT_BYTES_MAX", 1_000)
     job_id = await a_job(idle)
-    events = RunEvents(idle.log, kept_bytes_max=1_000)
+    events = RunEvents(idle.log)
     stream = events.follow()
     await take(stream)
     runs = [(await idle.service.jobs.run_now(job_id)).run_id for _ in range(40)]
