@@ -28,7 +28,7 @@ SMALL_SCANS = {
     "node.service.search.job_listing.JOBS_SORTED_MAX": 1,
     "node.service.search.run_search.IDS_SORTED_MAX": 1,
     "node.service.search.run_search.JOB_IDS_MAX": 1,
-    "node.service.search.dead_list.RANGES_MAX": 0,
+    "node.service.dead_runs.RANGES_MAX": 0,
     "statemachine.queries.read_view.RUNS_SCAN_MAX": 2,
 }
 SMALL_PAGES = {
