@@ -61,7 +61,7 @@ def _disconnect(writer: asyncio.StreamWriter) -> None:
 async def running() -> AsyncIterator[Server]:
     slices, listening, cleanup = TimeSlices(), socket.create_server(("127.0.0.1", 0)), ExitStack()
     server = Server(listening, cleanup)
-    app = web.Application(middlewares=[problems(slices), bounded(slices, 1000, 1000)])
+    app = web.Application(middlewares=[problems(slices), bounded(slices)])
     app.router.add_route("*", "/{size}", server.handle)
     async with serving(app, listening, close_s=1.0), asyncio.timeout(20):
         with cleanup:
