@@ -23,7 +23,7 @@ from raftlog.process import LOCK_NAME, data_dir_locked, database_path
 from raftlog.replica.disk_pressure import used_pages
 from raftlog.storage.corruption import DATA_NAME, LOCKS_NAME, damage_reason, describe_storage_error
 from raftlog.storage.damage import forget_damage, pending_damage, select_database
-from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.disk import LmdbDisk, sync_path
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import STORE_ID_BYTES, MetaStore
@@ -196,12 +196,3 @@ def _keep_owner(data_dir: Path) -> None:
         owner = (database / DATA_NAME).stat()
         for path in filter(Path.exists, (data_dir / LOCK_NAME, database / LOCKS_NAME)):
             os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
-
-
-def sync_path(path: Path) -> None:
-    """Flush a file, or the names in a directory, to disk. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

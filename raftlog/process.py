@@ -6,7 +6,6 @@ import fcntl
 import logging
 import os
 import random
-import secrets
 import selectors
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -189,7 +188,6 @@ def _peers(
             selector=selector,
             clock=monotonic,
             random=random.random,
-            nonce=secrets.token_bytes,
             timeout_s=settings.raft.connection_timeout_s,
             tls=tls,
             versions=applier.versions,

@@ -91,16 +91,14 @@ class Resolver:
         self._signal.close()
 
     def _look_up(self, peer: str, address: Address) -> None:
-        self._results.put(_look_up(peer, address))
+        try:
+            found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+        except (OSError, UnicodeError) as error:
+            self._results.put(Resolved(peer, (), f"cannot resolve {address.host!r}: {error}"))
+        else:
+            targets = tuple(Target(family, (str(to[0]), int(to[1]))) for family, _, _, _, to in found)
+            self._results.put(Resolved(peer, targets))
         try:
             self._signal.send(b"\0")
         except OSError:  # closed meanwhile, or a wake-up is pending already
             return
-
-
-def _look_up(peer: str, address: Address) -> Resolved:
-    try:
-        found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError) as error:
-        return Resolved(peer, (), f"cannot resolve {address.host!r}: {error}")
-    return Resolved(peer, tuple(Target(family, (str(to[0]), int(to[1]))) for family, _, _, _, to in found))

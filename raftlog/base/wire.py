@@ -17,8 +17,6 @@ HANDSHAKE_FRAME_BYTES_MAX = 4 * 1024
 """Maximum frame size before authentication. It limits the memory that an unknown peer can consume."""
 LOCAL_FRAME_BYTES_MAX = 64 * 1024 * 1024
 """Maximum frame size on the Unix socket between the node process and the Raft process."""
-COMPACT_BYTES_MIN = 64 * 1024
-"""Number of parsed bytes at which the parser removes them from its buffer, which requires a copy."""
 
 _LENGTH = struct.Struct(">I")
 
@@ -40,43 +38,24 @@ class FrameParser:
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
         self._buffer = bytearray()
-        self._offset = 0
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
         self._buffer += data
 
-    @property
-    def pending_bytes(self) -> int:
-        return len(self._buffer) - self._offset
-
     def next_frame(self) -> bytes | None:
         """Return the next complete frame, or None. Raises FrameTooLarge as soon as the length prefix is read."""
-        start = self._offset + _LENGTH.size
-        end = start + self._next_length()
-        if len(self._buffer) < end:
-            self._compact()
+        if len(self._buffer) < _LENGTH.size:
             return None
-        self._offset = end
-        with memoryview(self._buffer) as view:
-            return bytes(view[start:end])
-
-    def _next_length(self) -> int:
-        """Return the next frame's length, or 0 if its prefix is incomplete."""
-        if self.pending_bytes < _LENGTH.size:
-            return 0
-        length: int = _LENGTH.unpack_from(self._buffer, self._offset)[0]
+        (length,) = _LENGTH.unpack_from(self._buffer)
         if length > self.limit_bytes:
             raise FrameTooLarge(f"frame of {length} bytes exceeds the limit of {self.limit_bytes}")
-        return length
-
-    def _compact(self) -> None:
-        """Discard consumed bytes if the buffer is drained or enough have accumulated."""
-        if self._offset == len(self._buffer):
-            self._buffer.clear()
-            self._offset = 0
-        elif self._offset >= COMPACT_BYTES_MIN:
-            del self._buffer[: self._offset]
-            self._offset = 0
+        end = _LENGTH.size + length
+        if len(self._buffer) < end:
+            return None
+        with memoryview(self._buffer) as view:
+            content = bytes(view[_LENGTH.size : end])
+        del self._buffer[:end]  # A bytearray drops a prefix in amortized constant time.
+        return content
 
 
 def frame(content: bytes, limit_bytes: int) -> bytes:

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
 
+from msgspec import convert
+
 from raftlog.base import errors
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
@@ -257,9 +259,8 @@ class LogClient(asyncio.Protocol):
 
     def _on_rejected(self, seq: int, error_name: str, reason: str) -> None:
         error_class = getattr(errors, error_name, errors.LogError)
-        for waiting in self._batcher.resolve(seq, self._loop.time()):
-            if not waiting.slot.done():
-                waiting.slot.set_exception(error_class(reason))
+        slots = [waiting.slot for waiting in self._batcher.resolve(seq, self._loop.time())]
+        _fail(slots, lambda: error_class(reason))
         self._schedule_pump()
 
     # --- read index --------------------------------------------------------------------------------------------------
@@ -317,7 +318,7 @@ class LogClient(asyncio.Protocol):
                 f"the Raft process sent a second hello, or uses protocol version {version}, not {protocol.VERSION}"
             )
         self._incarnation = incarnation
-        self._status = protocol.status_from(status)
+        self._status = convert(status, LogStatus)
         self._hello.set_result(None)
 
     def _events(self, applied_index: int, topic: str, bodies: list[bytes]) -> None:
@@ -325,7 +326,7 @@ class LogClient(asyncio.Protocol):
             listener(applied_index, bodies)
 
     def _on_status(self, content: dict[str, Any]) -> None:
-        self._status = protocol.status_from(content)
+        self._status = convert(content, LogStatus)
         for listener in self._status_listeners:
             listener(self._status)
 

@@ -27,9 +27,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from msgspec.structs import asdict
-
-from raftlog.base.interface import Damage, LogStatus, Role
 from raftlog.base.wire import WireError, unpack
 
 VERSION: Final = 1
@@ -87,13 +84,3 @@ def parse(content: bytes, handlers: Handlers) -> tuple[str, list[Any]]:
     if any(type(value) is not expected for value, expected in zip(fields, shape, strict=True)):
         raise WireError(f"invalid fields in local {kind} message")
     return kind, fields
-
-
-def packable(status: LogStatus) -> dict[str, Any]:
-    return {**asdict(status), "role": status.role.value}
-
-
-def status_from(content: dict[str, Any]) -> LogStatus:
-    tuples = {name: tuple(content[name]) for name in ("members", "low_disks", "disconnected")}
-    damaged = {node: Damage(*damage) for node, damage in content["damaged_peers"].items()}
-    return LogStatus(**{**content, "role": Role(content["role"]), "damaged_peers": damaged, **tuples})

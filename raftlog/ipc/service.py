@@ -6,6 +6,8 @@ import logging
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from msgspec import to_builtins
+
 from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import WireError, pack
@@ -85,7 +87,7 @@ class LogService:
         sampled = self._clock() - self._status_sent_s >= STATUS_PERIOD_S and status != self._status
         if at_once or sampled:
             self._status, self._status_sent_s = status, self._clock()
-            self._send(protocol.STATUS, protocol.packable(status))
+            self._send(protocol.STATUS, to_builtins(status))
 
     def _send(self, *message: Any) -> None:
         if self._writer is not None:
@@ -103,7 +105,7 @@ class LogService:
             raise WireError(f"unsupported local protocol version {version}; expected {protocol.VERSION}")
         self._greeted = True
         self._status, self._status_sent_s = self._node.status, self._clock()
-        self._send(protocol.HELLO, protocol.VERSION, self._node.incarnation, protocol.packable(self._status))
+        self._send(protocol.HELLO, protocol.VERSION, self._node.incarnation, to_builtins(self._status))
         if self._writer is not None:
             self._writer.flush()
 

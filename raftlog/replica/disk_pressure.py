@@ -29,6 +29,7 @@ from raftlog.base.messages import DiskReport, Message
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica.node import RaftNode
 from raftlog.replica.ready import Ready
+from raftlog.storage.disk import pages_of
 
 logger = logging.getLogger(__name__)
 
@@ -56,6 +57,16 @@ class Level(IntEnum):
     OK = 0
     LOW = 1
     FULL = 2
+
+
+_LEVEL_MESSAGES: Final = {
+    Level.OK: (logging.WARNING, "disk space recovered: %.1f MiB free"),
+    Level.LOW: (logging.ERROR, "disk space is low (%.1f MiB free): rejecting client writes; " + REMEDY),
+    Level.FULL: (
+        logging.CRITICAL,
+        "disk is full (%.1f MiB free): disconnecting from peers until space is freed; " + REMEDY,
+    ),
+}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -145,7 +156,7 @@ class DiskMonitor:
         if self._level is Level.FULL > previous:
             self._full_since_s = now_s
         if self._level is not previous:
-            logger.log(*_level_message(self._level, space.free_bytes))
+            logger.log(*_LEVEL_MESSAGES[self._level], space.free_bytes / MIB)
 
     def _leads(self) -> bool:
         return self._node.status.role is Role.LEADER
@@ -241,18 +252,6 @@ class DiskMonitor:
         self._node.change_member(node, address)
 
 
-def _level_message(level: Level, free_bytes: int) -> tuple[int, str, float]:
-    """Return the log severity, format and argument for a level change."""
-    return {
-        Level.OK: (logging.WARNING, "disk space recovered: %.1f MiB free"),
-        Level.LOW: (logging.ERROR, "disk space is low (%.1f MiB free): rejecting client writes; " + REMEDY),
-        Level.FULL: (
-            logging.CRITICAL,
-            "disk is full (%.1f MiB free): disconnecting from peers until space is freed; " + REMEDY,
-        ),
-    }[level] + (free_bytes / MIB,)
-
-
 class DiskGauge:
     """A gauge of the space available to an LMDB environment.
 
@@ -295,8 +294,4 @@ def used_pages(environment: Any) -> int:
     handles = [environment.open_db(name, create=False) for name in names]
     with environment.begin() as transaction:
         listed = [environment.stat(), *(transaction.stat(handle) for handle in handles)]
-    return META_PAGES + sum(map(_pages_of, listed))
-
-
-def _pages_of(stat: dict[str, int]) -> int:
-    return stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+    return META_PAGES + sum(map(pages_of, listed))

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from raftlog.base.config import RaftConfig
@@ -90,8 +89,7 @@ class LocalReads:
         return self._sent_at + self._retry_s if self._sent else float("inf")
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ReadRequest:
+class ReadRequest(NamedTuple):
     origin: str
     round_number: int
     read_index: int
@@ -117,9 +115,7 @@ class LeaderReads:
         if len(self._numbered) >= REQUESTS_IN_FLIGHT_MAX:
             return
         for origin, round_number in self._fresh.items():
-            self._numbered.append(
-                ReadRequest(origin=origin, round_number=round_number, read_index=read_index, append_seq=append_seq)
-            )
+            self._numbered.append(ReadRequest(origin, round_number, read_index, append_seq))
         self._fresh.clear()
 
     def take_confirmed(self, is_echoed: Callable[[int], bool]) -> list[ReadRequest]:

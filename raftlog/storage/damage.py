@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from raftlog.base.interface import REASON_LENGTH_MAX, Damage
+from raftlog.storage.disk import sync_path
 
 DATABASE_NAME: Final = "db"
 """The LMDB directory within the data directory."""
@@ -107,8 +108,4 @@ def _remove(directory: Path) -> None:
 
 def _rename(source: Path, target: Path) -> None:
     source.replace(target)
-    descriptor = os.open(target.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    sync_path(target.parent)

@@ -11,7 +11,7 @@ from typing import Any
 
 from raftlog.base.errors import LogCorrupted, LogFatalError
 from raftlog.storage import entry_codec
-from raftlog.storage.disk import Disk
+from raftlog.storage.disk import Disk, pages_of
 from raftlog.storage.entry_codec import Entry
 from raftlog.storage.membership_log import MembershipLog
 from raftlog.storage.meta import MetaStore
@@ -67,8 +67,7 @@ class LmdbJournal:
     def disk_bytes(self) -> int:
         """Return the size of the log on disk, in bytes of whole pages."""
         stat = self._disk.transaction.stat(self._database)
-        pages = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
-        return int(stat["psize"] * pages)
+        return int(stat["psize"] * pages_of(stat))
 
     def entry(self, index: int) -> Entry:
         """Return the entry at `index`, which must be in the log."""

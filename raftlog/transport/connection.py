@@ -46,7 +46,7 @@ def check_versions(own: Versions, peer: str, message: Any) -> None:
 class Connection:
     """A peer connection, established once `session` is set. It runs over TLS if `layer` is given.
 
-    With `versions`, the first authenticated frame in each direction lists the sender's cluster versions.
+    The first authenticated frame in each direction lists the sender's cluster `versions`.
     `on_message` may raise MessageRejected to close the connection. `on_closed` is called exactly once, with the reason
     and whether the peer violated the protocol.
     """
@@ -62,8 +62,8 @@ class Connection:
         on_message: Callable[[Connection, Message], None],
         on_closed: Callable[[Connection, str, bool], None],
         remote: str,
-        layer: TlsLayer | None = None,
-        versions: Callable[[], Versions] | None = None,
+        layer: TlsLayer | None,
+        versions: Callable[[], Versions],
     ) -> None:
         self.session: Session | None = None
         self.opened_s = self.sent_s = self._heard_s = clock()
@@ -99,10 +99,6 @@ class Connection:
         Data received during the handshake does not extend the deadline.
         """
         return (self._heard_s if self.session else self.opened_s) + timeout_s
-
-    @property
-    def outgoing_bytes(self) -> int:
-        return self._socket.outgoing_bytes
 
     def __str__(self) -> str:
         if isinstance(self._handshake, DialerHandshake):
@@ -141,10 +137,11 @@ class Connection:
         self._socket.write(self._handshake.start())
 
     def _advance_handshake(self, content: bytes) -> None:
-        if self._handshake.session is not None and self._versions is not None:
-            session = self._handshake.session
+        if (session := self._handshake.session) is not None:
             check_versions(self._versions(), session.peer, unpack(session.verifier.verify(content)))
-            self._establish()
+            self.session = session
+            self._socket.raise_frame_limit(FRAME_BYTES_MAX)
+            self._on_established(self)
             return
         try:
             response = self._handshake.receive(unpack(content))
@@ -155,18 +152,9 @@ class Connection:
         if response is not None:
             self._socket.write(response)
             self._socket.flush()
-        if self._handshake.session is None or self.is_closed:
-            return
-        if self._versions is None:
-            self._establish()
-        else:
+        if self._handshake.session is not None and not self.is_closed:
             self._socket.write(self._handshake.session.signer.sign(pack(list(self._versions()))))
             self._socket.flush()
-
-    def _establish(self) -> None:
-        self.session = self._handshake.session
-        self._socket.raise_frame_limit(FRAME_BYTES_MAX)
-        self._on_established(self)
 
     def _send_body(self, body: bytes) -> None:
         assert self.session is not None, "the peer must be authenticated"

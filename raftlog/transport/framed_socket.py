@@ -7,6 +7,7 @@ import selectors
 import socket
 from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from typing import Protocol
 
 from raftlog.base.errors import MessageRejected
@@ -47,7 +48,6 @@ class FramedSocket:
         outgoing_bytes_max: int,
         on_connected: Callable[[], None] | None = None,
     ) -> None:
-        self.frame_bytes_max = frame_bytes_max
         self.is_closed = False
         self.outgoing_bytes = 0
         self._sock = sock
@@ -62,7 +62,7 @@ class FramedSocket:
 
     def raise_frame_limit(self, frame_bytes_max: int) -> None:
         """Raise the size limit in both directions, starting with the next frame."""
-        self.frame_bytes_max = self._parser.limit_bytes = frame_bytes_max
+        self._parser.limit_bytes = frame_bytes_max
 
     def on_ready(self, mask: int) -> None:
         if self.is_closed:
@@ -76,7 +76,7 @@ class FramedSocket:
 
     def write(self, content: bytes) -> None:
         """Queue a frame until `flush`. Closes the socket if its buffer is full. Raises FrameTooLarge."""
-        framed = frame(content, self.frame_bytes_max)
+        framed = frame(content, self._parser.limit_bytes)
         if self.is_closed:
             return
         self.outgoing_bytes += len(framed)
@@ -91,7 +91,7 @@ class FramedSocket:
             return
         try:
             while self._outgoing:
-                self._sent(self._sock.sendmsg(_first(self._outgoing)))
+                self._sent(self._sock.sendmsg(islice(self._outgoing, BUFFERS_PER_WRITE)))
         except (BlockingIOError, InterruptedError):
             pass
         except OSError as error:
@@ -154,7 +154,3 @@ class FramedSocket:
         if interest != self._interest:
             self._interest = interest
             self._selector.modify(self._sock, interest, self.on_ready)
-
-
-def _first(outgoing: deque[bytes | memoryview]) -> list[bytes | memoryview]:
-    return [buffer for _, buffer in zip(range(BUFFERS_PER_WRITE), outgoing, strict=False)]

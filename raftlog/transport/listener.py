@@ -34,12 +34,6 @@ class Listener:
         self._sock = _bound(listen)
         self._watch()
 
-    @property
-    def port(self) -> int:
-        """The bound port, which the system chooses if port 0 was requested."""
-        port: int = self._sock.getsockname()[1]
-        return port
-
     def turn(self, now_s: float) -> None:
         if self._resume_s is not None and now_s >= self._resume_s:
             self._resume_s = None

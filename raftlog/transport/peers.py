@@ -14,6 +14,7 @@ import selectors
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from secrets import token_bytes
 from typing import Protocol
 
 from raftlog.base.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address, stream_socket
@@ -50,7 +51,7 @@ class Peers:
     """All peer links of this node. Raises OSError if it cannot listen.
 
     `addresses` are the configured peers. Without `listen`, the node is a learner and dials all members. `random`
-    returns jitter in [0, 1), and `nonce(n)` returns n fresh random bytes. `timeout_s` limits handshakes and idle time.
+    returns jitter in [0, 1). `timeout_s` limits handshakes and idle time.
     """
 
     def __init__(
@@ -63,17 +64,15 @@ class Peers:
         selector: selectors.BaseSelector,
         clock: Callable[[], float],
         random: Callable[[], float],
-        nonce: Callable[[int], bytes],
         timeout_s: float,
-        tls: RaftTls | None = None,
-        versions: Callable[[], Versions] | None = None,
+        tls: RaftTls | None,
+        versions: Callable[[], Versions],
     ) -> None:
         self._credentials = credentials
         self._node = node
         self._selector = selector
         self._clock = clock
         self._random = random
-        self._nonce = nonce
         self._timeout_s = timeout_s
         self._tls = tls
         self._versions = versions
@@ -89,15 +88,6 @@ class Peers:
         self._listeners = [Listener(listen, selector, clock, self._warnings, self._accepted)] if listen else []
         self._resolver = Resolver()
         selector.register(self._resolver.wakeup, selectors.EVENT_READ, self._on_resolved)
-
-    @property
-    def port(self) -> int:
-        [listener] = self._listeners
-        return listener.port
-
-    def connected(self) -> list[str]:
-        """Return the peers with an established connection."""
-        return [peer for peer, link in self._links.items() if link.live]
 
     def errors(self) -> dict[str, str | None]:
         """Return why each peer is not connected, or None for a peer that is."""
@@ -281,7 +271,7 @@ class Peers:
             self._not_dialled(link, str(error.strerror))
             return
         sock.connect_ex(target.address)
-        handshake = DialerHandshake(self._credentials, link.peer, self._nonce(NONCE_BYTES))
+        handshake = DialerHandshake(self._credentials, link.peer, token_bytes(NONCE_BYTES))
         layer = None if self._tls is None else self._tls.dialing(link.address.host)
         link.connection = self._open(sock, handshake, str(link.address), layer)
 
@@ -323,7 +313,7 @@ class Peers:
         if self._isolated:
             sock.close()
             return
-        handshake = AcceptorHandshake(self._credentials, self._may_dial, self._nonce(NONCE_BYTES))
+        handshake = AcceptorHandshake(self._credentials, self._may_dial, token_bytes(NONCE_BYTES))
         layer = None if self._tls is None else self._tls.accepting()
         self._unauthenticated[self._open(sock, handshake, host, layer)] = None
         if len(self._unauthenticated) > UNAUTHENTICATED_MAX:

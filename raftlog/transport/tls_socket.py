@@ -45,8 +45,10 @@ class TlsFramedSocket(FramedSocket):
         try:
             if not self._layer.is_up:
                 self._layer.do_handshake()
-            while self._send_ciphertext() and self._layer.is_up and self._outgoing:
+            self._send_ciphertext()
+            while self._layer.is_up and self._outgoing:
                 self._encrypt_queued()
+                self._send_ciphertext()
         except (BlockingIOError, InterruptedError):
             pass
         except ssl.SSLError as error:
@@ -65,11 +67,10 @@ class TlsFramedSocket(FramedSocket):
             self._sent(len(piece))
             encrypted_bytes += len(piece)
 
-    def _send_ciphertext(self) -> bool:
+    def _send_ciphertext(self) -> None:
         """Send all pending ciphertext. Raises BlockingIOError if the socket is full."""
         while self._ciphertext or self._take_ciphertext():
             self._ciphertext = self._ciphertext[self._sock.send(self._ciphertext) :]
-        return True
 
     def _take_ciphertext(self) -> bool:
         self._ciphertext = memoryview(self._layer.take_ciphertext())

@@ -33,6 +33,7 @@ from node.base.clock import SystemClock
 from node.base.config import NODE_ID, is_loopback
 from node.base.keyring import Keyring, KeyringError, read_keyring
 from node.base.ulid import UlidSource
+from raftlog.storage.disk import sync_path
 
 HTTP_PORT, RAFT_PORT = 8101, 7101
 CA, CA_KEY, SECRET, TOKEN, INVENTORY = "ca.pem", "ca.key", "secret", "admin.token", "cluster.json"
@@ -290,10 +291,6 @@ def write_private(path: Path, data: bytes, *, like: Path | None = None) -> None:
                 Path(file.name).replace(path)
             finally:
                 Path(file.name).unlink(missing_ok=True)
-        directory = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_path(path.parent)
     except OSError as error:
         raise CommandFailed(f"Cannot write {path}: {error.strerror or error}") from None

@@ -30,9 +30,9 @@ from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
 from node.interface.errors import Overloaded
 from raftlog.base.interface import LogStatus
-from raftlog.offline import STORAGE_ERRORS, sync_path
+from raftlog.offline import STORAGE_ERRORS
 from raftlog.process import database_path
-from raftlog.storage.disk import LmdbDisk, map_bytes_for
+from raftlog.storage.disk import LmdbDisk, map_bytes_for, sync_path
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion

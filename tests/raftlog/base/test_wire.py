@@ -11,7 +11,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlog.base.wire import (
-    COMPACT_BYTES_MIN,
     HANDSHAKE_FRAME_BYTES_MAX,
     FrameParser,
     FrameTooLarge,
@@ -44,7 +43,7 @@ def test_frames_do_not_depend_on_how_the_stream_is_split(contents: list[bytes], 
         stream = stream[cut:]
         seen += frames_of(parser)
     assert seen == contents
-    assert parser.pending_bytes == 0
+    assert len(parser._buffer) == 0
 
 
 @given(st.binary(min_size=1, max_size=300), st.integers(1, 20))
@@ -54,7 +53,7 @@ def test_parser_memory_is_bounded_for_garbage(garbage: bytes, piece: int) -> Non
         for start in range(0, len(garbage), piece):
             parser.feed(garbage[start : start + piece])
             assert all(len(content) <= 64 for content in frames_of(parser))
-            assert parser.pending_bytes < 64 + 4 + piece
+            assert len(parser._buffer) < 64 + 4 + piece
     except FrameTooLarge:
         pass
 
@@ -80,8 +79,8 @@ def test_oversized_frame_is_not_encoded() -> None:
 
 
 def test_consumed_bytes_are_released_while_a_frame_is_incomplete() -> None:
-    parser = FrameParser(COMPACT_BYTES_MIN * 2)
-    parser.feed(frame(bytes(COMPACT_BYTES_MIN), COMPACT_BYTES_MIN) + b"\0")
+    parser = FrameParser(LIMIT_BYTES)
+    parser.feed(frame(bytes(LIMIT_BYTES), LIMIT_BYTES) + b"\0")
     assert len(frames_of(parser)) == 1
     assert len(parser._buffer) == 1
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from raftlog.base.config import RaftConfig
@@ -57,7 +58,7 @@ async def test_new_client_has_its_incarnation_and_status(client: LogClient) -> N
 async def test_disk_pressure_rejects_only_the_client_lane(client: LogClient, process: FakeRaftProcess) -> None:
     notified = asyncio.Event()
     client.on_status(lambda status: notified.set())
-    process.send(protocol.STATUS, protocol.packable(replace(STATUS, low_disks=("n1", "n2"), rejects_clients=True)))
+    process.send(protocol.STATUS, to_builtins(replace(STATUS, low_disks=("n1", "n2"), rejects_clients=True)))
     await notified.wait()
     with pytest.raises(DiskFull, match="n1, n2"):
         await client.propose(b"a client's")
@@ -268,7 +269,7 @@ class TestNotifications:
         notified: asyncio.Queue[LogStatus] = asyncio.Queue()
         client.on_status(notified.put_nowait)
         changed = replace(STATUS, role=Role.FOLLOWER, leader=None)
-        process.send(protocol.STATUS, protocol.packable(changed))
+        process.send(protocol.STATUS, to_builtins(changed))
         async with asyncio.timeout(5):
             assert await notified.get() == changed
         assert client.status == changed
@@ -321,7 +322,7 @@ class TestShutdown:
         assert [record.levelname for record in caplog.records] == ["CRITICAL"]
 
     async def test_second_hello_closes_the_client(self, client: LogClient, process: FakeRaftProcess) -> None:
-        process.send(protocol.HELLO, protocol.VERSION, 8, protocol.packable(STATUS))
+        process.send(protocol.HELLO, protocol.VERSION, 8, to_builtins(STATUS))
         await client.closed
 
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from raftlog.base.errors import LogClosed
@@ -40,10 +41,10 @@ async def test_transfer_completes_when_another_node_leads(
 ) -> None:
     task = asyncio.create_task(client.transfer_leadership(to, timeout_s=5))
     assert await process.receive() == [protocol.TRANSFER, to or ""]
-    process.send(protocol.STATUS, protocol.packable(DEPOSED))
+    process.send(protocol.STATUS, to_builtins(DEPOSED))
     await asyncio.wait((task,), timeout=0.05)
     assert not task.done(), "there is no leader yet"
-    process.send(protocol.STATUS, protocol.packable(OTHER_LEADER))
+    process.send(protocol.STATUS, to_builtins(OTHER_LEADER))
     assert await task
 
 
@@ -55,14 +56,14 @@ async def test_transfer_succeeds_if_the_node_steps_down_without_a_successor(
     client: LogClient, process: FakeRaftProcess
 ) -> None:
     task = asyncio.create_task(client.transfer_leadership(timeout_s=0.1))
-    process.send(protocol.STATUS, protocol.packable(DEPOSED))
+    process.send(protocol.STATUS, to_builtins(DEPOSED))
     assert await task
 
 
 async def test_transfer_on_a_follower_returns_immediately(client: LogClient, process: FakeRaftProcess) -> None:
     received = asyncio.Event()
     client.on_status(lambda status: received.set())
-    process.send(protocol.STATUS, protocol.packable(OTHER_LEADER))
+    process.send(protocol.STATUS, to_builtins(OTHER_LEADER))
     await received.wait()
     assert await client.transfer_leadership()
     assert process.received.empty()

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import convert
 from msgspec.structs import replace
 
 from raftlog.base.errors import CommandTooLarge, LogOverloaded
@@ -133,7 +134,7 @@ def test_hello_returns_incarnation_and_status(setup: Setup) -> None:
     setup.send(sock, protocol.HELLO, protocol.VERSION)
     kind, version, incarnation, status = setup.receive(sock)
     assert (kind, version, incarnation) == (protocol.HELLO, protocol.VERSION, 7)
-    assert protocol.status_from(status) == STATUS
+    assert convert(status, LogStatus) == STATUS
 
 
 def test_proposal_reaches_the_node_and_its_reply_returns(setup: Setup) -> None:
@@ -201,7 +202,7 @@ class TestStatus:
         setup.server.deliver(ready(status=changed, status_changed=True))
         kind, content = setup.receive(sock)
         assert kind == protocol.STATUS
-        assert protocol.status_from(content) == changed
+        assert convert(content, LogStatus) == changed
 
     def test_indexes_are_sampled(self, setup: Setup) -> None:
         sock = setup.greeted()
@@ -210,7 +211,7 @@ class TestStatus:
         assert setup.is_silent(sock)
         setup.now_s += STATUS_PERIOD_S
         setup.server.deliver(ready(status=moved))
-        assert protocol.status_from(setup.receive(sock)[1]) == moved
+        assert convert(setup.receive(sock)[1], LogStatus) == moved
 
     def test_unchanged_status_is_not_sent(self, setup: Setup) -> None:
         sock = setup.greeted()

@@ -77,11 +77,11 @@ class TestOneConnectionPerPeer:
         net.run_until(lambda: len(net.nodes["n2"].events) == 2)
 
         new = RawPeer(net)
-        proof = new.begin()
+        new.write(new.begin())
+        versions = new.versions_frame()
         old.send(note(2))
-        new.write(proof)
+        new.write(versions)
         self.take_newest_first(net, {old.sock.getsockname(): 1, new.sock.getsockname(): 0})
-        new.finish()
         new.send(note(3))
         net.run_until(lambda: net.nodes["n2"].events[-1][0] == 3)
         assert net.nodes["n2"].events == [
@@ -279,10 +279,10 @@ class TestOverflow:
             two.send("n1", ProposeResult(incarnation=1, seq=number, replies=[bytes(20_000)]))
         two.flush()
         assert two._links["n1"].live is not None
-        assert two._links["n1"].live.outgoing_bytes > 0
+        assert two._links["n1"].live._socket.outgoing_bytes > 0
         seen = [unpack(session.verifier.verify(peer.read()))["seq"] for _ in range(300)]
         assert seen == list(range(300))
-        assert two._links["n1"].live.outgoing_bytes == 0
+        assert two._links["n1"].live._socket.outgoing_bytes == 0
 
 
 def test_wrong_node_at_a_peers_address_is_rejected(net: Net, caplog: pytest.LogCaptureFixture) -> None:

@@ -6,6 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+from msgspec import to_builtins
+
 from raftlog.base.config import RaftConfig
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
 from raftlog.ipc import protocol
@@ -50,7 +52,7 @@ class FakeRaftProcess(asyncio.Protocol):
             if message[0] != protocol.HELLO:
                 self.received.put_nowait(message)
             elif self._responds_to_hello:
-                self.send(protocol.HELLO, self._version, INCARNATION, protocol.packable(STATUS))
+                self.send(protocol.HELLO, self._version, INCARNATION, to_builtins(STATUS))
 
     def send(self, *message: Any) -> None:
         self.send_bytes(frame(pack(message), LOCAL_FRAME_BYTES_MAX))

@@ -13,13 +13,14 @@ import pytest
 from raftlog.base.addresses import Address
 from raftlog.base.errors import MessageRejected
 from raftlog.base.messages import Message, ReadIndexRequest, encode_message
-from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, unpack
+from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
 from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, Session
 from raftlog.transport.peers import Peers
 from raftlog.transport.tls import RaftTls
 
 SECRET = b"sixteen byte key"
 TIMEOUT_S = 4.0
+VERSIONS = (1, 1, 1)
 TURNS_MAX = 2000
 
 
@@ -56,13 +57,24 @@ class Recorder:
         self.events.append((message.round, peer, connection))
 
 
+class ObservedPeers(Peers):
+    @property
+    def port(self) -> int:
+        """The port that the system chose for the listener."""
+        port: int = self._listeners[0]._sock.getsockname()[1]
+        return port
+
+    def connected(self) -> list[str]:
+        return [peer for peer, error in self.errors().items() if error is None]
+
+
 class Net:
     """The links of several nodes, sharing one selector and one clock."""
 
     def __init__(self) -> None:
         self.clock = Clock()
         self.selector = selectors.DefaultSelector()
-        self.peers: dict[str, Peers] = {}
+        self.peers: dict[str, ObservedPeers] = {}
         self.nodes: dict[str, Recorder] = {}
         self.secrets: dict[str, list[bytes]] = {}
         self.sockets: list[socket.socket] = []
@@ -80,10 +92,10 @@ class Net:
         port: int = 0,
         secret: bytes = SECRET,
         tls: RaftTls | None = None,
-    ) -> Peers:
+    ) -> ObservedPeers:
         self.nodes[node] = Recorder()
         self.secrets[node] = [secret]
-        self.peers[node] = Peers(
+        self.peers[node] = ObservedPeers(
             credentials=Credentials(node=node, cluster_id="c1", secrets=lambda: self.secrets[node]),
             listen=Address("127.0.0.1", port),
             addresses=others,
@@ -91,13 +103,13 @@ class Net:
             selector=self.selector,
             clock=self.clock,
             random=lambda: 0.5,
-            nonce=self.nonce,
             timeout_s=TIMEOUT_S,
             tls=tls,
+            versions=lambda: VERSIONS,
         )
         return self.peers[node]
 
-    def pair(self, **changed: Any) -> tuple[Peers, Peers]:
+    def pair(self, **changed: Any) -> tuple[ObservedPeers, ObservedPeers]:
         """Start the acceptor n2 and the dialer n1. Return (n1, n2)."""
         accepting = self.start("n2", {"n1": Address("127.0.0.1", 1)})
         return self.start("n1", {"n2": Address("127.0.0.1", accepting.port)}, **changed), accepting
@@ -163,6 +175,7 @@ class RawPeer:
     def __init__(self, net: Net, *, secret: bytes = SECRET) -> None:
         self.net = net
         self.sock = net.raw("n2")
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.parser = FrameParser(FRAME_BYTES_MAX)
         credentials = Credentials(node="n1", cluster_id="c1", secrets=lambda: [secret])
         self.handshake = DialerHandshake(credentials, "n2", net.nonce(NONCE_BYTES))
@@ -203,9 +216,18 @@ class RawPeer:
         return self.finish()
 
     def finish(self) -> Session:
-        self.handshake.receive(unpack(self.read()))
+        self.write(self.versions_frame())
+        self.net.settle()
         assert self.handshake.session is not None
         return self.handshake.session
+
+    def versions_frame(self) -> bytes:
+        """Read the welcome and the peer's versions, and return the frame that establishes the connection."""
+        self.handshake.receive(unpack(self.read()))
+        session = self.handshake.session
+        assert session is not None
+        assert unpack(session.verifier.verify(self.read())) == list(VERSIONS)
+        return session.signer.sign(pack(VERSIONS))
 
     def send(self, message: Any) -> None:
         assert self.handshake.session is not None
