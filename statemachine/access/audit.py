@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from statemachine.access.grants import requires_tokens
 from statemachine.access.secrets import secret_of
+from statemachine.access.tokens import find_token
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
     AUDIT_ENTRIES_MAX,
@@ -32,7 +33,6 @@ from statemachine.protocol.codec import (
     decode_backfill,
     decode_calendar,
     decode_command,
-    decode_token,
     encode,
 )
 from statemachine.store.apply_context import ApplyContext
@@ -200,11 +200,8 @@ def _backfill(ctx: ApplyContext, backfill_id: str) -> _Subject:
 
 
 def _token(ctx: ApplyContext, token_id: str) -> _Subject:
-    value = ctx.transaction.get(token_id.encode(), db=ctx.tables.tokens)
-    if value is None:
-        return _Subject(token_id)
-    token = decode_token(value)
-    return _Subject(token_id, token.name, token.team)
+    token = find_token(ctx, token_id)
+    return _Subject(token_id) if token is None else _Subject(token_id, token.name, token.team)
 
 
 def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
@@ -225,10 +222,8 @@ def _team_key(entry: AuditEntry) -> bytes:
 
 def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
     """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
-    held, used = (
-        count_of(ctx.transaction, ctx.tables.audit_counts, team),
-        ctx.transaction.count(ctx.tables.audit),
-    )
+    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
+    used = ctx.transaction.count(ctx.tables.audit)
     excess = len(
         list(takewhile(lambda removed: not _is_within_share(team, held - removed, used - removed), range(limit)))
     )
@@ -269,10 +264,8 @@ def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
     oldest = decode_audit_entry(cursor.value())
     if oldest.at_ms <= ctx.now_ms - AUDIT_KEPT_MS:
         return oldest
-    held, used = (
-        count_of(ctx.transaction, ctx.tables.audit_counts, team),
-        ctx.transaction.count(ctx.tables.audit),
-    )
+    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
+    used = ctx.transaction.count(ctx.tables.audit)
     if _is_within_share(team, held, used):
         return oldest if used > AUDIT_ENTRIES_MAX else None
     own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)

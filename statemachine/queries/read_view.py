@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import cache
 from heapq import merge
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -82,7 +82,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.protocol.commands import RepairTable
 from statemachine.queries.job_index import JobIndex
-from statemachine.queries.run_index import RunIndex
+from statemachine.queries.run_index import RunIndex, run_ids_before
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
 from statemachine.store.apply_context import NO_OWNER, ApplyContext, read_clock_ms, read_counters, read_scheduling
@@ -134,6 +134,7 @@ from statemachine.store.tables import Tables, read_applied_index
 from statemachine.store.usage import TeamUse, read_use
 from statemachine.store.version_history import read_version
 
+T = TypeVar("T")
 DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
 
@@ -259,9 +260,7 @@ class ReadView:
     # Backfills, calendars and idempotency keys
 
     def backfill(self, backfill_id: str) -> Backfill | None:
-        if not 1 <= len(backfill_id) <= NONCE_LENGTH_MAX:
-            return None
-        return self._transaction.read(backfill_id.encode(), self._tables.backfills, decode_backfill)
+        return self._record(self._tables.backfills, backfill_id, NONCE_LENGTH_MAX, decode_backfill)
 
     def backfills_of(self, job_id: str, after: str | None = None) -> Iterator[Backfill]:
         """Yield the job's backfills, oldest first, starting after `after`."""
@@ -284,9 +283,7 @@ class ReadView:
         return sum(1 for _ in self._transaction.rows(backfill_id.encode() + SEPARATOR, db=self._tables.backfill_runs))
 
     def calendar(self, name: str) -> Calendar | None:
-        if not 1 <= len(name) <= CALENDAR_NAME_LENGTH_MAX:
-            return None
-        return self._transaction.read(name.encode(), self._tables.calendars, decode_calendar)
+        return self._record(self._tables.calendars, name, CALENDAR_NAME_LENGTH_MAX, decode_calendar)
 
     def calendars(self, after: str | None = None) -> Iterator[Calendar]:
         """Yield calendars in order of name, starting after `after`."""
@@ -566,9 +563,7 @@ class ReadView:
 
     def team(self, team: str) -> Team | None:
         """Return the team's settings, or None if it uses the defaults."""
-        if not 1 <= len(team) <= TEAM_LENGTH_MAX:
-            return None
-        return self._transaction.read(team.encode(), self._tables.teams, decode_team)
+        return self._record(self._tables.teams, team, TEAM_LENGTH_MAX, decode_team)
 
     def team_use(self, team: str) -> TeamUse:
         return read_use(self._transaction, self._tables, team[:TEAM_LENGTH_MAX] or " ")
@@ -593,9 +588,7 @@ class ReadView:
 
     def token(self, token_id: str) -> Token | None:
         """Return a token, even if it has expired. None if it is unknown or revoked."""
-        if not 1 <= len(token_id) <= TOKEN_ID_LENGTH_MAX:
-            return None
-        return self._transaction.read(token_id.encode(), self._tables.tokens, decode_token)
+        return self._record(self._tables.tokens, token_id, TOKEN_ID_LENGTH_MAX, decode_token)
 
     def tokens(self, after: str | None = None) -> Iterator[Token]:
         """Yield tokens in order of id, starting after `after`."""
@@ -706,6 +699,9 @@ class ReadView:
 
     # Helpers
 
+    def _record(self, table: Any, key: str, length_max: int, decode: Callable[[bytes], T]) -> T | None:
+        return self._transaction.read(key.encode(), table, decode) if 1 <= len(key) <= length_max else None
+
     def _tokens(self, table: Any, prefix: bytes) -> Iterator[tuple[str, int]]:
         for key, value in self._transaction.rows(prefix, db=table):
             yield key[len(prefix) :].decode(), int.from_bytes(value)
@@ -730,10 +726,4 @@ class ReadView:
         before = None if before_key is None else parse_run_id(before_key)
         if before is not None:
             ends.append(row_suffix(before))
-        return merge(*(self._rows(job_id, scheduled, ends) for scheduled in (True, False)), reverse=True)
-
-    def _rows(self, job_id: str, scheduled: bool, ends: list[bytes]) -> Iterator[str]:
-        prefix = row_prefix(job_id, scheduled=scheduled)
-        end = prefix + min(ends) if ends else None
-        for key, _ in rows_before(self._transaction, self._tables, prefix, end):
-            yield row_run_id(job_id, key)
+        return run_ids_before(self._transaction, self._tables, job_id, min(ends, default=LANE_END))

@@ -37,6 +37,13 @@ _TABLES_OF = {
 _RUN_ID_AT = RUN_ID_AT | {"waiting": lambda key: split_waiting_key(key)[3], "fan_outs": split_fan_out_key}
 
 
+def run_ids_before(transaction: Transaction, tables: Tables, job_id: str, end: bytes) -> Iterator[str]:
+    """Yield the ids of a job's runs of all kinds whose `row_suffix` precedes `end`, newest first."""
+    prefixes = (row_prefix(job_id, scheduled=scheduled) for scheduled in (True, False))
+    rows = (rows_before(transaction, tables, prefix, prefix + end) for prefix in prefixes)
+    return merge(*((row_run_id(job_id, key) for key, _ in of_kind) for of_kind in rows), reverse=True)
+
+
 class RunIndex:
     """Sources of run ids. A `before_id` has the form of a run id."""
 
@@ -62,9 +69,7 @@ class RunIndex:
         other_id, _, suffix = rest.partition("-")
         # Among the runs that are due at that same time, the job id decides, and then the suffix.
         end = U64.pack(int(due, 16)) + (suffix.encode() if job_id == other_id else b"\xff" * (job_id < other_id))
-        prefixes = (row_prefix(job_id, scheduled=scheduled) for scheduled in (True, False))
-        rows = (rows_before(self._transaction, self._tables, prefix, prefix + end) for prefix in prefixes)
-        return merge(*((row_run_id(job_id, key) for key, _ in of_kind) for of_kind in rows), reverse=True)
+        return run_ids_before(self._transaction, self._tables, job_id, end)
 
     def finished(self, state: RunState, team: str | None, before_id: str) -> Iterator[str]:
         """Yield, newest first, ids that include those of the team's dead, cancelled or skipped runs."""
