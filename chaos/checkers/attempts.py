@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from chaos.history.events import Claimed, Completed, Detached, FinalState, Finished, History, Operation, Violation
-from chaos.history.queries import acknowledged, claims_of, is_recorded, latest_state, redriven_runs
+from chaos.history.queries import accepted_claims, acknowledged, claims_of, is_recorded, latest_state, redriven_runs
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
 LEASE_EXPIRY_S = 15.0
@@ -173,9 +173,7 @@ def silent_targets_time_out(history: History) -> Iterator[Violation]:
 
     The end of the calling node's session must not end the attempt.
     """
-    completed = {
-        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed) and entry.code == "ok"
-    }
+    completed = accepted_claims(history, Completed)
     numbers = {(entry.run_id, entry.token): entry.attempt for entry in history.truth if isinstance(entry, Claimed)}
     for entry in history.truth:
         if not isinstance(entry, Detached) or entry.code != "ok" or (entry.run_id, entry.token) in completed:
@@ -190,8 +188,7 @@ def silent_targets_time_out(history: History) -> Iterator[Violation]:
 
 def _silent_attempt_problem(history: History, run: Run, token: int, number: int | None) -> str | None:
     if run.lease is not None and run.token == token and run.state not in FINAL_STATES:
-        since_ms = max(run.lease.until_ms, history.wall_ms(history.healed_s))
-        stuck_s = (history.wall_ms(history.end_s) - since_ms) / 1000
+        stuck_s = history.healthy_s_since(run.lease.until_ms)
         return f"still open {stuck_s:.0f} s after its lease expired" if stuck_s > LEASE_EXPIRY_S else None
     attempt = next((attempt for attempt in run.attempts if attempt.attempt == number), None)
     if attempt is None or attempt.outcome in (AttemptOutcome.TIMED_OUT, AttemptOutcome.CANCELLED):

@@ -19,7 +19,7 @@ from chaos.history.events import (
     Redriven,
     Violation,
 )
-from chaos.history.queries import backfill_id_of, latest_state, redriven_runs
+from chaos.history.queries import acknowledged, backfill_id_of, latest_state, redriven_runs
 from chaos.history.tick_oracle import ticks_of
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
 
@@ -85,10 +85,7 @@ def backfills_finish(history: History) -> Iterator[Violation]:
 
 def _is_stuck(history: History, runs: list[Run]) -> bool:
     ended_ms = max((run.finished_ms or 0 for run in runs), default=0)
-    since_ms = max(ended_ms, history.wall_ms(history.healed_s))
-    return (
-        all(run.state in FINAL_STATES for run in runs) and history.wall_ms(history.end_s) - since_ms > ADVANCE_S * 1000
-    )
+    return all(run.state in FINAL_STATES for run in runs) and history.healthy_s_since(ended_ms) > ADVANCE_S
 
 
 def backfills_match_requests(history: History) -> Iterator[Violation]:
@@ -155,9 +152,8 @@ def cancelled_backfills_stop(history: History) -> Iterator[Violation]:
             case Claimed(run_id=run_id) if backfill_id_of(run_id) in cancelled and run_id not in redriven:
                 message = f"run {run_id} was dispatched at index {entry.index}, after its backfill was cancelled"
                 yield Violation("effective-changes", message)
-    for operation in history.operations:
-        if operation.kind == "cancel_backfill" and operation.result == "ok":
-            yield from _lost_cancels(history, operation)
+    for operation in acknowledged(history, "cancel_backfill"):
+        yield from _lost_cancels(history, operation)
 
 
 def _lost_cancels(history: History, operation: Operation) -> Iterator[Violation]:

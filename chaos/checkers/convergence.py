@@ -73,8 +73,7 @@ def no_stuck_runs(history: History) -> Iterator[Violation]:
         for run in state.runs.values():
             if run.state in FINAL_STATES or run.run_id in redriven or (run.parked and run.job_id in active):
                 continue
-            since_ms = max(run.release_ms, history.wall_ms(history.healed_s))
-            stuck_s = (history.wall_ms(history.end_s) - since_ms) / 1000
+            stuck_s = history.healthy_s_since(run.release_ms)
             if stuck_s > SETTLED_S:
                 message = f"{state.node}: run {run.run_id} is stuck in {run.state.value} for {stuck_s:.0f} s"
                 yield Violation("at-least-once", message)

@@ -109,7 +109,7 @@ def recoveries_are_notified(history: History) -> Iterator[Violation]:
             yield from _spurious_recoveries(sent)
             for run in runs_of(state, job.job_id):
                 if run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or run.created_ms):
-                    failure = _last_failure_before(history, state, sent, run)
+                    failure = _last_failure_before(state, sent, run)
                     if failure is not None and not any(n > failure and e == "recovered" for n, e, _ in sent):
                         message = f"{state.node}: missing recovered notification for job {job.job_id}, run {run.run_id}"
                         yield Violation("notifications", message)
@@ -123,18 +123,18 @@ def _spurious_recoveries(sent: list[tuple[int, str, str]]) -> Iterator[Violation
         failing = event != "recovered" if event in ("dead", "failed", "recovered") else failing
 
 
-def _last_failure_before(history: History, state: FinalState, sent: list[tuple[int, str, str]], run: Run) -> int | None:
+def _last_failure_before(state: FinalState, sent: list[tuple[int, str, str]], run: Run) -> int | None:
     """Return the number of the last notified failure that clearly preceded the run's success, or None."""
     before_ms = (run.finished_ms or run.created_ms) - CLOCK_SKEW_S * 1000
     failures = [
         number
         for number, event, run_id in sent
-        if event in ("dead", "failed") and _failed_ms(history, state, run_id) < before_ms
+        if event in ("dead", "failed") and _failed_ms(state, run_id) < before_ms
     ]
     return max(failures, default=None)
 
 
-def _failed_ms(history: History, state: FinalState, run_id: str) -> float:
+def _failed_ms(state: FinalState, run_id: str) -> float:
     """Return an upper bound on the time of the run's failure, in Unix ms."""
     run = state.runs.get(run_id)
     return float("inf") if run is None or run.finished_ms is None else run.finished_ms

@@ -20,7 +20,7 @@ from chaos.history.events import (
     TargetCall,
     Violation,
 )
-from chaos.history.queries import acknowledged, claims_of, first_deliveries, latest_state
+from chaos.history.queries import accepted_claims, acknowledged, claims_of, first_deliveries, latest_state
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
@@ -49,9 +49,7 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
     for call in history.calls:
         effects[call.run_id].append(call)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
-    completed = {
-        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed) and entry.code == "ok"
-    }
+    completed = accepted_claims(history, Completed)
     for cancel in acknowledged(history, "cancel"):
         if not cancel.effective:
             continue
@@ -109,9 +107,7 @@ def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
 def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
     """Check that no attempt starts between an effective pause of the cluster and the next request to resume it."""
     resumes_s = [op.invoked_s for op in history.operations if op.kind == "resume_cluster"]
-    for pause in history.operations:
-        if pause.kind != "pause_cluster" or pause.result != "ok":
-            continue
+    for pause in acknowledged(history, "pause_cluster"):
         until_s = min((at_s for at_s in resumes_s if at_s > pause.invoked_s), default=history.end_s)
         for call in history.calls:
             if pause.ended_s + IN_FLIGHT_S < call.at_s < until_s:
@@ -121,11 +117,7 @@ def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
 
 def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
     """Check that no run of a job has its first delivery after the job's deletion is acknowledged."""
-    deleted = {
-        operation.subject: operation.ended_s
-        for operation in history.operations
-        if operation.kind == "delete" and operation.result == "ok" and operation.effective is not False
-    }
+    deleted = {op.subject: op.ended_s for op in acknowledged(history, "delete") if op.effective is not False}
     for call in first_deliveries(history):
         deleted_s = deleted.get(call.job_id)
         if deleted_s is not None and call.at_s > deleted_s:

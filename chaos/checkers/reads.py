@@ -15,6 +15,7 @@ from typing import Literal
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
 from chaos.history.events import OBSERVATION_LAG_S, History, JobAutoChanged, Operation, Pruned, Violation
+from chaos.history.queries import acknowledged
 from statemachine.model.records import FINAL_STATES, RunState
 
 DRIFT = 0.01
@@ -161,21 +162,13 @@ def _names(operations: Sequence[Operation]) -> dict[str, str]:
 
 
 def _acts(operation: Operation, number: int, names: dict[str, str]) -> Iterator[tuple[str, Act]]:
-    match operation.kind:
-        case "create" if operation.name is not None:
-            act = _create_act(operation, number)
-            if act is not None:
-                yield operation.name, act
-        case "delete" | "read" if operation.subject in names:
-            act = _delete_act(operation) if operation.kind == "delete" else _read_act(operation)
-            if act is not None:
-                yield names[operation.subject], act
-        case "pause" | "resume" | "update" if operation.subject in names:
-            act = _change_act(operation)
-            if act is not None:
-                yield names[operation.subject], act
-        case "list":
-            yield from _list_acts(operation, set(names.values()))
+    if operation.kind == "list":
+        yield from _list_acts(operation, set(names.values()))
+    elif operation.kind == "create":
+        if operation.name is not None and (act := _create_act(operation, number)) is not None:
+            yield operation.name, act
+    elif operation.subject in names and (act := _job_act(operation)) is not None:
+        yield names[operation.subject], act
 
 
 def _create_act(operation: Operation, number: int) -> Act | None:
@@ -185,16 +178,17 @@ def _create_act(operation: Operation, number: int) -> Act | None:
     return Act(kind="create", job_id=operation.subject if known else f"?{number}", known=known)
 
 
-def _delete_act(operation: Operation) -> Act | None:
-    if operation.result == "fail":
-        return Act(kind="holds_not", job_id=operation.subject) if operation.error_status == NOT_FOUND else None
-    return Act(kind="delete", job_id=operation.subject, known=operation.result == "ok")
-
-
-def _change_act(operation: Operation) -> Act | None:
+def _job_act(operation: Operation) -> Act | None:
+    """Return the act of an operation that names a job by its ID, or None if it says nothing about the name."""
+    if operation.kind == "read":
+        return _read_act(operation)
+    if operation.kind not in ("delete", "pause", "resume", "update"):
+        return None
     if operation.result == "fail":
         return Act(kind="holds_not", job_id=operation.subject) if operation.error_status == NOT_FOUND else None
     known = operation.result == "ok"
+    if operation.kind == "delete":
+        return Act(kind="delete", job_id=operation.subject, known=known)
     return Act(kind="change", job_id=operation.subject, version=operation.version if known else None, known=known)
 
 
@@ -278,11 +272,7 @@ def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
 
     Its token never decreases, and a terminal state never changes, except that a dead run may be redriven.
     """
-    created_s = {
-        operation.subject: operation.ended_s
-        for operation in history.operations
-        if operation.kind == "run_now" and operation.result == "ok"
-    }
+    created_s = {operation.subject: operation.ended_s for operation in acknowledged(history, "run_now")}
     pruned_s = {entry.run_id: entry.at_s - OBSERVATION_LAG_S for entry in history.truth if isinstance(entry, Pruned)}
     last: dict[str, tuple[float, str, int]] = {}
     for operation in sorted(history.operations, key=lambda item: item.ended_s):

@@ -31,6 +31,8 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import (
+    accepted_claims,
+    acknowledged,
     backfill_id_of,
     first_deliveries,
     is_recorded,
@@ -244,8 +246,8 @@ def calendars_are_obeyed(history: History) -> Iterator[Violation]:
 def calendars_are_durable(history: History) -> Iterator[Violation]:
     """Check that every acknowledged calendar version, and each version before it, is in the log."""
     known = {(entry.name, entry.version) for entry in history.truth if isinstance(entry, CalendarSet)}
-    for operation in history.operations:
-        if operation.kind != "calendar" or operation.result != "ok" or operation.version is None:
+    for operation in acknowledged(history, "calendar"):
+        if operation.version is None:
             continue
         # The response may show a later version that another client wrote.
         if not {(operation.subject, version) for version in range(1, operation.version + 1)} <= known:
@@ -335,9 +337,7 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
     state = latest_state(history)
     called = {call.run_id for call in first_deliveries(history)}
     started = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Started)}
-    started -= {
-        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Withdrawn) and entry.code == "ok"
-    }
+    started -= accepted_claims(history, Withdrawn)
     maybe_called = called | {run_id for run_id, _ in started}
     deleted = {op.subject for op in history.operations if op.kind == "delete"}
     for job_id, (definition, *_) in requested_definitions(history).items():
@@ -427,7 +427,7 @@ def _completed_long_ago(history: History, state: FinalState, job: Job) -> bool:
     if state.next_ms.get(job.job_id) is not None:
         return False
     ended_ms = max(run.finished_ms or 0 for run in runs)
-    return history.wall_ms(history.end_s) - max(ended_ms, history.wall_ms(history.healed_s)) > AUTO_ACTION_S * 1000
+    return history.healthy_s_since(ended_ms) > AUTO_ACTION_S
 
 
 def failing_jobs_auto_pause(history: History) -> Iterator[Violation]:
@@ -449,13 +449,12 @@ def _pause_violations(history: History, entry: JobAutoChanged) -> Iterator[Viola
     job = next((state.jobs[entry.job_id] for state in history.states if entry.job_id in state.jobs), None)
     if job is None:
         return
-    claims = Counter(
-        event.run_id
+    claims = sum(
+        isinstance(event, Claimed) and event.job_id == entry.job_id and event.index <= entry.index
         for event in history.truth
-        if isinstance(event, Claimed) and event.job_id == entry.job_id and event.index <= entry.index
     )
-    if job.pause_on_failure is None or claims.total() < job.pause_on_failure:
-        message = f"job {entry.job_id} paused itself at index {entry.index}, after only {claims.total()} attempts"
+    if job.pause_on_failure is None or claims < job.pause_on_failure:
+        message = f"job {entry.job_id} paused itself at index {entry.index}, after only {claims} attempts"
         yield Violation("effective-changes", message)
 
 

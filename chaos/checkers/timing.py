@@ -5,12 +5,11 @@ All times are compared with the true clock, which the history has and the nodes 
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
-from chaos.history.queries import claims_of, first_deliveries, jobs_with_constant, latest_state
+from chaos.history.queries import accepted_claims, claims_of, first_deliveries, jobs_with_constant, latest_state
 from chaos.history.slots import SlotUsage
 from statemachine.model.records import FINAL_STATES, SkipReason
 
@@ -37,13 +36,14 @@ def no_early_misfires(history: History) -> Iterator[Violation]:
     Periods in which a wrong clock may set the cluster time are exempt.
     """
     exempt = untrusted_clock_windows(history)
-    graces_ms = _Graces(history)
+    graces_s = _graces_s(history)
     for entry in history.truth:
-        grace_ms = graces_ms.of(entry) if isinstance(entry, Fired) else None
-        if not isinstance(entry, Fired) or entry.at_s is None or grace_ms is None:
+        if not isinstance(entry, Fired) or entry.at_s is None or entry.job_id not in graces_s:
             continue
         if _within(entry.at_s, exempt):
             continue
+        versions = graces_s[entry.job_id]
+        grace_ms = round(1000 * versions[max(version for version in versions if version <= entry.version)])
         now_ms = history.wall_ms(entry.at_s)
         for _, until_ms, _, reason in entry.skips:
             early_ms = until_ms + grace_ms - now_ms
@@ -52,24 +52,13 @@ def no_early_misfires(history: History) -> Iterator[Violation]:
                 yield Violation("no-silent-skips", message)
 
 
-class _Graces:
-    """Misfire grace periods by job and version. The final value applies if no definition was recorded."""
-
-    def __init__(self, history: History) -> None:
-        self._graces_s: defaultdict[str, dict[int, float]] = defaultdict(dict)
-        for state in history.states:
-            for job_id, job in state.jobs.items():
-                self._graces_s[job_id][0] = job.misfire_grace_s
-        for entry in history.truth:
-            if isinstance(entry, Defined):
-                self._graces_s[entry.job_id][entry.version] = entry.misfire_grace_s
-
-    def of(self, fired: Fired) -> int | None:
-        """Return the grace period in milliseconds of the definition that fired, or None for an unknown job."""
-        graces_s = self._graces_s.get(fired.job_id)
-        if graces_s is None:
-            return None
-        return round(1000 * graces_s[max(version for version in graces_s if version <= fired.version)])
+def _graces_s(history: History) -> dict[str, dict[int, float]]:
+    """Return the misfire grace periods by job and version. The final value, as version 0, is the fallback."""
+    graces_s = {job_id: {0: job.misfire_grace_s} for state in history.states for job_id, job in state.jobs.items()}
+    for entry in history.truth:
+        if isinstance(entry, Defined):
+            graces_s.setdefault(entry.job_id, {})[entry.version] = entry.misfire_grace_s
+    return graces_s
 
 
 def no_early_starts(history: History) -> Iterator[Violation]:
@@ -204,8 +193,7 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
             deadline_ms = run.end_by_ms if started else run.start_by_ms
             if run.state in FINAL_STATES or deadline_ms is None:
                 continue
-            since_ms = max(deadline_ms, history.wall_ms(history.healed_s))
-            stuck_s = (history.wall_ms(history.end_s) - since_ms) / 1000
+            stuck_s = history.healthy_s_since(deadline_ms)
             if stuck_s > ENFORCED_S:
                 message = f"{state.node}: run {run.run_id} is {run.state.value} {stuck_s:.0f} s after its deadline"
                 yield Violation("at-least-once", message)
@@ -220,9 +208,7 @@ def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     exempt = untrusted_clock_windows(history)
     wrong_from_s = min((fault.at_s for fault in history.faults if fault.kind == "clock"), default=float("inf"))
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
-    finished = {
-        (entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Finished) and entry.code == "ok"
-    }
+    finished = accepted_claims(history, Finished)
     delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
     for entry in history.truth:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:

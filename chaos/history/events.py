@@ -615,6 +615,10 @@ class History:
         """Convert a time on the test clock to true Unix milliseconds."""
         return self.epoch_ms + round(at_s * 1000)
 
+    def healthy_s_since(self, at_ms: int) -> float:
+        """Return the seconds from `at_ms` or from healing, whichever is later, to the end of the test."""
+        return (self.wall_ms(self.end_s) - max(at_ms, self.wall_ms(self.healed_s))) / 1000
+
     def is_preempted_start(self, node: str, at_s: float, release_ms: int) -> bool:
         """Return whether a target call at `at_s` may have passed its lease check just before the node was suspended.
 

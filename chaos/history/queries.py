@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from chaos.history.events import Claimed, FinalState, History, Operation, Redriven, Started, TargetCall
+from chaos.history.events import (
+    Claimed,
+    Completed,
+    FinalState,
+    Finished,
+    History,
+    Operation,
+    Redriven,
+    Started,
+    TargetCall,
+    Withdrawn,
+)
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, Run
 
@@ -24,6 +35,11 @@ def redriven_runs(history: History) -> set[str]:
 def claims_of(history: History) -> dict[tuple[str, int], Claimed]:
     """Map (run ID, token) to the claim."""
     return {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+
+
+def accepted_claims(history: History, kind: type[Finished | Completed | Withdrawn]) -> set[tuple[str, int]]:
+    """Return (run ID, token) of the reports of this kind that the state machine accepted."""
+    return {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, kind) and entry.code == "ok"}
 
 
 def acknowledged(history: History, kind: str) -> Iterator[Operation]:

@@ -19,7 +19,6 @@ from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.queries.read_view import ReadView
 
 TAGS = (b"archive_runs", b"change_history_files")
-"""Bytes that occur in the encoded commands. Searching for them avoids decoding the other commands."""
 
 
 class ArchiveRecorder:
@@ -31,28 +30,29 @@ class ArchiveRecorder:
         self._deleted: list[Run] = []
 
     def before_apply(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
-        commands = [one for _, one in _commands(proposal) if isinstance(one, c.ArchiveRuns)]
-        found = (_view(machine, transaction).run(run_id) for one in commands for run_id, _ in one.runs)
+        commands = [one for _, one in tagged_commands(proposal, TAGS) if isinstance(one, c.ArchiveRuns)]
+        found = (view_of(machine, transaction).run(run_id) for one in commands for run_id, _ in one.runs)
         self._before = [run for run in found if run is not None]
 
     def after_apply(self, machine: Machine, transaction: Any) -> None:
-        self._deleted = [run for run in self._before if _view(machine, transaction).run(run.run_id) is None]
+        self._deleted = [run for run in self._before if view_of(machine, transaction).run(run.run_id) is None]
 
     def events(self, index: int, at_s: float, proposal: Proposal, applied: Applied) -> Iterator[Truth]:
-        for number, command in _commands(proposal):
+        for number, command in tagged_commands(proposal, TAGS):
             file = command.added if isinstance(command, c.ChangeHistoryFiles) else None
             if file is not None and decode_reply(applied.replies[number]).code == "ok":
                 yield FileListed(index=index, at_s=at_s, path=file.path, copies=self.count_copies(file))
         yield from (Archived(index=index, at_s=at_s, run=run) for run in self._deleted)
 
 
-def _commands(proposal: Proposal | None) -> Iterator[tuple[int, c.Command]]:
+def tagged_commands(proposal: Proposal | None, tags: Sequence[bytes]) -> Iterator[tuple[int, c.Command]]:
+    """Yield the commands whose encoding contains one of `tags`, with their positions. The others are not decoded."""
     for number, content in enumerate(() if proposal is None else proposal.commands):
-        if any(tag in content for tag in TAGS):
+        if any(tag in content for tag in tags):
             yield number, decode_command(content)
 
 
-def _view(machine: Machine, transaction: Any) -> ReadView:
+def view_of(machine: Machine, transaction: Any) -> ReadView:
     state = machine.wrap(transaction)
     return ReadView(state, state.tables)
 

@@ -38,7 +38,7 @@ from chaos.history.events import (
     Truth,
     Withdrawn,
 )
-from chaos.recording.archived import ArchiveRecorder
+from chaos.recording.archived import ArchiveRecorder, tagged_commands, view_of
 from raftlog.base.interface import Applied, Event, Proposal
 from statemachine.machine import Machine
 from statemachine.model.records import Job, Run
@@ -47,9 +47,6 @@ from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event, decode_reply
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.rollback import ApplyFailure
-
-PRUNE_TAG = b"prune_runs"
-"""Bytes that occur in every encoded prune command. Searching for them avoids decoding the other commands."""
 
 REPORTS_KEPT = 200
 
@@ -63,13 +60,10 @@ class PrunedRecords:
 
     def save(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
         """Save the records that a proposal may prune. Call it before the proposal is applied."""
-        for content in () if proposal is None else proposal.commands:
-            command = decode_command(content) if PRUNE_TAG in content else None
+        for _, command in tagged_commands(proposal, [b"prune_runs"]):
             if isinstance(command, c.PruneRuns):
-                state = machine.wrap(transaction)
-                view = ReadView(state, state.tables)
                 for item in command.items:
-                    self._save_item(view, item)
+                    self._save_item(view_of(machine, transaction), item)
 
     def _save_item(self, view: ReadView, item: c.PruneItem) -> None:
         job = view.job(item.job_id)

@@ -80,13 +80,10 @@ def _checked_jobs(view: ReadView, job_ids: Iterable[str]) -> list[str]:
 
 def runs_of(view: ReadView, job_id: str) -> list[Run]:
     """Return all runs of a job, newest first."""
-    runs: list[Run] = []
-    page = view.runs_of_job(job_id, limit=RUNS_PER_PAGE)
-    while page.items or page.next_key:
-        runs += page.items
-        if page.next_key is None:
-            break
-        page = view.runs_of_job(job_id, limit=RUNS_PER_PAGE, before_key=page.next_key)
+    runs, next_key = view.runs_of_job(job_id, limit=RUNS_PER_PAGE)
+    while next_key is not None:
+        items, next_key = view.runs_of_job(job_id, limit=RUNS_PER_PAGE, before_key=next_key)
+        runs += items
     return runs
 
 

@@ -23,7 +23,7 @@ from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.sim.plan import HEAL_S, Plan
-from chaos.workload.completions import CompletingTarget
+from chaos.workload.completions import finish_attempt
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job
 from chaos.workload.requests import Call, Requests
@@ -77,7 +77,7 @@ class SimulatedCluster:
         }
         """The stateless workers. Unlike `nodes`, they have no state and no API."""
         self.clients: list[Client | HostileWorkload] = []
-        self.targets: list[CompletingTarget] = []
+        self.targets: list[Requests] = []
         """Targets that accepted an attempt for asynchronous completion."""
         self.faults = FaultInjector(world, self.nodes, self.workers)
         world.network.endpoints.update(self.nodes)
@@ -210,10 +210,10 @@ class SimulatedCluster:
         """Start a target that completes the attempt later, even if the calling node crashes."""
         rng = self.world.rng("target", call.run_id, call.fence_token)
         name = f"target {len(self.targets)}"
-        target = CompletingTarget(Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng))
+        target = Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng)
         self.targets.append(target)
         beats = call.target.get("heartbeat_s") is not None
-        work = target.finish_attempt(call.run_id, call.fence_token, call.timeout_s, beats=beats)
+        work = finish_attempt(target, call.run_id, call.fence_token, call.timeout_s, beats=beats)
         self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
 
     def _heal(self) -> None:

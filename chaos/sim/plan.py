@@ -158,13 +158,9 @@ class Plan:
 
     def _long(self) -> Plan:
         """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""
-        changes = {
-            "fault_every_s": PRUNING_FAULT_EVERY_S,
-            "calm_s": PRUNING_CALM_S,
-            "jobs": PRUNING_JOBS,
-            "call_every_s": 2.0,
-        }
-        return replace(self, **changes)  # type: ignore[arg-type]  # each has the type of its field
+        return replace(
+            self, fault_every_s=PRUNING_FAULT_EVERY_S, calm_s=PRUNING_CALM_S, jobs=PRUNING_JOBS, call_every_s=2.0
+        )
 
 
 def _with_extras(kinds: tuple[str, ...], allowed: tuple[str, ...], present: dict[str, bool]) -> tuple[str, ...]:

@@ -183,16 +183,17 @@ class Client:
 
     async def cancel(self) -> None:
         """Cancel an unfinished run of one of the client's jobs."""
-        if not self._jobs:
-            return
-        job_id = self._dice.choice(self._jobs)
-        page = await self._requests.repeat(
-            "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=UNFINISHED)
-        )
-        if page is not None and page.items:
-            run_id = self._dice.choice(page.items).run_id
+        if (run_id := await self._pick_run(UNFINISHED)) is not None:
             call = lambda scheduler: scheduler.runs.cancel(run_id, reason="chaos")  # noqa: E731
             await self._requests.repeat("cancel", call, subject=run_id)
+
+    async def _pick_run(self, states: tuple[RunState, ...]) -> str | None:
+        """List the runs of one of the client's jobs, and return the ID of one that is in one of `states`."""
+        if not self._jobs:
+            return None
+        job_id = self._dice.choice(self._jobs)
+        page = await self._requests.repeat("list_runs", lambda scheduler: scheduler.runs.list(job_id, states=states))
+        return self._dice.choice(page.items).run_id if page is not None and page.items else None
 
     async def read(self) -> None:
         if self._jobs:
@@ -280,14 +281,7 @@ class Client:
         return MANY_TICKS if many else self._dice.randint(1, TICKS_MAX)
 
     async def redrive_run(self) -> None:
-        if not self._jobs:
-            return
-        job_id = self._dice.choice(self._jobs)
-        page = await self._requests.repeat(
-            "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=(RunState.DEAD,))
-        )
-        if page is not None and page.items:
-            run_id = self._dice.choice(page.items).run_id
+        if (run_id := await self._pick_run((RunState.DEAD,))) is not None:
             await self._requests.repeat("redrive", lambda scheduler: scheduler.runs.redrive(run_id), subject=run_id)
 
     async def redrive_job(self) -> None:

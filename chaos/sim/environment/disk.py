@@ -17,12 +17,12 @@ from node.runlogs.live_log import LiveFiles
 from node.runlogs.local import LogFolder
 from node.runlogs.truncated import TruncatedLog
 from raftlog.process import database_path
+from raftlog.storage.corruption import DATA_NAME
 from raftlog.storage.disk import LmdbDisk
 from statemachine.model.history_files import HistoryFile
 
 MAP_BYTES = 256 * 1024 * 1024
 PAGE_BYTES = 4096
-DATA_NAME = "data.mdb"
 LOG_BYTES_MAX = 8 * 1024 * 1024
 """Size limit for run logs. Small enough that some simulations reach it."""
 

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from chaos.history.events import VoteSent
 from chaos.sim.environment.virtual_loop import VirtualHandle, VirtualLoop
 from chaos.sim.plan import Plan
+from raftlog.base.config import RaftConfig
 from raftlog.base.messages import (
     Message,
     PreVoteRequest,
@@ -25,11 +26,11 @@ from raftlog.base.messages import (
     decode_message,
     encode_message,
 )
+from raftlog.transport.connection import OUTGOING_BYTES_MAX
 
 Link = tuple[str, str]
 """A directed link: (source, target)."""
-CONNECTION_TIMEOUT_S = 4.0
-"""Idle time after which a connection is dropped (RaftConfig.connection_timeout_s)."""
+CONNECTION_TIMEOUT_S = RaftConfig().connection_timeout_s
 DETECTION_DELAYS_S = (0.0, 0.01, 0.3, 2.0, CONNECTION_TIMEOUT_S)
 """Delays before an end notices a lost connection. Until then the connection is half-open."""
 DROP_RATE = 0.5
@@ -37,8 +38,6 @@ DROP_RATE = 0.5
 RECENT = 32
 """Number of messages that an old socket may deliver again."""
 VOTES = (VoteRequest, Vote, PreVoteRequest, PreVoteResponse)
-BACKLOG_BYTES_MAX = 16 * 1024 * 1024
-"""Send queue size at which a connection is dropped, as in raftlog/transport/connection.py."""
 
 NO_PROCESS = Context()
 """Context for callbacks that belong to no process, so they run even if the process that scheduled them has died."""
@@ -193,7 +192,7 @@ class Network:
         now_s = self._loop.now_s
         start_s = max(now_s, connection.busy_until_s.get(link[1], 0.0))
         connection.busy_until_s[link[1]] = start_s + size / rate
-        if (start_s - now_s) * rate > BACKLOG_BYTES_MAX:
+        if (start_s - now_s) * rate > OUTGOING_BYTES_MAX:
             self._break(connection)
         self._trace_event("narrow")
         return connection.busy_until_s[link[1]] - now_s
@@ -304,12 +303,9 @@ class Network:
 
     def _unthrottle(self, links: set[Link]) -> None:
         for link in links:
-            if self._bytes_per_s.pop(link, None) is not None:
-                for connection in self._connections_of(link):
-                    self._flush_queue(connection, link[1])
-
-    def _connections_of(self, link: Link) -> list[Connection]:
-        return [one for one in self.connections.values() if set(one.ends) == set(link)]
+            connection = self.connections.get((min(link), max(link)))
+            if self._bytes_per_s.pop(link, None) is not None and connection is not None:
+                self._flush_queue(connection, link[1])
 
     def _flush_queue(self, connection: Connection, target: str) -> None:
         """Deliver the messages queued by a bandwidth limit without further delay, in order."""

@@ -104,8 +104,6 @@ class SimulatedNode(Host):
             name=self.name,
             world=self._world,
             machine=self.machine,
-            bootstrap=not self.machine.wiped and not self.is_learner,
-            learner=self.is_learner,
             process=Process(f"{self.name} Raft process {self.starts}", rate=self.clock.rate),
             rng=self._rng("log"),
             clock=self.clock.monotonic,

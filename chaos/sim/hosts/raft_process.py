@@ -67,8 +67,6 @@ class RaftProcess:
         name: str,
         world: World,
         machine: SimulatedMachine,
-        bootstrap: bool,
-        learner: bool = False,
         process: Process,
         rng: random.Random,
         clock: Callable[[], float],
@@ -92,6 +90,8 @@ class RaftProcess:
         self._wake_s = float("inf")
         self._machine = machine
         self._applied_index = self._last_index = 0
+        learner = name not in world.members
+        bootstrap = not machine.wiped and not learner
         identity = Identity(
             node=name, members=world.members, cluster_id="simulated", bootstrap=bootstrap, learner=learner
         )
