@@ -113,7 +113,7 @@ class Capacity:
         return free if limit is None else min(free, limit - self._used_of_kind(node_state, ahead))
 
     def _spare(self, node_state: NodeState, ahead: bool) -> float:
-        """Return a session's unused capacity, for ranking. Noop runs use no slot, so only claim limits matter."""
+        """Return a session's unused capacity, for ranking. Noop runs take no time, so only claim limits matter."""
         return spare_fraction(node_state, self._kind) if self._code else self._free(node_state, ahead)
 
     def _used_of_kind(self, node_state: NodeState, ahead: bool) -> int:
