@@ -32,7 +32,7 @@ TRIES_MAX = 5
 
 
 class DeadRuns(BaseService):
-    """The dead list. Methods raise NotFound for an unknown job. Bulk redrive is in RunService."""
+    """The dead list. Methods raise NotFound for an unknown job. Bulk redrive is `Runs.redrive_dead`."""
 
     def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
         super().__init__(deps)

@@ -39,7 +39,7 @@ def session(node: str, *, renewal: int = 0, incarnation: int = 1, draining: bool
 
 @dataclass
 class Cluster:
-    """A fake CoordinatorView. `renew` simulates the renewals of live nodes."""
+    """A fake ReadView. `renew` simulates the renewals of live nodes."""
 
     nodes: dict[str, Session] = field(default_factory=dict)
     owners: list[BucketOwner] = field(default_factory=list)

@@ -46,7 +46,7 @@ NOW_MS = 10**9
 
 @dataclass
 class Tables:
-    """A fake RepairView over keys in memory."""
+    """A fake ReadView over keys in memory."""
 
     keys: dict[str, list[bytes]] = field(default_factory=dict)
     stuck: set[bytes] = field(default_factory=set)

@@ -28,7 +28,7 @@ def job(job_id: str, **fields: object) -> Job:
 
 @dataclass
 class FakeView:
-    """A fake RetentionView. `runs` counts each job's expired runs, and `queries` records the queries."""
+    """A fake ReadView. `runs` counts each job's expired runs, and `queries` records the queries."""
 
     live: list[Job]
     deleted: list[Job] = field(default_factory=list)
