@@ -47,7 +47,7 @@ class Replica:
 
     def table(self, name: str) -> dict[bytes, bytes]:
         with self.read_view() as view:
-            return dict(view._scan_prefix(getattr(view._tables, name), b""))
+            return dict(view._transaction.rows(b"", db=getattr(view._tables, name)))
 
 
 def run(cluster: SimulatedCluster, seconds: float) -> None:
