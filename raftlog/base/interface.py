@@ -174,7 +174,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     cluster_id: str = ""
     """The random ID that the cluster got when it was founded. Empty until a new node has found its cluster."""
     waiting_reason: str = ""
-    """Why this node belongs to no cluster yet, or why it applies no entries. Otherwise empty."""
+    """The reason why this node belongs to no cluster yet or applies no entries. Otherwise empty."""
     proposals_pending: int = 0
     commit_seconds: float = 0.0
     """Duration of the last LMDB commit, including fsync."""

@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Dependencies:
-    """What `RaftNode` provides to the layers of `Core`."""
+    """The objects and callbacks that `RaftNode` provides to the layers of `Core`."""
 
     identity: Identity
     config: RaftConfig

@@ -1,1 +1,1 @@
-"""What simulated hosts run in: virtual time, the network, disks and targets."""
+"""The environment of simulated hosts: virtual time, the network, disks and targets."""

@@ -1,4 +1,4 @@
-"""What simulated nodes and stateless workers have in common: a clock, executors, and how they are paused."""
+"""The common parts of simulated nodes and stateless workers: a clock, executors and pausing."""
 
 from __future__ import annotations
 
