@@ -125,7 +125,6 @@ def compose(
         delivery=delivery,
         logs=deps.logs,
         clock=clock,
-        machine_clock=deps.clock,
         skews=skews,
         random=deps.random.random,
         random_bytes=deps.random.randbytes,

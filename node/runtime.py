@@ -18,12 +18,13 @@ from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier
 from node.leader.reencryption import ReencryptionLoop
 from node.leader.retention import RetentionLoop
+from node.leader.timekeeper import TimekeeperLoop
 from node.policy.plans import PlanCache
 from node.runlogs.store import RunLogs
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
-from node.session.clock_skew import ClockSkews
+from node.session.clock_skew import ClockSkews, ReportedClock
 from node.session.divergence import watch_replica
 from node.session.key_check import KeyCheck
 from node.session.lease_client import SessionClient
@@ -45,6 +46,7 @@ from statemachine.protocol.codec import Undecodable, decode_event
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import (
     BucketsMoved,
+    ClockSet,
     ClusterPaused,
     DueChanged,
     JobDeleted,
@@ -76,7 +78,7 @@ logger = logging.getLogger(__name__)
 class Runtime:
     """All parts of a node except its API. The caller owns `log` and `reader`.
 
-    `clock` is corrected for skew. Only session renewals report the uncorrected `machine_clock`.
+    `clock` is corrected for skew.
     """
 
     def __init__(
@@ -89,7 +91,6 @@ class Runtime:
         delivery: Delivery,
         logs: RunLogs,
         clock: Clock,
-        machine_clock: Clock,
         skews: ClockSkews,
         random: Callable[[], float],
         random_bytes: Callable[[int], bytes],
@@ -114,7 +115,7 @@ class Runtime:
             config=config,
             log=log,
             reader=reader,
-            clock=machine_clock,
+            clock=ReportedClock(clock, skews),
             skews=skews,
             version=version,
             tzdata=tzdata,
@@ -151,6 +152,9 @@ class Runtime:
             session=lambda: self.worker.session,
         )
         self._leader = LeaderLoop(config=config, log=log, reader=reader, clock=clock)
+        self._timekeeper = TimekeeperLoop(
+            config=config, log=log, reader=reader, clock=clock, skews=skews, probe=self.probe
+        )
         self._retention = RetentionLoop(config=config, log=log, reader=reader, clock=clock)
         self._reencryption = ReencryptionLoop(
             config=config, log=log, reader=reader, clock=clock, random_bytes=random_bytes
@@ -203,6 +207,7 @@ class Runtime:
                     self.worker.reconciliation.run(),
                     self._ticks.run(),
                     self._leader.run(),
+                    self._timekeeper.run(),
                     supervise("notification", self._notifier.run),
                     supervise("retention", self._retention.run),
                     supervise("keys", self._reencryption.run),
@@ -261,6 +266,7 @@ class Runtime:
 
     def _on_status(self, status: LogStatus) -> None:
         self._leader.on_status(status)
+        self._timekeeper.on_status(status)
         if status.snapshots_received != self._snapshots_received:
             self._snapshots_received = status.snapshots_received
             self._on_snapshot_installed()
@@ -268,6 +274,7 @@ class Runtime:
     def _on_snapshot_installed(self) -> None:
         """Rebuild in-memory state after a snapshot install, which delivers no events for the entries it covers."""
         logger.info("installed a snapshot from the leader; reloading buckets and claims")
+        self._timekeeper.on_clock_set()
         self._ticks.on_event(BucketsReassigned())
         self._leader.on_buckets_moved()
         self.worker.on_snapshot_installed()
@@ -304,6 +311,8 @@ class Runtime:
                 self.worker.on_session_ended(event.incarnation)
             case SessionRenewed():
                 self._on_renewed(event)
+            case ClockSet():
+                self._timekeeper.on_clock_set()
             case ClusterPaused():
                 self.worker.on_paused()
             case BucketsMoved():
@@ -318,9 +327,12 @@ class Runtime:
 
     def _on_renewed(self, event: SessionRenewed) -> None:
         with self._reader.read_view() as view:
-            session, clock_ms = view.session(event.node), view.clock_ms()
+            session, clock_ms, version = view.session(event.node), view.clock_ms(), view.cluster_version()
         if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
-            self._skews.observe_renewal(event.node, event.wall_ms, clock_ms)
+            if event.reading is not None:
+                self._skews.observe(event.node, event.reading)
+            elif version < 5:
+                self._skews.observe_renewal(event.node, event.wall_ms, clock_ms)
         if session is not None:
             self._leader.on_renewed(session)
             self._check_tzdata(session)

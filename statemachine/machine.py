@@ -22,6 +22,7 @@ from statemachine.cluster.integrity import clear_alarm, raise_alarm
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, retire_member, suspect_session
+from statemachine.cluster.timekeeping import accept_clock, set_clock
 from statemachine.cluster.upgrades import first_version, raise_version
 from statemachine.cluster.worker_sessions import forget_workers, renew_workers, worker_request
 from statemachine.dead.dismiss import dismiss_run, dismiss_runs
@@ -126,6 +127,8 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.AssignBuckets: assign_buckets,
     c.RaiseAlarm: raise_alarm,
     c.ClearAlarm: clear_alarm,
+    c.SetClock: set_clock,
+    c.AcceptClock: accept_clock,
     c.PauseCluster: pause_cluster,
     c.ResumeCluster: resume_cluster,
     c.RaiseVersion: raise_version,

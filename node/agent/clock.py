@@ -6,7 +6,7 @@ import logging
 from collections import deque
 
 from node.base.clock import Clock
-from node.session.clock_skew import DELAY_MAX_MS, SAMPLES_MAX, TRUSTED_MS
+from node.session.clock_skew import SAMPLES_MAX, TRUSTED_MS, add_sample
 
 logger = logging.getLogger(__name__)
 
@@ -27,11 +27,7 @@ class MemberClock:
         """Record a member's time. It is ignored if the round trip was too slow to tell skew from delay."""
         if round_trip_s * 1000 > TRUSTED_MS / 2 and self._offset_ms is not None:
             return
-        offset_ms = member_ms - self._boot_ms()
-        if self._offset_ms is not None and offset_ms < self._offset_ms - DELAY_MAX_MS:  # The clocks were set back.
-            self._samples_ms.clear()
-        self._samples_ms.append(offset_ms)
-        self._offset_ms = max(self._samples_ms)
+        self._offset_ms = add_sample(self._samples_ms, member_ms - self._boot_ms())
         ahead_ms = self._clock.wall_ms() - self._boot_ms() - self._offset_ms
         if self._is_trusted and abs(ahead_ms) > TRUSTED_MS:
             logger.error("this worker's clock is %+.1f s off the cluster's; using that until fixed", ahead_ms / 1000)

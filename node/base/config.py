@@ -173,6 +173,8 @@ class NodeConfig:
     public_url: str | None = None
     """Base URL of the API behind a reverse proxy, without a trailing slash."""
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
+    clock_hold_s: float = 300.0
+    """Time for which the cluster keeps its own time after the wall clocks have jumped. The leader's value applies."""
     keys: KeyStore = field(default_factory=KeyStore, repr=False, compare=False)
     """The cluster secret and encryption key, which can change while the node runs."""
     requires_tokens: bool = False

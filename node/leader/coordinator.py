@@ -158,7 +158,7 @@ class Coordinator:
         _observe_renewals(self._last_renewals, now_s, live)
         _observe_renewals(self._first_seen, now_s, sessions)
         self._unreachable = {session.node for session in live if session.node in disconnected}
-        self._compare_clocks(now_s, live, view.clock_ms())
+        self._compare_clocks(now_s, live, view)
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
         actions += self._expire_ended(now_ms, view)
@@ -210,8 +210,11 @@ class Coordinator:
         for by_node in (self._last_renewals, self._first_seen, self._lease_check_s):
             by_node.pop(node, None)
 
-    def _compare_clocks(self, now_s: float, live: Sequence[Session], clock_ms: int | None) -> None:
-        skewed = [session.node for session in live if is_clock_skewed(session.wall_ms, clock_ms)]
+    def _compare_clocks(self, now_s: float, live: Sequence[Session], view: ReadView) -> None:
+        if view.timekeeping() is None:
+            skewed = [session.node for session in live if is_clock_skewed(session.wall_ms, view.clock_ms())]
+        else:
+            skewed = [session.node for session in live if session.off_at_ms is not None]
         self._skewed_since_s = {node: self._skewed_since_s.get(node, now_s) for node in skewed}
 
     def buckets_moved(self) -> None:

@@ -24,7 +24,7 @@ class DeadlineWatch:
 
     def step(self, now_s: float, now_ms: int, view: ReadView, owned: Collection[int]) -> list[Deadline]:
         """Return the commands to propose. `now_s` is monotonic; `now_ms` is the wall clock, for timestamps."""
-        clock_ms = view.clock_ms()
+        clock_ms = view.clock_at_ms(now_ms)
         if clock_ms is None or not owned:
             return []
         self._repeat_at_s = {due: until_s for due, until_s in self._repeat_at_s.items() if until_s > now_s}

@@ -219,7 +219,7 @@ class Ticker:
         self._last_ms = now_ms
         for event in events:
             self._handle(now_ms, event)
-        clock_ms = view.clock_ms()
+        clock_ms = view.clock_at_ms(now_ms)
         if is_clock_skewed(now_ms, clock_ms):
             # This clock is wrong or the state predates an outage. The cluster would reject any command.
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)

@@ -1,8 +1,8 @@
-"""Measure clock skew between nodes, and correct this node's time if its wall clock is wrong.
+"""Keep the cluster's time on this node, and measure the skew of the members' wall clocks.
 
-Each session renewal carries the sender's wall clock and arrives through the Raft log a few milliseconds later. It is
-stored as an offset from this node's CLOCK_BOOTTIME, which never jumps. The other nodes' time can therefore be computed
-at any moment, and a jump of the local wall clock is detected immediately.
+Members exchange clock readings about twice a second. Each is stored as an offset from this node's CLOCK_BOOTTIME, which
+never jumps. The cluster's time can therefore be computed at any moment, and a jump of the local wall clock is detected
+immediately. That time is the leader's (leader/timekeeper.py), or at cluster version 4 the median of the wall clocks.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from statistics import median
 from node.base.clock import Clock
 from statemachine.model.clock import is_clock_skewed, median_ms, nearest_ms
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
+from statemachine.model.timekeeping import ClockReading, Timekeeping
 
 TRUSTED_MS = 2_000
 """Maximum skew at which the local wall clock is still used, so a wrong clock starts a run at most this early. Larger
@@ -35,6 +36,8 @@ RENEWALS_BEFORE_ALARM = 9
 """Renewals to see before logging skew. After an outage the first ones are old, so a correct clock looks ahead."""
 SAMPLES_EXPIRE_S = 60.0
 """Time without a renewal after which a node's clock is ignored."""
+READING_FRESH_S = 3.0
+"""Age up to which a reading counts in the leader's decisions. The clock may have been corrected since."""
 
 logger = logging.getLogger(__name__)
 
@@ -43,10 +46,21 @@ logger = logging.getLogger(__name__)
 class _Samples:
     at_s: float
     offsets_ms: deque[int] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
+    kept: tuple[int, int] | None = None
+    """The epoch and the offset of the cluster time that the node last reported."""
+
+
+def add_sample(offsets_ms: deque[int], offset_ms: int) -> int:
+    """Record a reading of a remote clock, and return the best estimate: the recent reading with the least delay."""
+    if offsets_ms and offset_ms < max(offsets_ms) - DELAY_MAX_MS:
+        # The clock was set back. Its old readings could form a majority with the next clock that goes wrong.
+        offsets_ms.clear()
+    offsets_ms.append(offset_ms)
+    return max(offsets_ms)
 
 
 class ClockSkews:
-    """Estimator of the cluster's time from the recent renewals of each node."""
+    """Estimator of the cluster's time from the recent clock readings of each member."""
 
     def __init__(self, clock: Clock, node: str) -> None:
         self._clock = clock
@@ -60,17 +74,62 @@ class ClockSkews:
         self._is_trusted = True
         self._renewals_seen = 0
         """The largest number of renewals seen from any one other node."""
+        self._epoch: int | None = None
+        """The epoch of the cluster's time, or None while the leader does not keep it."""
+        self._kept_ms: int | None = None
+        """The leader's time as an offset from the boot clock, or None until it is known."""
+        self._leader_samples_ms: deque[int] = deque(maxlen=SAMPLES_MAX)
+        self.leads = False
+        """True while this node decides the time."""
+
+    def reading(self) -> ClockReading:
+        """Return this node's clocks, to be sent to the other members."""
+        time_ms = None if self._kept_ms is None else self._boot_ms() + self._kept_ms
+        leads = self.leads and time_ms is not None
+        return ClockReading(wall_ms=self._clock.wall_ms(), time_ms=time_ms, epoch=self._epoch or 0, leads=leads)
+
+    def observe(self, node: str, reading: ClockReading) -> None:
+        """Record a reading that has just arrived from a member."""
+        kept = None if reading.time_ms is None else (reading.epoch, reading.time_ms - self._boot_ms())
+        if kept is not None and reading.leads and reading.epoch == self._epoch and not self.leads:
+            self._kept_ms = add_sample(self._leader_samples_ms, kept[1])
+        self.observe_renewal(node, reading.wall_ms, None)
+        self._samples[node].kept = kept
+
+    def readings(self) -> dict[str, ClockReading]:
+        """Return what the clocks of this node and of the recently heard members show now."""
+        own, now_s, boot_ms = self.reading(), self._clock.boottime(), self._boot_ms()
+        others = {
+            node: ClockReading(
+                wall_ms=boot_ms + max(samples.offsets_ms),
+                time_ms=boot_ms + samples.kept[1] if samples.kept and samples.kept[0] == own.epoch else None,
+                epoch=own.epoch,
+                leads=False,
+            )
+            for node, samples in self._samples.items()
+            if now_s - samples.at_s < READING_FRESH_S
+        }
+        return others | {self._node: own}
+
+    def lead(self, time_ms: int) -> None:
+        """Set the cluster's time, as the leader."""
+        self.leads, self._kept_ms = True, time_ms - self._boot_ms()
+        self._leader_samples_ms.clear()
+        self._leader_samples_ms.append(self._kept_ms)
+
+    def reported_ms(self) -> int:
+        """Return the timestamp for a session command: the wall clock itself while the median is the cluster clock."""
+        return self._clock.wall_ms() if self._epoch is None else self.time_ms()
+
+    def _boot_ms(self) -> int:
+        return _milliseconds(self._clock.boottime())
 
     def observe_renewal(self, node: str, wall_ms: int, clock_ms: int | None) -> None:
         """Record a renewal that `node` sent at `wall_ms` and that was just applied. `clock_ms` is the cluster clock."""
         now_s = self._clock.boottime()
         samples = self._samples.setdefault(node, _Samples(now_s))
         samples.at_s = now_s
-        offset_ms = wall_ms - _milliseconds(now_s)
-        if samples.offsets_ms and offset_ms < max(samples.offsets_ms) - DELAY_MAX_MS:
-            # The clock was set back. Its old readings could form a majority with the next clock that goes wrong.
-            samples.offsets_ms.clear()
-        samples.offsets_ms.append(offset_ms)
+        add_sample(samples.offsets_ms, wall_ms - _milliseconds(now_s))
         if node != self._node:
             self._renewals_seen = max(self._renewals_seen, len(samples.offsets_ms))
         self._set_cluster_clock(clock_ms)
@@ -82,8 +141,14 @@ class ClockSkews:
         self._near_all_ms = _near_all(self._others_ms)
         self._log_change()
 
-    def observe_cluster_clock(self, clock_ms: int | None) -> None:
-        """Record the cluster clock, read from an up-to-date replica."""
+    def observe_cluster_clock(self, clock_ms: int | None, timekeeping: Timekeeping | None = None) -> None:
+        """Record the cluster clock, read from an up-to-date replica, and follow its last step."""
+        if timekeeping is not None and timekeeping.epoch != (self._epoch or 0):
+            is_next = timekeeping.epoch == (self._epoch or 0) + 1
+            self._kept_ms = self._kept_ms + timekeeping.step_ms if is_next and self._kept_ms is not None else None
+            self._leader_samples_ms.clear()
+        if timekeeping is not None:
+            self._epoch = timekeeping.epoch
         self._set_cluster_clock(clock_ms)
         self._log_change()
 
@@ -108,9 +173,11 @@ class ClockSkews:
 
     def _time_ms(self, own_ms: int) -> int:
         boot_ms = _milliseconds(self._clock.boottime())
-        if own_ms - boot_ms in self._near_all_ms:
+        if self._epoch is not None:
+            cluster_ms = self._replicated_ms(own_ms, boot_ms) if self._kept_ms is None else boot_ms + self._kept_ms
+        elif own_ms - boot_ms in self._near_all_ms:
             return own_ms
-        if self._others_ms:
+        elif self._others_ms:
             cluster_ms = boot_ms + self._cluster_offset_ms([own_ms - boot_ms, *self._others_ms])
         else:
             cluster_ms = self._replicated_ms(own_ms, boot_ms)
@@ -127,7 +194,7 @@ class ClockSkews:
         return offset_ms if is_clock_skewed(steady_ms, self._agreed_ms) else steady_ms
 
     def _replicated_ms(self, own_ms: int, boot_ms: int) -> int:
-        """Estimate the time from the replicated cluster clock, until the first renewal from another node arrives.
+        """Estimate the time from the replicated cluster clock, until the other members' readings arrive.
 
         Return the local time if the two are far apart, because the replicated clock stands still during an outage. If
         the local clock is the wrong one, the state machine gives this node no claims.
@@ -148,7 +215,7 @@ class ClockSkews:
             logger.warning("clock skew resolved: using this node's own clock again")
         else:
             logger.error(
-                "clock skew detected: this node's clock is %.1f s %s the other nodes; using their time until fixed",
+                "clock skew detected: this node's clock is %.1f s %s the cluster's time; using that until fixed",
                 abs(ahead_ms) / 1000,
                 "ahead of" if ahead_ms > 0 else "behind",
             )
@@ -164,6 +231,13 @@ class CorrectedClock:
 
     def wall_ms(self) -> int:
         return self._skews.time_ms()
+
+
+class ReportedClock(CorrectedClock):
+    """The Clock of a member's session commands (`ClockSkews.reported_ms`)."""
+
+    def wall_ms(self) -> int:
+        return self._skews.reported_ms()
 
 
 def _near_all(readings_ms: Collection[int]) -> range:

@@ -140,6 +140,7 @@ class SessionClient(BaseSessionClient):
         try:
             await self.log.read_index(timeout_s=self.config.propose_timeout_s)
             await self.flush_reports()
+            self._observe_cluster_clock()
             sent_s, command = self.clock.boottime(), self._member_open_command()
             reply = await self._propose(command)
         except LogError as error:
@@ -150,9 +151,9 @@ class SessionClient(BaseSessionClient):
             notify(Opened(opening=action.opening, incarnation=command.incarnation, code=reply.code, sent_s=sent_s))
 
     def _observe_cluster_clock(self) -> None:
-        """Record the cluster clock. The replica is current, because it has just applied this node's command."""
+        """Record the cluster clock. The replica is current, because it has just answered this node's request."""
         with self.reader.read_view() as view:
-            self.skews.observe_cluster_clock(view.clock_ms())
+            self.skews.observe_cluster_clock(view.clock_ms(), view.timekeeping())
 
     def _member_open_command(self) -> OpenSession:
         with self.reader.read_view() as view:
@@ -171,7 +172,7 @@ class SessionClient(BaseSessionClient):
 
     async def _request_renewal(self, action: Renew) -> AnyReply:
         with self.reader.read_view() as view:
-            applied_index = view.applied_index()
+            applied_index, has_readings = view.applied_index(), view.cluster_version() >= 5
             commands_failed, digest = view.counters().commands_failed, view.digest_report()
             if not self._tokens_logged and view.requires_tokens():
                 self._tokens_logged = True
@@ -188,6 +189,7 @@ class SessionClient(BaseSessionClient):
             digest=digest,
             down=self._down_now(),
             keys=self.config.keys.report(),
+            reading=self.skews.reading() if has_readings else None,
         )
         reply = await self._propose(command)
         self._observe_cluster_clock()

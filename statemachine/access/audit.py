@@ -164,7 +164,7 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _secret(ctx, command.team, command.name)
         case c.ClearAlarm():
             return _Subject(command.node)
-        case c.PauseCluster() | c.ResumeCluster() | c.CreateJobs():
+        case c.PauseCluster() | c.ResumeCluster() | c.AcceptClock() | c.CreateJobs():
             return _Subject()
         case _:  # NoteAction. mypy rejects this line if an AuditedCommand has no case above.
             return _Subject(command.about)

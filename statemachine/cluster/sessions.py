@@ -19,6 +19,7 @@ from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
+from statemachine.model.timekeeping import ClockReading
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     CreateToken,
@@ -99,7 +100,7 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
     ctx.invalidate_clock()
     adopt(ctx, command.node, DISCONNECTED)
     _run_maintenance(ctx)
-    _announce(ctx, command, command.renewal)
+    _announce(ctx, command, command.renewal, command.reading)
     return SessionReply()
 
 
@@ -176,9 +177,11 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
     return False
 
 
-def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int) -> None:
+def _announce(
+    ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int, reading: ClockReading | None = None
+) -> None:
     renewed = SessionRenewed(
-        node=command.node, incarnation=command.incarnation, renewal=renewal, wall_ms=command.now_ms
+        node=command.node, incarnation=command.incarnation, renewal=renewal, wall_ms=command.now_ms, reading=reading
     )
     ctx.emit(EVERY_NODE, renewed)
 

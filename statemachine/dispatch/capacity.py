@@ -21,6 +21,8 @@ from statemachine.store.usage import TeamUse, claims_in
 
 def takes_claims(ctx: ApplyContext, node_state: NodeState) -> bool:
     """Return whether a session may get claims. A node with a skewed clock would start runs at the wrong time."""
+    if ctx.timekeeping is not None:
+        return node_state.takes_claims and node_state.session.off_at_ms is None
     return node_state.takes_claims and not ctx.is_clock_skewed(node_state.wall_ms)
 
 

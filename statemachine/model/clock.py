@@ -1,8 +1,8 @@
-"""The cluster clock: the median of the live sessions' wall clocks, which one wrong clock cannot move.
+"""The cluster clock up to cluster version 4: the median of the live sessions' wall clocks.
 
 A session's clock is read from its node's commands, so the cluster clock lags real time: by a second or two normally, by
 up to a session TTL while nodes fail, and by a whole outage until a majority proposes again. Checks of a proposer's
-clock therefore allow CLOCK_SKEW_MAX_MS.
+clock therefore allow CLOCK_SKEW_MAX_MS. At version 5, the leader's first SetClock ends this rule (timekeeping.py).
 """
 
 from __future__ import annotations

@@ -92,6 +92,8 @@ CLOCK_SKEW_MAX_MS = 15_000
 """Tolerated distance between a node's clock and the cluster clock. It exceeds both the error of a synchronized clock
 and the lag of the cluster clock (a session TTL plus an election).
 """
+CLOCK_GAPS_MAX = 16
+"""Periods that the cluster clock skipped and that are stored separately."""
 READING_FRESH_MS = 2_000
 """Age up to which a skewed clock reading can support a jump of the cluster clock: over one renewal interval."""
 ALONE_SKEW_MAX_MS = 4_000

@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from statemachine.model.cluster_version import since
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import (
@@ -62,8 +63,10 @@ from statemachine.model.records import (
     TeamName,
     Token,
 )
+from statemachine.model.timekeeping import ClockJump, ClockReading, StepMs
 from statemachine.protocol.events import (
     BucketsMoved,
+    ClockSet,
     ClusterPaused,
     DueChanged,
     JobDeleted,
@@ -571,6 +574,7 @@ class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
     down: Down = ()
     digest: DigestReport | None = None
     keys: KeyReport | None = None
+    reading: Annotated[ClockReading | None, since(5)] = None
 
 
 class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):
@@ -810,6 +814,25 @@ class ClearAlarm(Command, frozen=True, kw_only=True, tag="clear_alarm"):
     node: NodeId
 
 
+@since(5)
+class SetClock(Command, frozen=True, kw_only=True, tag="set_clock"):
+    """Move the cluster clock to `now_ms`, the leader's time, which includes a step of `step_ms`.
+
+    Rejected with `version_conflict` unless `epoch` is the current one.
+    """
+
+    epoch: Count = 0
+    step_ms: StepMs = 0
+    jump: ClockJump | None = None
+    synced: tuple[NodeId, ...] = ()
+    """Members that reported a skewed clock, and have learned the cluster time since."""
+
+
+@since(5)
+class AcceptClock(Command, frozen=True, kw_only=True, tag="accept_clock"):
+    """Follow the recorded jump of the wall clocks at once. code: ok | no_clock_jump."""
+
+
 class PauseCluster(Command, frozen=True, kw_only=True, tag="pause_cluster"):
     """Stop firing ticks and dispatching runs."""
 
@@ -962,6 +985,7 @@ AuditedCommand = (
     | ClearAlarm
     | PauseCluster
     | ResumeCluster
+    | AcceptClock
 )
 """The commands that API callers cause. Their tags are the verbs of the audit log."""
 
@@ -1022,6 +1046,8 @@ AnyCommand = (
     | ResumeCluster
     | ReencryptSecrets
     | RaiseAlarm
+    | SetClock
+    | AcceptClock
     | Audited
     | NoteAction
 )
@@ -1055,6 +1081,7 @@ AnyEvent = (
     | SessionRenewed
     | BucketsMoved
     | ClusterPaused
+    | ClockSet
     | DueChanged
     | RunsPruned
     | RunsChanged
@@ -1098,6 +1125,7 @@ ERROR_CODES = {
     "stale_epoch": "the bucket was reassigned",
     "stale_version": "the job was changed",
     "clock_off": "the proposer's wall clock is too far from the cluster clock",
+    "no_clock_jump": "the cluster time agrees with the members' clocks",
     "stale_incarnation": "a newer incarnation of the proposer or session exists",
     "stale_proposal": "the result was already acknowledged and is no longer kept",
     "renewed": "the session has been renewed since the command was proposed",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from statemachine.model.records import AttemptLease, Run, RunKind, RunState
+from statemachine.model.timekeeping import ClockReading
 
 EVENT_REASON_LENGTH_MAX = 200
 """Longer reasons are truncated in `RunChange`. The run keeps the full text."""
@@ -76,6 +77,13 @@ class SessionRenewed(msgspec.Struct, frozen=True, kw_only=True, array_like=True,
     incarnation: int
     renewal: int
     wall_ms: int
+    reading: ClockReading | None = None
+
+
+class ClockSet(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="clock_set"):
+    """Sent to every node: the `Timekeeping` record has changed, and the cluster time has stepped by `step_ms`."""
+
+    step_ms: int = 0
 
 
 class BucketsMoved(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="buckets_moved"):

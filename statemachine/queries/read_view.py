@@ -23,6 +23,7 @@ from statemachine.model.health import Health, job_error_of
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
+    CLOCK_SKEW_MAX_MS,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
     NODE_LENGTH_MAX,
@@ -62,6 +63,7 @@ from statemachine.model.records import (
     Team,
     Token,
 )
+from statemachine.model.timekeeping import Timekeeping
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
 from statemachine.protocol.codec import (
     decode_audit_entry,
@@ -85,7 +87,14 @@ from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RunIndex, run_ids_before
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
-from statemachine.store.apply_context import NO_OWNER, ApplyContext, read_clock_ms, read_counters, read_scheduling
+from statemachine.store.apply_context import (
+    NO_OWNER,
+    ApplyContext,
+    read_clock_ms,
+    read_counters,
+    read_scheduling,
+    read_timekeeping,
+)
 from statemachine.store.checksums import Transaction
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
@@ -523,6 +532,16 @@ class ReadView:
     def clock_ms(self) -> int | None:
         """Return the cluster clock as of the last command, or None before the first session."""
         return read_clock_ms(self._transaction, self._tables)
+
+    def clock_at_ms(self, now_ms: int) -> int | None:
+        """Return the cluster clock as a command with the timestamp `now_ms` would find it, having advanced it."""
+        clock_ms = self.clock_ms()
+        advances = self.timekeeping() is not None and 0 < now_ms - (clock_ms or 0) <= CLOCK_SKEW_MAX_MS
+        return now_ms if advances else clock_ms
+
+    def timekeeping(self) -> Timekeeping | None:
+        """Return the history of the cluster clock, or None until the leader keeps the time."""
+        return read_timekeeping(self._transaction, self._tables)
 
     def alarms(self) -> tuple[Alarm, ...]:
         return read_alarms(self._transaction, self._tables)

@@ -13,7 +13,7 @@ import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS
 from statemachine.model.records import (
     BucketOwner,
     ClaimCounts,
@@ -25,6 +25,7 @@ from statemachine.model.records import (
     Session,
     Team,
 )
+from statemachine.model.timekeeping import Timekeeping
 from statemachine.model.workers import WorkerPool, WorkerSession
 from statemachine.protocol.codec import (
     APPLYING_VERSION,
@@ -35,6 +36,7 @@ from statemachine.protocol.codec import (
     decode_scheduling,
     decode_session,
     decode_team,
+    decoder_of,
     encode,
     encode_event,
     encode_run,
@@ -48,7 +50,7 @@ from statemachine.store.ready_queue import Targets, Topology, WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.sessions import NodeState, Workers
-from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, Tables
+from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, TIMEKEEPING_KEY, Tables
 from statemachine.store.usage import Usage
 
 EVERY_NODE = "*"
@@ -59,6 +61,8 @@ NO_OWNER = BucketOwner(node=None, epoch=0)
 NEVER_PAUSED = Scheduling()
 NO_TIME = -1
 """The value of `now_ms` until the apply has seen a valid command."""
+
+_decode_timekeeping = decoder_of(Timekeeping)
 
 T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
@@ -92,6 +96,8 @@ class ApplyContext:
         self._proposer_ms = NO_TIME
         self._now_ms = NO_TIME
         self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
+        self.timekeeping = read_timekeeping(transaction, tables)
+        """None until the leader keeps the time. The clock is then the median of the sessions' (model/clock.py)."""
         self._clocks_changed = False
         self._clock_range_ms: tuple[int, int] | None = None
         """The lowest and highest of the clock readings and the stored clock, when they were last read."""
@@ -143,13 +149,16 @@ class ApplyContext:
     # Time
 
     def observe_clock(self, wall_ms: int) -> None:
-        """Update the proposer's clock reading from a command's timestamp.
+        """Advance the cluster clock, or at version 4 the proposer's clock reading, to a command's timestamp.
 
-        The reading only moves forward here, because a command may have been delayed. A skewed reading is left for the
+        Either only moves forward here, because a command may have been delayed. A skewed reading is left for the
         next renewal to correct, because a node that knows its clock is wrong puts cluster time in its other commands.
         """
         node_state = self.nodes.get(self.proposer)
-        if (
+        if self.timekeeping is not None:
+            if node_state is not None and may_advance_clock(node_state.session, wall_ms, self._clock_ms):
+                self._move_clock(wall_ms)
+        elif (
             node_state is not None
             and wall_ms > node_state.wall_ms
             and node_state.session.live
@@ -160,6 +169,26 @@ class ApplyContext:
         if wall_ms > self._proposer_ms:
             self._proposer_ms = wall_ms
             self._clocks_changed = True
+
+    def set_clock(self, now_ms: int, timekeeping: Timekeeping) -> None:
+        """Move the cluster clock in either direction. The proposer's earlier timestamps no longer count."""
+        if timekeeping != self.timekeeping:
+            self.transaction.put(TIMEKEEPING_KEY, encode(timekeeping), db=self.tables.meta)
+        self.timekeeping, self._proposer_ms, self._clock_range_ms = timekeeping, now_ms, None
+        self._move_clock(now_ms)
+
+    def _move_clock(self, to_ms: int) -> None:
+        from_ms = self._clock_ms or to_ms
+        # An idle cluster also commits nothing for some seconds, but leaves no tick overdue.
+        if to_ms - from_ms > CLOCK_SKEW_MAX_MS or (to_ms - from_ms >= OUTAGE_MIN_MS and self._has_tick(from_ms, to_ms)):
+            note_clock_step(self.transaction, self.tables, from_ms, to_ms)
+        self._clock_ms, self._clocks_changed = to_ms, True
+
+    def _has_tick(self, from_ms: int, until_ms: int) -> bool:
+        """Return whether a tick that should have been fired is due in the period."""
+        cursor = self.transaction.cursor(db=self.tables.due)
+        is_due = cursor.set_range(U64.pack(from_ms)) and cursor.key() < U64.pack(until_ms)
+        return is_due and self.scheduling.pause is None
 
     def invalidate_clock(self) -> None:
         """Recompute the cluster clock on next use, after a session changed."""
@@ -192,21 +221,26 @@ class ApplyContext:
 
     def off_at_ms(self, wall_ms: int) -> int | None:
         """Return the stored cluster time if `wall_ms` is skewed from it, else None (see `Session.off_at_ms`)."""
-        return self._stored_clock_ms if is_clock_skewed(wall_ms, self._stored_clock_ms) else None
+        clock_ms = self._stored_clock_ms if self.timekeeping is None else self._clock_ms
+        return clock_ms if is_clock_skewed(wall_ms, clock_ms) else None
 
     def _read_clocks(self) -> None:
         self._clocks_changed = False
+        if self.timekeeping is None:
+            self._read_median()
+        clock_ms, self._now_ms = self._clock_ms, self._proposer_ms
+        if clock_ms is not None and (self._proposer_ms < clock_ms or is_clock_skewed(self._proposer_ms, clock_ms)):
+            self._now_ms = clock_ms
+
+    def _read_median(self) -> None:
         sessions = [node_state.current() for node_state in self.nodes.values()]
-        clock_ms = cluster_clock_ms(sessions, self._stored_clock_ms)
-        self._clock_ms, self._now_ms = clock_ms, self._proposer_ms
+        self._clock_ms = cluster_clock_ms(sessions, self._stored_clock_ms)
         if self._stored_clock_ms is not None:
             readings_ms = [
                 self._stored_clock_ms,
                 *(state.wall_ms for state in self.nodes.values() if state.session.live),
             ]
             self._clock_range_ms = min(readings_ms), max(readings_ms)
-        if clock_ms is not None and (self._proposer_ms < clock_ms or is_clock_skewed(self._proposer_ms, clock_ms)):
-            self._now_ms = clock_ms
 
     # Jobs, runs and buckets
 
@@ -429,7 +463,7 @@ class ApplyContext:
         clock_ms = self.clock_ms
         if clock_ms is not None and clock_ms != self._stored_clock_ms:
             self.transaction.put(CLOCK_KEY, U64.pack(clock_ms), db=self.tables.meta)
-            if self._stored_clock_ms is not None:
+            if self._stored_clock_ms is not None and self.timekeeping is None:
                 note_clock_step(self.transaction, self.tables, self._stored_clock_ms, clock_ms)
 
     def _flush_counters(self) -> None:
@@ -453,6 +487,16 @@ def read_clock_ms(transaction: Transaction, tables: Tables) -> int | None:
     """Return the cluster clock as of the last command, or None before the first session."""
     value = transaction.get(CLOCK_KEY, db=tables.meta)
     return None if value is None else int(U64.unpack(value)[0])
+
+
+def read_timekeeping(transaction: Transaction, tables: Tables) -> Timekeeping | None:
+    """Return the history of the cluster clock, or None until the leader keeps the time."""
+    return transaction.read(TIMEKEEPING_KEY, tables.meta, _decode_timekeeping)
+
+
+def may_advance_clock(proposer: Session, now_ms: int, clock_ms: int | None) -> bool:
+    """Return whether a command with the timestamp `now_ms` advances the clock that the leader keeps."""
+    return 0 < now_ms - (clock_ms or 0) <= CLOCK_SKEW_MAX_MS and proposer.live and proposer.off_at_ms is None
 
 
 def read_scheduling(transaction: Transaction, tables: Tables) -> Scheduling:

@@ -1,6 +1,6 @@
 """The recent pauses, quarantines and outages that have ended, which explain missed ticks afterwards.
 
-In an *outage* the cluster clock stood still. Every session renewal advances it, so the cluster committed nothing.
+In an *outage* the cluster clock stood still. Every command advances it, so the cluster committed nothing.
 """
 
 from __future__ import annotations

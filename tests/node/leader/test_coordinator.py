@@ -64,6 +64,9 @@ class Cluster:
         self.bucket_reads += 1
         return self.owners
 
+    def timekeeping(self) -> None:
+        return None
+
     def clock_ms(self) -> int | None:
         return self.clock
 

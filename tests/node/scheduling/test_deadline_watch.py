@@ -19,7 +19,7 @@ class View:
     clock: int | None = 1000
     deadlines: list[tuple[int, int, str]] = field(default_factory=list)
 
-    def clock_ms(self) -> int | None:
+    def clock_at_ms(self, now_ms: int) -> int | None:
         return self.clock
 
     def deadlines_until(self, until_ms: int) -> Iterable[tuple[int, int, str]]:

@@ -192,6 +192,8 @@ QUERIES: dict[str, Callable[..., Iterator[str]]] = {
     "calendars": lambda view: iter([format_record(calendar) for calendar in view.calendars()]),
     "backfills": lambda view, job_id: iter([format_record(backfill) for backfill in view.backfills_of(job_id)]),
     "clock": lambda view: iter([format_value(view.clock_ms())]),
+    "timekeeping": lambda view: iter([format_value(view.timekeeping())]),
+    "outages": lambda view: iter([format_record(outage) for outage in view.outages()] or ["none"]),
     "stats": lambda view, job_id: iter([format_record(view.job_stats(job_id)) or "nothing"]),
     "counters": lambda view: iter([format_record(view.counters())]),
     "job": lambda view, job_id: iter([format_value(view.job(job_id))]),

@@ -40,6 +40,9 @@ class State:
     def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
         return False
 
+    def clock_at_ms(self, now_ms: int) -> int | None:
+        return self.clock
+
     def clock_ms(self) -> int | None:
         return self.clock
 

@@ -21,6 +21,7 @@ import msgspec
 from statemachine.model.job_spec import JobSource, Notify
 from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Team
 from statemachine.model.targets import HttpTarget, KubernetesTarget, NoopTarget, Target
+from statemachine.model.timekeeping import ClockJump
 from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, parent_id_of, parse_run_id
 from tests.support.statemachine.workers import open_worker, worker_token
@@ -93,6 +94,13 @@ def _expire_leases(tag: str, names: list[str], fields: dict[str, Any]) -> c.Comm
 
 def _complete(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
     return _plain(tag, names, fields | {"outcome": AttemptOutcome(fields["outcome"])})
+
+
+def _set_clock(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    """`set_clock n2 jump=60000`: the members that have learned the time, and the offset of a jump that begins now."""
+    if "jump" in fields:
+        fields["jump"] = ClockJump(offset_ms=fields["jump"], since_ms=fields["now_ms"], accept_ms=fields["now_ms"] + 1)
+    return c.SetClock(synced=tuple(names), **fields)
 
 
 def _put_job(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
@@ -204,6 +212,7 @@ _DEFAULTS: dict[str, dict[str, Any]] = {
 }
 _PARSERS = {
     "put_job": _put_job,
+    "set_clock": _set_clock,
     "put_team": _put_team,
     "delete_team": _delete_team,
     "put_calendar": _put_calendar,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from statemachine.dead.causes import dead_run_of
 from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, Token
 from statemachine.model.targets import HttpTarget
+from statemachine.model.timekeeping import ClockJump, ClockReading
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     encode_command,
@@ -56,8 +57,16 @@ COMMANDS: list[c.Command] = [
     c.CancelRun(now_ms=1, run_id="r", reason="typo"),
     open_session("n1", 1, slots=1, ahead=2),
     c.RenewSession(
-        now_ms=1, node="n1", incarnation=1, renewal=2, draining=True, digest=DigestReport(index=0, digest=b"")
+        now_ms=1,
+        node="n1",
+        incarnation=1,
+        renewal=2,
+        draining=True,
+        digest=DigestReport(index=0, digest=b""),
+        reading=ClockReading(wall_ms=1, time_ms=None, epoch=0, leads=False),
     ),
+    c.SetClock(now_ms=1, jump=ClockJump(offset_ms=60_000, since_ms=1, accept_ms=2), synced=("n1",)),
+    c.AcceptClock(now_ms=1),
     c.SuspectSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.ExpireSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.ExpireLeases(now_ms=1, node="n1", incarnation=1, renewal=2, run_ids=("r",)),
