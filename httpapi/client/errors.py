@@ -40,11 +40,14 @@ class Unreachable(ClientError):
     """No node responded.
 
     `tries` has one error message per address. `certificate_rejected` is True if the TLS certificate of any node failed
-    verification.
+    verification. `connected` is True if any node accepted the request and then did not respond in time.
     """
 
-    def __init__(self, tries: Sequence[str], *, definite: bool, certificate_rejected: bool = False) -> None:
+    def __init__(
+        self, tries: Sequence[str], *, definite: bool, certificate_rejected: bool = False, connected: bool = False
+    ) -> None:
         super().__init__("; ".join(tries))
         self.tries = tuple(tries)
         self.certificate_rejected = certificate_rejected
+        self.connected = connected
         self.definite = definite

@@ -215,8 +215,9 @@ class Transport:
             definite = _is_safe(method) or len(sends) == sends_before
             raise _connect_error(address, error, definite=definite) from None
         except TimeoutError:
-            limit_s = self._timeout.total
-            raise Unreachable([f"{address}: no response within {limit_s:g} s"], definite=_is_safe(method)) from None
+            connected = len(sends) > sends_before
+            problem = f"no response within {self._timeout.total:g} s" if connected else "the connection timed out"
+            raise Unreachable([f"{address}: {problem}"], definite=_is_safe(method), connected=connected) from None
         except (aiohttp.ClientError, OSError) as error:
             raise Unreachable([f"{address}: {error or type(error).__name__}"], definite=_is_safe(method)) from None
         if response.status >= 300:
@@ -287,4 +288,5 @@ def _combined_error(failures: Sequence[ClientError]) -> ClientError:
         [message for failure in unreachable for message in failure.tries],
         definite=definite,
         certificate_rejected=any(failure.certificate_rejected for failure in unreachable),
+        connected=any(failure.connected for failure in unreachable),
     )

@@ -206,6 +206,8 @@ class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):
 class JobPageResponse(PageResponse[JobResponse], frozen=True, kw_only=True):
     """A page of jobs."""
 
+    scanned: Annotated[Count | UnsetType, doc("On an empty page with a cursor, the jobs that did not match.")] = UNSET
+
 
 class FindingResponse(ResponseBody, frozen=True, kw_only=True):
     """A cause, or a fact that bears on it. Times in its text are RFC 3339 in UTC."""

@@ -42,9 +42,9 @@ def read_headers(read: Read) -> dict[str, str]:
     return {APPLIED_INDEX_HEADER: str(read.applied_index), STALE_HEADER: stale}
 
 
-def page_response(page: Page[Item], render_item: Callable[[Item], dict[str, Any]]) -> web.Response:
-    """Return one page of a list, with the read headers."""
-    body = {"items": [render_item(item) for item in page.items], "next_cursor": page.next_cursor}
+def page_response(page: Page[Item], render_item: Callable[[Item], dict[str, Any]], **more: Any) -> web.Response:
+    """Return one page of a list, with the read headers. `more` has further fields of the body."""
+    body = {"items": [render_item(item) for item in page.items], "next_cursor": page.next_cursor, **more}
     return json_response(body, headers=read_headers(page.read))
 
 

@@ -187,7 +187,9 @@ async def list_jobs(
         source=source,
         calendar=calendar,
     )
-    return page_response(await api.jobs.list(where=where, sort=sort, **page), render.job)
+    found = await api.jobs.list(where=where, sort=sort, **page)
+    progress = {"scanned": found.scanned} if found.next_cursor and not found.items else {}
+    return page_response(found, render.job, **progress)
 
 
 @route(

@@ -19,8 +19,9 @@ from httpapi.framework.scopes import visible_status
 from node.base.clock import rfc3339
 from node.interface.jobs import JobFilter, JobView
 from node.interface.responses import Count, Instant, IntervalResponse, ResponseBody
-from node.service.overview import FORECAST_STEP_MS, OVERVIEW_LISTED_MAX, Forecast, Period
+from node.service.overview import OVERVIEW_LISTED_MAX, Period
 from node.service.scheduler import Scheduler
+from node.service.search.forecast import FORECAST_STEP_MS, Forecast
 from statemachine.model.fields import doc
 
 route = Routes(tag="overview")
@@ -151,7 +152,7 @@ async def forecast(api: Scheduler, team: TeamFilter, consistency: ReadConsistenc
     """Forecast the runs per minute and the load peaks of the next 24 hours.
 
     The forecast follows schedules, jitter and calendars. It omits retries and manual runs, and counts an `all_nodes`
-    run once. Above 10,000 jobs it is an estimate. An expensive forecast is reused for up to 10 minutes.
+    run once. It is an estimate if more than 10,000 jobs are due. An expensive one is reused for up to 10 minutes.
     """
     team = scopes.team_filter(team)
     found, read = await api.overview.forecast(team=team, consistency=consistency)

@@ -88,8 +88,11 @@ class JobView:
     """The destinations that its notifications do not reach, masked."""
 
 
+@dataclass(frozen=True, kw_only=True)
 class JobPage(Page[JobView]):
-    """A page of jobs. It is a distinct class because the chaos checkers dispatch on result types."""
+    """A page of jobs, with the number of jobs that were read for it."""
+
+    scanned: int = 0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -126,7 +126,8 @@ class Jobs(BaseService):
         async with self._reads.scan_at(index) as (view, read):
             found = await find_jobs(view, where, sort, after, limit)
             items = [_job_view(view, job) async for job in in_turns(found.jobs)]
-        return JobPage(items=items, next_cursor=encode_cursor(listing_of(sort), found.place), read=read)
+        cursor = encode_cursor(listing_of(sort), found.place)
+        return JobPage(items=items, next_cursor=cursor, read=read, scanned=found.scanned)
 
     async def labels(
         self, *, team: str | None = None, consistency: Consistency = "linearizable"

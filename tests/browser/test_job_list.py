@@ -72,9 +72,10 @@ def test_short_pages_are_continued(site: Guarded, monkeypatch: pytest.MonkeyPatc
     for number in range(12):
         site.backend.create_job(name=f"other-{number}")
     site.screen.open("/ui/jobs?q=needle")
-    site.screen.see("No matches so far.")
-    site.screen.press("Continue the search")
     site.screen.see("No matching jobs.")
+    site.backend.create_job(name="the-needle")
+    site.screen.open("/ui/jobs?q=needle")
+    site.screen.see("the-needle")
 
 
 def test_bulk_actions_cover_every_match_and_nothing_else(site: Guarded) -> None:

@@ -123,6 +123,8 @@ def _remedy_for(error: ClientError) -> str:
 
     if isinstance(error, Unreachable) and error.certificate_rejected:
         return f"Renew the certificate if it has expired or names another host. Otherwise: {CA_HINT}"
+    if isinstance(error, Unreachable) and error.connected:
+        return "The node accepts connections, so it is overloaded, paused or waiting for its disk. Check its log."
     if isinstance(error, Refused) and error.problem.get("type") == "urn:horae:error:rebuilding":
         return "See docs/runbooks/corruption.md."
     if isinstance(error, NoQuorum):

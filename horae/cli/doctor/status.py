@@ -12,7 +12,7 @@ import click
 
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
-from horae.cli.support.api import ClusterUnavailable, client_options
+from horae.cli.support.api import ClusterUnavailable, client_options, optional
 from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, plural, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
@@ -55,7 +55,7 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
         with suppress(NoQuorum):
             overview = await client.overview(team=team, period=period)
         overview = overview or await client.overview(team=team, period=period, consistency="local")
-        return {**overview, "forecast": await client.forecast(team=team, consistency="local")}
+        return {**overview, "forecast": await optional(client.forecast(team=team, consistency="local"))}
 
     view = show_or_watch(server, work, output, lambda value: _describe(value, period), watch=watch)
     if view is not None and not view["cluster"]["quorum"]:
@@ -136,7 +136,9 @@ def _delays(total: Json) -> str | None:
     return ", ".join(f"{name} {ms}ms" if ms < 1000 else f"{name} {ms / 1000:,.1f}s" for name, ms in delays_ms.items())
 
 
-def _peak(forecast: Json, name: str) -> str:
+def _peak(forecast: Json | None, name: str) -> str:
+    if forecast is None:
+        return "not known yet; try again in a moment"
     if (peak := forecast[name]) is None:
         return "no runs are scheduled"
     at = datetime.fromisoformat(peak["at"]).astimezone()

@@ -24,7 +24,7 @@ from horae.cli.support.output import (
     terminal_width,
     wide_output_option,
 )
-from horae.cli.support.paging import page_options, with_page_hint
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.times import parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
 
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 LIST_DEFAULT = 20
-EMPTY_PAGES_MAX = 10
-"""Empty pages that are skipped before the user is asked to continue the search."""
 
 
 def _reject_failed(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
@@ -70,6 +68,7 @@ def list_runs(
     team: str | None,
     selector: tuple[str, ...],
     node: str | None,
+    limit: int,
     cursor: str | None,
     **query: Any,
 ) -> None:
@@ -87,20 +86,14 @@ def list_runs(
       horae run list nightly-report --watch
     """
 
-    async def runs_of(client: Client, job_id: str | None) -> Json:
-        page: Json = {"next_cursor": cursor}
-        for _ in range(EMPTY_PAGES_MAX + 1):
-            paged = query | {"cursor": page["next_cursor"]}
-            if job_id is None or selector or node is not None:
-                page = await client.search_runs(job_id=job_id, team=team, labels=selector, node=node, **paged)
-            else:
-                page = await client.runs(job_id, **paged)
-            if page["items"] or page["next_cursor"] is None:
-                break
-        return page
+    async def page_at(client: Client, job_id: str | None, **at: Any) -> Json:
+        if job_id is None or selector or node is not None:
+            return await client.search_runs(job_id=job_id, team=team, labels=selector, node=node, **query, **at)
+        return await client.runs(job_id, **query, **at)
 
     async def work(client: Client) -> Json:
-        return await runs_of(client, None if job is None else await find_job_id(client, job, team))
+        job_id = None if job is None else await find_job_id(client, job, team)
+        return await page_fetcher(partial(page_at, job_id=job_id), limit=limit, cursor=cursor, every=False)(client)
 
     as_text = partial(_run_table, with_job=job is None, wide=output == "wide")
     show_or_watch(server, work, output, as_text, watch=watch)

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
+SLOW_HINT = "The node may be overloaded, paused or waiting for its disk. Run `horae doctor` to find the cause."
+OPTIONAL_S = 3.0
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 CONCURRENT_REQUESTS = 32
@@ -81,10 +83,24 @@ def call(server: str, work: Callable[[Client], Awaitable[T]], *, token: str | No
         message = format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)
         raise CommandFailed(_with_outcome(message, error)) from None
     except ClientError as error:
-        hint = CA_HINT if isinstance(error, Unreachable) and error.certificate_rejected else _connection_hint()
-        raise ClusterUnavailable(
-            _with_outcome(f"Cannot reach the cluster ({sanitize(str(error))}).\n{hint}", error)
-        ) from None
+        if isinstance(error, Unreachable) and error.connected:
+            message = f"The cluster accepted the request but did not respond ({sanitize(str(error))}).\n{SLOW_HINT}"
+        else:
+            hint = CA_HINT if isinstance(error, Unreachable) and error.certificate_rejected else _connection_hint()
+            message = f"Cannot reach the cluster ({sanitize(str(error))}).\n{hint}"
+        raise ClusterUnavailable(_with_outcome(message, error)) from None
+
+
+async def optional(request: Awaitable[T]) -> T | None:
+    """Return the response, or None if the request fails or takes OPTIONAL_S, so that a command can do without it."""
+    import asyncio
+
+    from httpapi.client.client import ClientError
+
+    try:
+        return await asyncio.wait_for(request, OPTIONAL_S)
+    except (ClientError, TimeoutError):
+        return None
 
 
 def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
@@ -162,7 +178,7 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
         what = "named" if by_id is None else "with the name or ID"
         raise CommandFailed(f"Several teams have a job {what} {sanitize(text)} ({teams}). Select one with --team.")
     where = "" if team is None else f" in team {sanitize(team)}"
-    similar = await _similar_names(client, text, team)
+    similar = await optional(_similar_names(client, text, team))
     hint = f" Did you mean {' or '.join(map(sanitize, similar))}?" if similar else ""
     raise JobNotFound(f"Job {sanitize(text)} not found{where}.{hint}")
 

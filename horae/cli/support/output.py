@@ -8,7 +8,7 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from functools import reduce
 from typing import Any, TypeVar
@@ -257,3 +257,21 @@ def progress(label: str, total: int | None, *, min_total: int = 1) -> Iterator[C
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
         task = bar.add_task(label, total=total)
         yield lambda steps=1: bar.advance(task, steps)
+
+
+@contextmanager
+def status_line() -> Iterator[Callable[[str], None]]:
+    """Yield a function that shows a text beside a spinner, from its first call on, if stderr is a terminal."""
+    with ExitStack() as stack:
+        status = None
+
+        def update(text: str) -> None:
+            nonlocal status
+            if status is not None:
+                status.update(text)
+            elif sys.stderr is not None and sys.stderr.isatty():
+                from rich.console import Console
+
+                status = stack.enter_context(Console(stderr=True).status(text))
+
+        yield update

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.output import Command, Json, combined
+from horae.cli.support.output import Command, Json, combined, status_line
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -30,18 +30,23 @@ def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callabl
 def page_fetcher(
     page_at: Callable[..., Awaitable[dict[str, Any]]], *, limit: int, cursor: str | None, every: bool
 ) -> Callable[[Client], Awaitable[Json]]:
-    """Return a function that fetches one page or, with `every`, all pages merged into one.
+    """Return a function that fetches the first page with items or, with `every`, all pages merged into one.
 
     `page_at(client, limit=..., cursor=...)` must fetch a single page.
     """
 
     async def work(client: Client) -> Json:
-        if not every:
-            return await page_at(client, limit=limit, cursor=cursor)
-        from httpapi.client.client import items_of
-
-        items = items_of(lambda after: page_at(client, limit=LIMIT_MAX, cursor=after))
-        return {"items": [item async for item in items], "next_cursor": None}
+        items: list[Json] = []
+        after, searched = None if every else cursor, 0
+        with status_line() as show_progress:
+            while True:
+                page = await page_at(client, limit=LIMIT_MAX if every else limit, cursor=after)
+                items += page["items"]
+                if page["next_cursor"] in (None, after) or (items and not every):
+                    return {**page, "items": items}
+                after, searched = page["next_cursor"], searched + page.get("scanned", 0)
+                so_far = f"{len(items):,} found" + (f", {searched:,} did not match" if searched else "")
+                show_progress(f"Searching: {so_far}. Press Ctrl-C to stop.")
 
     return work
 

@@ -30,7 +30,9 @@ export function showList(page, { title, intro, path, columns, filters = [], sear
   async function fetchItems(wanted, after) {
     const { q = "", ...query } = bar.values();
     const found = { items: [...(after?.items ?? [])], cursor: after?.cursor ?? null };
-    for (let sent = 0; sent < REQUESTS_MAX; sent += 1) {
+    const requestId = latest;
+    for (let sent = 0; requestId === latest && (sent < REQUESTS_MAX || !found.items.length); sent += 1) {
+      if (sent === REQUESTS_MAX) when.replaceChildren("Searching…");
       const paging = { limit: q ? SEARCH_PAGE : ROWS, cursor: found.cursor };
       const { body, staleSeconds } = await read(path, { query: { ...query, ...paging }, signal: page.signal });
       found.items.push(...body.items.filter((item) => !q || searchText(item).toLowerCase().includes(q.toLowerCase())));

@@ -1,7 +1,7 @@
 // A job's run history, newest first, with charts of start delay and duration.
 
 import { element, redraw } from "../lib/dom.js";
-import { jobPath, read } from "../lib/api.js";
+import { jobPath, readItems } from "../lib/api.js";
 import { runRow, runTable } from "../components/run_table.js";
 import { RUN_STATES } from "../components/states.js";
 import { empty, failed, loading } from "../components/view.js";
@@ -52,7 +52,7 @@ export class History {
     const state = this.state.value;
     const refreshId = cursor === null ? ++this.latestRefresh : null;
     try {
-      const { body } = await read(jobPath(this.jobId, "/runs"), { query: { limit: PAGE, cursor, state }, signal: this.signal });
+      const { body } = await readItems(jobPath(this.jobId, "/runs"), { query: { limit: PAGE, cursor, state }, signal: this.signal });
       if (state !== this.state.value || (cursor === null && refreshId !== this.latestRefresh)) return;
       const isFirst = this.runs.size === 0;
       for (const run of body.items) this.runs.set(run.run_id, run);

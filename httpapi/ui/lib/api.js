@@ -30,6 +30,18 @@ export async function read(path, { query = {}, signal } = {}) {
   }
 }
 
+/** Read the first page of a list that has items, or its last page. A search returns empty pages while it finds nothing.
+ * After each of those, `onProgress(scanned)` gets the number of rows searched so far, and can return false to stop. */
+export async function readItems(path, { query = {}, signal } = {}, onProgress = () => true) {
+  for (let [cursor, scanned] = [query.cursor, 0]; ; ) {
+    const response = await read(path, { query: { ...query, cursor }, signal });
+    const { items, next_cursor: next } = response.body;
+    scanned += response.body.scanned ?? 0;
+    if (items.length || next === null || next === cursor || signal?.aborted || onProgress(scanned) === false) return response;
+    cursor = next;
+  }
+}
+
 /** Read JSON from this node's replica, which is cheap enough to do for each row of a list. */
 export async function readLocal(path, { query = {}, signal } = {}) {
   return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));

@@ -1,9 +1,9 @@
 // The Jobs page: a filtered list with each job's health, next run and recent outcomes, and bulk actions.
 
 import { element, keepFocus } from "../lib/dom.js";
-import { LIST_LIMIT_MAX, read } from "../lib/api.js";
+import { LIST_LIMIT_MAX, readItems } from "../lib/api.js";
 import { everySecond } from "../lib/clock.js";
-import { refreshCountdowns } from "../lib/format.js";
+import { count, refreshCountdowns } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { filterBar } from "../components/filters.js";
 import { suggestTeamsAndLabels } from "../components/team_filter.js";
@@ -15,7 +15,6 @@ const PAGE = 50;
 const REQUESTS_PER_PAGE_MAX = 10; // The API returns a short page when it has scanned many jobs without enough matches.
 const POLL_MS = 3000; // Poll, because health and pauses have no events, and a large cluster has too many run events.
 const POLL_COST_FACTOR = 20; // A list that is slow to load is refreshed less often.
-const POLL_MAX_MS = 60000;
 
 const choice = (name, label, options) => ({ name, label, type: "select", options: Object.entries(options) });
 const FILTERS = [
@@ -76,7 +75,7 @@ export function showJobs(page) {
     refreshAt = Infinity;
     clear.hidden = Object.keys(filters.values()).every((name) => name === "sort");
     try {
-      result = await readJobs(filters.values(), pages, from, signal);
+      result = await readJobs(filters.values(), pages, from, signal, showProgress);
       draw();
     } catch (problem) {
       if (signal.aborted) return;
@@ -85,14 +84,19 @@ export function showJobs(page) {
       list.ariaBusy = null;
       if (problem.status >= 400 && problem.status < 500 && problem.status !== 429) return;
     }
-    refreshAt = performance.now() + Math.min(POLL_MS + (performance.now() - startedAt) * POLL_COST_FACTOR, POLL_MAX_MS);
+    refreshAt = performance.now() + POLL_MS + (performance.now() - startedAt) * POLL_COST_FACTOR;
+  }
+
+  /** Show how far a new search has come. A refresh keeps the previous result on the screen instead. */
+  function showProgress(scanned) {
+    if (list.ariaBusy || !result.requests) list.replaceChildren(empty("Searching…", `${count(scanned, "job")} did not match.`));
   }
 
   function draw() {
     const [jobs, hasMore] = [[...result.jobs.values()], result.cursor !== null];
     selection.show(jobs, hasMore);
     keepFocus(list, () => rows.show(jobs));
-    const content = jobs.length ? [selection.root, rows.root] : [emptyList(hasMore, !clear.hidden)];
+    const content = jobs.length ? [selection.root, rows.root] : [emptyList(!clear.hidden)];
     const isShown = list.firstChild === content[0] || (!jobs.length && list.textContent === content[0].textContent);
     if (!isShown) list.replaceChildren(...content);
     list.ariaBusy = null;
@@ -118,13 +122,14 @@ function noJobs() {
   return { jobs: new Map(), cursor: undefined, requests: 0, staleSeconds: 0 };
 }
 
-/** Continue the result `from` until it fills `pages` pages, the list ends, or the allowed requests are used up. */
-async function readJobs(query, pages, from, signal) {
+/** Continue the result `from` until it fills `pages` pages, the list ends, or the allowed requests are used up.
+ * Requests count only once there is a job to show. */
+async function readJobs(query, pages, from, signal, onProgress) {
   let { cursor, requests, staleSeconds } = from;
   const jobs = new Map(from.jobs);
   while (cursor !== null && jobs.size < pages * PAGE && requests < pages * REQUESTS_PER_PAGE_MAX) {
     const limit = Math.min(pages * PAGE - jobs.size, LIST_LIMIT_MAX);
-    const response = await read("/v1/jobs", { query: { ...query, limit, cursor }, signal });
+    const response = await readItems("/v1/jobs", { query: { ...query, limit, cursor }, signal }, jobs.size ? () => false : onProgress);
     for (const job of response.body.items) jobs.set(job.job_id, job);
     [cursor, staleSeconds, requests] = [response.body.next_cursor, response.staleSeconds, requests + 1];
   }
@@ -132,8 +137,7 @@ async function readJobs(query, pages, from, signal) {
   return { jobs, cursor, requests, staleSeconds };
 }
 
-function emptyList(hasMore, isFiltered) {
-  if (hasMore) return empty("No matches so far.", "Not all jobs have been searched. Continue, search for the start of the name, or add a filter.");
+function emptyList(isFiltered) {
   if (isFiltered) return empty("No matching jobs.", element("a", { href: "/ui/jobs" }, "Show all jobs"));
   if (!may("editor")) return empty("There are no jobs yet.");
   return empty(

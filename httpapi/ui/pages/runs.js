@@ -2,7 +2,7 @@
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { read, readLocal, runPath } from "../lib/api.js";
+import { readItems, readLocal, runPath } from "../lib/api.js";
 import { now, sleep } from "../lib/clock.js";
 import { count, duration, durationOf, formatTime, startDelayOf, timeElement } from "../lib/format.js";
 import { filterBar } from "../components/filters.js";
@@ -88,7 +88,11 @@ class RunList {
   async #load(cursor = null) {
     const { generation, signal } = this;
     try {
-      const { body, staleSeconds } = await read("/v1/runs", { query: { ...this.bar.values(), limit: PAGE, cursor }, signal });
+      const query = { ...this.bar.values(), limit: PAGE, cursor };
+      const { body, staleSeconds } = await readItems("/v1/runs", { query, signal }, () => {
+        if (generation === this.generation && !this.rows.size) this.total.textContent = "Searching older runs…";
+        return generation === this.generation;
+      });
       if (generation !== this.generation || signal.aborted || (cursor !== null && cursor !== this.cursor)) return;
       this.updated.replaceChildren(asOf());
       if (cursor === null && this.#isHeld()) await this.#updateInPlace(body.items);

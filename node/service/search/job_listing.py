@@ -36,10 +36,11 @@ Entries = Iterable[tuple[str, Job | None]]
 
 @dataclass(kw_only=True)
 class Found:
-    """The jobs of a page, and the position to continue from (None on the last page)."""
+    """The jobs of a page, the position to continue from (None on the last page), and the number of jobs read."""
 
     jobs: list[Job] = field(default_factory=list)
     place: str | None = None
+    scanned: int = 0
 
 
 def listing_of(sort: JobSort | None) -> str:
@@ -50,14 +51,14 @@ def listing_of(sort: JobSort | None) -> str:
 async def find_jobs(view: ReadView, where: JobFilter, sort: JobSort | None, place: str | None, limit: int) -> Found:
     """Return the page after `place`. Raise Malformed for an invalid position."""
     entries = await (_search if where.text else _in_order)(view, where, sort, place)
-    found, last, scanned, size = Found(), "", 0, 0
+    found, last, size = Found(), "", 0
     async for position, job in in_turns(entries):
         # A search that has found names in the index does not make the client wait for a scan.
         leaves_index = where.text and found.jobs and last[:1] == STARTS_WITH and position[:1] == CONTAINS
-        if len(found.jobs) == limit or scanned == JOBS_SCAN_MAX or size >= PAGE_BYTES_MAX or leaves_index:
+        if len(found.jobs) == limit or found.scanned == JOBS_SCAN_MAX or size >= PAGE_BYTES_MAX or leaves_index:
             found.place = last
             break
-        scanned, last = scanned + 1, position
+        found.scanned, last = found.scanned + 1, position
         if job is not None and where.fits(job) and (not where.health or view.job_health(job) in where.health):
             found.jobs.append(job)
             size += stored_bytes(job)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from datetime import UTC, datetime
 from typing import Any
@@ -10,7 +11,8 @@ import pytest
 
 from node.service import overview
 from node.service.calendars import CalendarRequest
-from node.service.overview import Forecast
+from node.service.search import forecast
+from node.service.search.forecast import Forecast
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
@@ -48,13 +50,13 @@ async def test_the_forecast_agrees_with_the_upcoming_runs(idle: LiveNode, team: 
     assert found.jobs_examined == found.jobs
 
 
-@pytest.mark.parametrize(("limit", "value"), [("SAMPLE_JOBS", 20), ("IDS_MAX", 10), ("WORK_MAX", 1)])
+@pytest.mark.parametrize(("limit", "value"), [("SAMPLE_JOBS", 20), ("WORK_MAX", 1)])
 async def test_a_sample_is_extrapolated(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, limit: str, value: int
 ) -> None:
     for number in range(60):
         await make(idle, f"hourly-{number}")
-    monkeypatch.setattr(overview, limit, value)
+    monkeypatch.setattr(forecast, limit, value)
     found = await forecast_of(idle)
     assert 0 < found.jobs_examined < found.jobs
     assert Counter(found.runs) == {60: 24, 0: 1416}
@@ -67,10 +69,54 @@ async def test_a_few_active_jobs_among_many_are_counted_exactly(
         await idle.service.jobs.pause(await make(idle, f"paused-{number}", team="red"))
     await make(idle, "active", team="red")
     await make(idle, "other")
-    monkeypatch.setattr(overview, "SAMPLE_JOBS", 2)
+    monkeypatch.setattr(forecast, "SAMPLE_JOBS", 2)
     for team, jobs in ((None, 2), ("red", 1)):
         found = await forecast_of(idle, team)
         assert (max(found.runs), found.jobs, found.jobs_examined) == (jobs, jobs, jobs)
+
+
+async def make_many(idle: LiveNode, name: str, schedule: str, jobs: int, team: str = "default") -> None:
+    await asyncio.gather(*(make(idle, f"{name}-{number}", schedule, team=team) for number in range(jobs)))
+
+
+async def daily_in(idle: LiveNode, minutes: int) -> str:
+    """Return a daily schedule whose next tick is in the given minute of the forecast."""
+    at = datetime.fromtimestamp((await forecast_of(idle, "nobody")).start_ms / 1000 + minutes * 60, UTC)
+    return f"{at.minute} {at.hour} * * *"
+
+
+@pytest.mark.parametrize("team", [None, "default"])
+async def test_jobs_that_run_often_or_together_are_found_among_many_others(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch, team: str | None
+) -> None:
+    month = datetime.fromtimestamp((await forecast_of(idle, "nobody")).start_ms / 1000, UTC).month
+    await make_many(idle, "yearly", f"0 0 1 {(month + 5) % 12 + 1} *", 60)
+    await make_many(idle, "daily", await daily_in(idle, 600), 40)
+    await make(idle, "lone", await daily_in(idle, 900))
+    await make(idle, "frequent", "@every 1s")
+    monkeypatch.setattr(forecast, "SAMPLE_JOBS", 5)
+    found = await forecast_of(idle, team)
+    assert (Counter(found.runs), found.runs[600], found.runs[900]) == ({60: 1438, 100: 1, 61: 1}, 100, 61)
+
+
+async def test_a_minute_is_counted_even_if_none_of_its_jobs_is_examined(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await make_many(idle, "early", await daily_in(idle, 100), 3)
+    await make_many(idle, "late", await daily_in(idle, 700), 7)
+    monkeypatch.setattr(forecast, "SAMPLE_JOBS", 1)
+    found = await forecast_of(idle)
+    assert (found.runs[100], found.runs[700], sum(found.runs), found.jobs_examined) == (3, 7, 10, 1)
+
+
+async def test_a_burst_is_estimated_from_a_part_of_its_rows(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    await make_many(idle, "burst", await daily_in(idle, 100), 200)
+    await make(idle, "after", await daily_in(idle, 101))
+    for name, value in (("SAMPLE_JOBS", 10), ("EXACT_ROWS", 0), ("SAMPLE_BUCKETS", 600)):
+        monkeypatch.setattr(forecast, name, value)
+    found = await forecast_of(idle)
+    assert 140 < found.runs[100] < 260  # Six standard deviations.
+    assert found.runs[101] == 1
 
 
 async def test_an_expensive_forecast_is_reused_for_a_while(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -78,7 +124,7 @@ async def test_an_expensive_forecast_is_reused_for_a_while(idle: LiveNode, monke
     service: Any = idle.service.overview
     now_ms = [(await forecast_of(idle, "nobody")).start_ms + 5 * MINUTE_MS]
 
-    compute = overview.forecast_of
+    compute = forecast.forecast_of
 
     async def slow(*arguments: Any) -> Forecast:
         now_ms[0] += 4000

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
 
+from node.interface.errors import Unavailable
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -37,3 +39,18 @@ def test_without_a_quorum_local_data_is_shown(horae: Horae, server: Server) -> N
     assert "leader n1" in horae("status", "-o", "table").stdout
     server.backend.lose_quorum()
     assert "NO QUORUM" in horae("status", "-o", "table", exit_code=3).stdout
+
+
+@pytest.mark.parametrize("is_slow", [True, False])
+def test_a_slow_or_failed_forecast_does_not_fail_the_command(
+    horae: Horae, monkeypatch: pytest.MonkeyPatch, is_slow: bool
+) -> None:
+    async def forecast_of(*_: object) -> None:
+        await asyncio.sleep(0.3 if is_slow else 0)
+        raise Unavailable
+
+    monkeypatch.setattr("node.service.overview.forecast_of", forecast_of)
+    monkeypatch.setattr("horae.cli.support.api.OPTIONAL_S", 0.01 if is_slow else 60)
+    text = horae("status", "-o", "table").stdout
+    assert "not known yet" in text
+    assert "leader n1" in text

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import click
@@ -11,6 +12,8 @@ from click.testing import CliRunner
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_fetcher, page_options, with_page_hint
 from httpapi.client.client import Client
 from node.interface.paging import LIST_LIMIT_MAX
+from tests.support.horae.cli import Horae
+from tests.support.httpapi.threaded import Server
 
 
 @click.command()
@@ -57,3 +60,13 @@ def test_page_hint_shows_the_next_cursor() -> None:
     assert with_page_hint("rows", {"next_cursor": None}) == "rows"
     assert with_page_hint("rows", {"next_cursor": "abc"}) == "rows\nnext page: --cursor abc (or --all)"
     assert with_page_hint("rows", {"next_cursor": "abc"}, has_all=False) == "rows\nnext page: --cursor abc"
+
+
+def test_a_search_continues_until_it_has_a_result_or_ends(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.search.job_listing.JOBS_SCAN_MAX", 1)
+    for name in (*(f"job-{number}" for number in range(14)), "the-needle", "last"):
+        server.backend.create_job(name=name)
+    assert [job["name"] for job in json.loads(horae("job", "list", "-q", "needle").stdout)["items"]] == ["the-needle"]
+    assert json.loads(horae("job", "list", "-q", "absent").stdout) == {"items": [], "next_cursor": None}
