@@ -92,6 +92,10 @@ class StateSnapshot(Protocol):
         """
         ...
 
+    def percent_before(self, position: bytes) -> int:
+        """Estimate the share of the snapshot that precedes a position, from 0 to 100."""
+        ...
+
     def close(self) -> None: ...
 
 
@@ -175,6 +179,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """The random ID that the cluster got when it was founded. Empty until a new node has found its cluster."""
     waiting_reason: str = ""
     """The reason why this node belongs to no cluster yet or applies no entries. Otherwise empty."""
+    is_receiving_snapshot: bool = False
+    """True while this node receives the state from the leader. `waiting_reason` then gives the progress."""
     proposals_pending: int = 0
     commit_seconds: float = 0.0
     """Duration of the last LMDB commit, including fsync."""

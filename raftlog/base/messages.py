@@ -113,13 +113,15 @@ class SnapshotOffer(Message, tag="snapshot_offer"):
     """The membership at `index`, or None for the initial members."""
 
 
-class SnapshotChunk(Message, tag="snapshot_chunk"):
+class SnapshotChunk(Message, tag="snapshot_chunk", omit_defaults=True):
     term: Number
     snapshot: Number
     chunk: Number
     data: bytes
     digest: bytes
     """Empty except in the last chunk."""
+    percent: Annotated[int, Meta(ge=0, le=100)] | None = None
+    """The share of the snapshot that precedes this chunk. Release 0.4.0 does not send it."""
 
 
 class SnapshotResponse(Message, tag="snapshot_answer"):

@@ -57,6 +57,14 @@ class SnapshotReceiver:
         self._response: tuple[str, SnapshotResponse] | None = None
         stored = meta.receiving()
         self._receiving = None if stored is None else IncomingSnapshot(*stored)
+        self._percent: int | None = None
+
+    def progress(self) -> str:
+        """Describe the transfer, or return "" if there is none."""
+        if self._receiving is None and self._offer is None:
+            return ""
+        share = "" if self._percent is None else f" ({self._percent}% received)"
+        return f"this node is copying the cluster's data from the leader{share}"
 
     def has_pending_offer(self) -> bool:
         """Return True if a leader is waiting for the staging area to be cleared, so `step` should be called soon."""
@@ -93,6 +101,7 @@ class SnapshotReceiver:
         if not self._applier.receive(self._disk.transaction, message.data):
             self._reject(peer, message, "invalid chunk")
             return None
+        self._percent = message.percent
         digest = guards.extend_digest(receiving.digest, message.data)
         receiving = replace(receiving, chunk=receiving.chunk + 1, digest=digest)
         if message.digest:
@@ -145,7 +154,7 @@ class SnapshotReceiver:
 
     def _drop(self) -> None:
         """Discard the pending offer and any partial snapshot."""
-        self._offer = None
+        self._offer = self._percent = None
         if self._receiving is not None:
             self._put(None)
             self._staging_is_empty = False

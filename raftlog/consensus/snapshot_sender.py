@@ -55,7 +55,8 @@ class OpenSnapshot:
             else:
                 self.positions.append(position)
         is_last = self.is_read and number == len(self.positions) - 1
-        return SnapshotChunk(term, self.number, number, data, digest=self.digest if is_last else b"")
+        percent = self.state.percent_before(self.positions[number])
+        return SnapshotChunk(term, self.number, number, data, digest=self.digest if is_last else b"", percent=percent)
 
     def has(self, number: int) -> bool:
         return number < len(self.positions)

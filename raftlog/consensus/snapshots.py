@@ -96,9 +96,15 @@ class Snapshots(Elections):
 
     def waiting_reason(self) -> str:
         """Return why this node applies nothing until it gets a snapshot, or "" if it can replay the log."""
+        if self.is_receiving_snapshot():
+            return self._snapshots_in.progress()
         if not self._wants_snapshot():
             return ""
         return f"this release cannot replay Raft log entry {self._unreplayable_index}; waiting for a leader's snapshot"
+
+    def is_receiving_snapshot(self) -> bool:
+        """Return True if a transfer is under way. Without a leader it is not, even if a part has been received."""
+        return self.leader is not None and not self.is_leader() and bool(self._snapshots_in.progress())
 
     def _wants_snapshot(self) -> bool:
         """Return True if the applier cannot replay the next entry."""

@@ -540,6 +540,7 @@ class RaftNode:
             disconnected=self._core.disconnected_members(),
             cluster_id=self._founding.cluster_id,
             waiting_reason=self._founding.waiting_reason() or self._core.waiting_reason(),
+            is_receiving_snapshot=self._core.is_receiving_snapshot(),
             proposals_pending=len(self._proposals),
             commit_seconds=self._commit_seconds,
             first_index=self._journal.first_index,

@@ -7,6 +7,7 @@ snapshot is a read transaction, so it does not block the writer.
 
 from __future__ import annotations
 
+from functools import cached_property
 from hashlib import blake2b
 from struct import Struct
 from typing import Any, NamedTuple
@@ -25,8 +26,8 @@ CLEARED_ENTRIES_MAX = 10_000
 """Rows deleted per `clear_tables` call from a table that is too large to drop at once: a few milliseconds."""
 
 _LENGTHS = Struct(">II")
-_POSITION = Struct(">BQ")
-"""The table's number and the sum of its rows so far. The last key read follows."""
+_POSITION = Struct(">BQQ")
+"""The table's number, and the sum and the number of its rows so far. The last key read follows."""
 _DIGEST = "#digest"
 _Chunk = list[tuple[str, list[bytes]]]
 _ENCODER = msgspec.msgpack.Encoder()
@@ -61,7 +62,7 @@ class StateCopy:
         The same arguments always return the same chunk. Raise CorruptState if a row is damaged or a table does not
         match its sum, so a copy of a damaged state never gets its last chunk.
         """
-        number, total = _POSITION.unpack_from(position) if position else (0, 0)
+        number, total, count = _POSITION.unpack_from(position) if position else (0, 0, 0)
         after = position[_POSITION.size :]
         chunk: _Chunk = []
         with self._state.recording_damage():
@@ -72,10 +73,23 @@ class StateCopy:
                 if rows.pairs:
                     chunk.append((name, rows.pairs))
                 if bytes_max <= 0:
-                    return ChunkRead(_ENCODER.encode(chunk), _POSITION.pack(number, total) + rows.pairs[-2])
+                    position = _POSITION.pack(number, total, count + len(rows.pairs) // 2) + rows.pairs[-2]
+                    return ChunkRead(_ENCODER.encode(chunk), position)
                 self._transaction.ledger.check(table, total)
-                number, total, after = number + 1, 0, b""
+                number, total, count, after = number + 1, 0, 0, b""
         return ChunkRead(_ENCODER.encode([*chunk, (_DIGEST, [self._transaction.ledger.digest()])]), None)
+
+    def percent_before(self, position: bytes) -> int:
+        """Estimate the share of the snapshot's pages that precedes a position, from 0 to 100."""
+        if not position:
+            return 0
+        number, _, count = _POSITION.unpack_from(position)
+        rows = self._transaction.count(getattr(self._transaction.tables, TABLE_NAMES[number]))
+        return int(100 * (sum(self._pages[:number]) + self._pages[number] * count / rows) / sum(self._pages))
+
+    @cached_property
+    def _pages(self) -> list[int]:
+        return [pages_of(self._transaction, getattr(self._transaction.tables, name)) for name in TABLE_NAMES]
 
     def close(self) -> None:
         """End the read transaction. Idempotent."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -107,6 +108,16 @@ def test_transfer_restarts_under_a_new_leader(bench: Bench) -> None:
     bench.start("n1")
     connect(bench, "n1")
     assert all_equal(bench)
+
+
+def test_the_status_shows_the_progress_of_a_transfer(bench: Bench) -> None:
+    left_behind(bench)
+    until_chunks_flow(bench, 20)
+    status = bench.nodes["n3"].status
+    assert status.is_receiving_snapshot
+    assert re.search(r"\([1-9]\d?% received\)", status.waiting_reason)
+    until_installed(bench)
+    assert (bench.nodes["n3"].status.is_receiving_snapshot, bench.nodes["n3"].status.waiting_reason) == (False, "")
 
 
 def test_chunks_from_a_deposed_leader_are_ignored(bench: Bench) -> None:

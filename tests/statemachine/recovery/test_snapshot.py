@@ -156,3 +156,17 @@ def _transfer_while_reading(source: Driver, target: Driver, seen: Callable[[], s
     assert words == [*names, "|", *names]
     assert int(index) in (number - 1, number)
     assert sorted(names) == sorted(f"n{item}" for item in range(1, int(index) + 1))
+
+
+def test_progress_rises_to_the_end_of_the_snapshot(driver: Driver) -> None:
+    for number in range(200):
+        driver.put(f"J{number}")
+    opened = driver.machine.open_snapshot()
+    position: bytes | None = b""
+    percents = []
+    while position is not None:
+        percents.append(opened.percent_before(position))
+        position = opened.read(position, 1000).position
+    opened.close()
+    assert percents == sorted(percents)
+    assert (percents[0], len(set(percents)) > 20, 70 < percents[-1] <= 100) == (0, True, True)

@@ -135,6 +135,10 @@ class ChainSnapshot:
                 found = cursor.next()
             return msgpack.packb(pairs), cursor.key() if found else None
 
+    def percent_before(self, position: bytes) -> int:
+        keys = list(self._transaction.cursor(db=self._database).iternext(values=False))
+        return 100 * sum(key < position for key in keys) // len(keys)
+
     def close(self) -> None:
         self._transaction.abort()
 
