@@ -17,11 +17,10 @@ from httpapi.framework.respond import READ_HEADERS, json_response, read_headers
 from httpapi.framework.routing import Routes
 from httpapi.framework.scopes import visible_status
 from node.base.clock import rfc3339
-from node.interface.jobs import JobFilter, JobView
+from node.interface.jobs import FORECAST_STEP_MS, Forecast, JobFilter, JobView
 from node.interface.responses import Count, Instant, IntervalResponse, ResponseBody
 from node.service.overview import OVERVIEW_LISTED_MAX, Period
 from node.service.scheduler import Scheduler
-from node.service.search.forecast import FORECAST_STEP_MS, Forecast
 from statemachine.model.fields import doc
 
 route = Routes(tag="overview")

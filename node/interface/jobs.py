@@ -151,3 +151,16 @@ class Preview:
     jitter_ms: int = 0
     excluded_ms: Sequence[int] = ()
     """Ticks in the same period that the job's calendars exclude, up to the requested count."""
+
+
+FORECAST_STEP_MS = 60_000
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Forecast:
+    """The scheduled starts in each minute from `start_ms` on, extrapolated if `jobs_examined` is below `jobs`."""
+
+    start_ms: int
+    runs: Sequence[int]
+    jobs: int
+    jobs_examined: int

@@ -11,11 +11,12 @@ from typing import Literal
 
 from node.archive.selection import bound_at
 from node.base.clock import rfc3339
+from node.interface.jobs import FORECAST_STEP_MS, Forecast
 from node.interface.paging import Consistency, Read
 from node.interface.responses import IntervalResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
-from node.service.search.forecast import FORECAST_STEP_MS, Forecast, forecast_of
+from node.service.search.forecast import forecast_of
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.health import Health
 from statemachine.model.records import Run, RunState

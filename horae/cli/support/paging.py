@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -28,7 +28,7 @@ def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callabl
 
 
 def page_fetcher(
-    page_at: Callable[..., Awaitable[dict[str, Any]]], *, limit: int, cursor: str | None, every: bool
+    page_at: Callable[..., Awaitable[Json]], *, limit: int, cursor: str | None, every: bool
 ) -> Callable[[Client], Awaitable[Json]]:
     """Return a function that fetches the first page with items or, with `every`, all pages merged into one.
 

@@ -16,14 +16,13 @@ from itertools import count, islice, repeat
 from typing import NamedTuple
 
 from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
+from node.interface.jobs import FORECAST_STEP_MS, Forecast
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of, spec_of
 from node.service.core.paging import in_turns
 from statemachine.model.records import BUCKETS
 from statemachine.queries.read_view import DueTick, ReadView
 from statemachine.store.keys import bucket_of
-
-FORECAST_STEP_MS = 60_000
 
 SAMPLE_JOBS = 10_000
 """Jobs whose schedules are evaluated. Up to this number, the forecast is exact."""
@@ -35,16 +34,6 @@ WORK_MAX = 400_000
 """Minutes with a start, summed over the distinct schedules: about a second."""
 WORK_S_MAX = 5.0
 """A limit for schedules that are unusually expensive, and for jobs that are not in the page cache."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Forecast:
-    """The scheduled starts in each minute from `start_ms` on, extrapolated if `jobs_examined` is below `jobs`."""
-
-    start_ms: int
-    runs: Sequence[int]
-    jobs: int
-    jobs_examined: int
 
 
 @dataclass(kw_only=True, slots=True)

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from node.interface.jobs import Forecast
 from node.service import overview
 from node.service.calendars import CalendarRequest
 from node.service.search import forecast
-from node.service.search.forecast import Forecast
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
