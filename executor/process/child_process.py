@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from executor.base.pacing import PacedStream
-from executor.process.reaper import RELEASE, REPORT, REPORT_BYTES_MAX, TERMINATE, ForkServer, Launch
+from executor.process.reaper import RELEASE, REPORT, REPORT_BYTES_MAX, TERMINATE, ForkServer, Launch, Report
 
 READ_BYTES = 64 * 1024
 """The default capacity of a pipe."""
@@ -96,20 +96,26 @@ class Child:
             self._send(RELEASE)
 
     def _on_report(self) -> None:
-        try:
-            data = self._control.recv(REPORT_BYTES_MAX)
-        except (BlockingIOError, ConnectionResetError):  # it exited with an unread request; its reports follow
-            return
-        if data:
-            report = REPORT.decode(data)
-            self.error = self.error or report.error
-            if not report.is_last:
-                if report.code is not None:
-                    self._has_exited = True
-                    self.on_exit(report.code)
-                    self._maybe_release()
+        """Read all pending reports. After a socket error, uvloop calls a reader once and never again."""
+        while True:
+            try:
+                data = self._control.recv(REPORT_BYTES_MAX)
+            except BlockingIOError:
                 return
-            self.code = report.code
+            except ConnectionResetError:  # The reaper exited with an unread request. Its reports follow.
+                continue
+            report = REPORT.decode(data) if data else Report(is_last=True)
+            self.error = self.error or report.error
+            if report.is_last:
+                self._end(report.code)
+                return
+            if report.code is not None:
+                self._has_exited = True
+                self.on_exit(report.code)
+                self._maybe_release()
+
+    def _end(self, code: int | None) -> None:
+        self.code = code
         self._loop.remove_reader(self._control.fileno())
         self._control.close()
         self._drain()
