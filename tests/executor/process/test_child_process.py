@@ -1,6 +1,7 @@
 """A command's end is noticed even if its reaper exits with an unread request, which resets the control socket."""
 
 import os
+import select
 import signal
 import socket
 from collections.abc import Callable, Iterator
@@ -37,6 +38,9 @@ async def test_command_ends_although_its_reaper_never_read_a_request(
     reaper, command = map(int, output.split())
     await until("the command has exited", lambda: is_gone(command))
     request_of(child, spawned.control)
+    exited = os.pidfd_open(reaper)
     os.kill(reaper, resume)
+    select.select([exited], [], [], 10)  # Block the loop, so that it sees the reset before any report.
+    os.close(exited)
     assert await child.wait_ended(10)
     assert child.code == code
