@@ -372,8 +372,8 @@ def completed_jobs_auto_delete(history: History) -> Iterator[Violation]:
 def _has_completed(state: FinalState, job: Job) -> bool:
     """Return whether the job's runs justify an auto-delete.
 
-    The job must have runs and no further tick, and the deletion must not have withdrawn a run. Runs that an update
-    withdrew have an earlier version.
+    The job must have runs, none of them in the dead list, and no further tick, and the deletion must not have
+    withdrawn a run. Runs that an update withdrew have an earlier version.
     """
     runs = runs_of(state, job.job_id)
     last_ms = max((run.until_ms or run.due_ms for run in runs if run.kind is RunKind.SCHEDULED), default=0)
@@ -383,7 +383,11 @@ def _has_completed(state: FinalState, job: Job) -> bool:
         or (job.ends_at_ms is not None and last_ms + _interval_ms(job) > job.ends_at_ms)
     )
     withdrawn = any(run.reason == SUPERSEDED and run.job_version == job.version for run in runs)
-    return job.after_completion == "delete" and has_ended and not withdrawn and bool(runs)
+    return job.after_completion == "delete" and has_ended and not withdrawn and bool(runs) and not _is_kept(state, runs)
+
+
+def _is_kept(state: FinalState, runs: Sequence[Run]) -> bool:
+    return any(state.dead_list.get(run.run_id) for run in runs)
 
 
 def _deleted_before_last_run(history: History) -> set[str]:
@@ -424,9 +428,11 @@ def _completed_long_ago(history: History, state: FinalState, job: Job) -> bool:
     runs = runs_of(state, job.job_id)
     if job.paused_ms is not None or not runs or not all(run.state in FINAL_STATES for run in runs):
         return False
-    if state.next_ms.get(job.job_id) is not None:
+    if state.next_ms.get(job.job_id) is not None or _is_kept(state, runs):
         return False
-    ended_ms = max(run.finished_ms or 0 for run in runs)
+    subjects = {job.job_id, *(run.run_id for run in runs)}
+    dismissals = [op for op in history.operations if op.kind in ("dismiss", "dismiss_dead") and op.subject in subjects]
+    ended_ms = max([*(run.finished_ms or 0 for run in runs), *(history.wall_ms(op.ended_s) for op in dismissals)])
     return history.healthy_s_since(ended_ms) > AUTO_ACTION_S
 
 

@@ -70,8 +70,10 @@ class PolicyJobGenerator:
 
     def _ends(self, now_s: float) -> dict[str, Any]:
         """Return a one-off, or a schedule with `max_runs` or an end time. Half of these jobs use auto-delete."""
-        after = {"after_completion": self._dice.choice(["keep", "delete"])}
+        after: dict[str, Any] = {"after_completion": self._dice.choice(["keep", "delete"])}
         which = self._dice.random()
+        if which < 0.1:  # Auto-delete must wait until the dead run is redriven or dismissed.
+            after["target"] = HttpTarget(url="http://sink.example/deadly")
         if which < 0.2:
             return {**after, "run_at": self._text(now_s + self._dice.uniform(0.0, 10.0))}
         times: dict[str, Any] = {"schedule": f"@every {self._dice.choice([1, 2, 3])}s"}

@@ -12,6 +12,7 @@ from statemachine.model.records import DeadRun, Death, Run
 from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import team_prefix
+from statemachine.store.schedule_cursor import request_completion_check
 from statemachine.store.tables import DEAD_LIST_KEY
 from statemachine.store.usage import add_to_count
 
@@ -102,6 +103,8 @@ def _update_group(ctx: ApplyContext, group: GroupKey, change: int) -> None:
     last = dead_list(ctx).slice_before(group)
     if last is None:
         transaction.delete(key, db=tables.dead_groups)
+        if ctx.version >= 5:  # `after_completion: delete` waits for the job's dead runs.
+            request_completion_check(ctx, group.job_id)
     else:
         transaction.put(key, GROUP_ROW.pack(runs + change, last.last), db=tables.dead_groups)
     for team in ("", group.team):

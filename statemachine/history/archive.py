@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.dead.changes import compact
+from statemachine.dead.redrives import current_retries_min
 from statemachine.history.retention import ended_ms, needed_from_ms
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.limits import ARCHIVE_AFTER_MS, STUBS_DELETED_MAX
@@ -168,6 +169,8 @@ def restore_run(ctx: ApplyContext, command: RestoreRun) -> PlainReply:
     # A later copy, with a higher fencing token, may have been archived since the proposer read this one.
     if command.sequence != read_history_status(ctx.transaction, ctx.tables).sequence:
         return PlainReply(code="version_conflict")
+    if run.retries < current_retries_min(ctx.transaction, ctx.tables, run.run_id):
+        return PlainReply(code="unknown_run")
     if ctx.job(run.job_id) is None:
         return PlainReply(code="unknown_job")
     if run.kind is RunKind.BACKFILL and ctx.transaction.get(key.nonce.encode(), db=ctx.tables.backfills) is None:

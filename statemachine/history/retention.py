@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from statemachine.dead.changes import unlist_run
 from statemachine.dead.dismiss import count_expired, delete_expired
+from statemachine.dead.redrives import expired_redrives, forget_redrives, redriven_run_ids
 from statemachine.model.limits import (
     BACKFILLS_KEPT_MS,
     BACKFILLS_SCAN_MAX,
@@ -115,7 +116,8 @@ def find_expired(
     # A run that died before the last kept one was due is older than it, and has expired too.
     dead_before_ms = min(max(keep.after_ms, 0 if last_kept is None else last_kept.due_ms), latest_ms)
     dead_rows = count_expired(transaction, tables, job, dead_before_ms)
-    if not (found or versions or backfills or tombstone or dead_rows):
+    redrives = _expired_redrives(transaction, tables, job, now_ms, is_removed=tombstone)
+    if not (found or versions or backfills or tombstone or dead_rows or redrives):
         return ExpiredRecords(None, scanned)
     item = PruneItem(
         job_id=job.job_id,
@@ -126,7 +128,7 @@ def find_expired(
         backfills=tuple(backfills),
         dead_before_ms=dead_before_ms if dead_rows else None,
     )
-    return ExpiredRecords(item, scanned + len(backfills) + dead_rows)
+    return ExpiredRecords(item, scanned + len(backfills) + dead_rows + len(redrives))
 
 
 def _last_kept(transaction: Transaction, tables: Tables, job_id: str, keep: RetentionRule) -> RunKey | None:
@@ -196,7 +198,7 @@ def jobs_to_check(
 
     Jobs without history are never read. Others that need no check are yielded as None, so the caller can pause.
     """
-    others = (tables.job_backfills, tables.job_runs, tables.dead_slices, tables.dismissed_runs)
+    others = (tables.job_backfills, tables.job_runs, tables.dead_slices, tables.dismissed_runs, tables.redriven_runs)
     sources = (tables.job_archive,) if only_deleted else (tables.job_archive, *others)
     rows = merge(*(_jobs_in(transaction, tables, table, after_id) for table in sources))
     for key, group in groupby(rows, itemgetter(0)):
@@ -320,6 +322,15 @@ def _is_tombstone_expired(transaction: Transaction, tables: Tables, job: Job, be
     return not has_runs and next(_backfills_of(transaction, tables, job.job_id), None) is None
 
 
+def _expired_redrives(
+    transaction: Transaction, tables: Tables, job: Job, now_ms: int, *, is_removed: bool
+) -> list[str]:
+    """Return the runs whose redrive can be forgotten. The archived runs of a removed job are never read."""
+    if is_removed:
+        return redriven_run_ids(transaction, tables, job.job_id)
+    return expired_redrives(transaction, tables, job.job_id, now_ms)
+
+
 # Applying PruneRuns
 
 
@@ -346,7 +357,9 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
         for key in list(_old_versions(ctx.transaction, ctx.tables, job)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
     _prune_backfills(ctx, job, item)
-    if item.job and _is_tombstone_expired(ctx.transaction, ctx.tables, job, ctx.now_ms - PRUNE_AFTER_MS):
+    is_removed = item.job and _is_tombstone_expired(ctx.transaction, ctx.tables, job, ctx.now_ms - PRUNE_AFTER_MS)
+    forget_redrives(ctx, _expired_redrives(ctx.transaction, ctx.tables, job, ctx.now_ms, is_removed=is_removed))
+    if is_removed and not redriven_run_ids(ctx.transaction, ctx.tables, job.job_id, 1):
         for key, _ in list(_archived(ctx.transaction, ctx.tables, job.job_id)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.job_stats)

@@ -1,36 +1,52 @@
 """Post-run actions: pause a job that keeps failing, and delete one that has completed.
 
-They run during the rollup, a second or two after a run ends. The completion check also runs when a backfill ends and
-when a change leaves a job without further ticks.
+They run during the rollup, a second or two after a run ends. The completion check also runs when a backfill ends, when
+a change leaves a job without further ticks, and when the last run of a group leaves the dead list.
 """
 
 from __future__ import annotations
 
+from itertools import chain
+
 from msgspec.structs import replace
 
+from statemachine.dead.changes import dead_list
+from statemachine.dead.index import groups_prefix
+from statemachine.dead.redrives import redriven_run_ids
 from statemachine.jobs.crud import remove_job
 from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.limits import COMPLETED_SCAN_MAX
 from statemachine.model.records import FINAL_STATES, Job, JobStats
-from statemachine.runs.finished_queue import request_completion_check
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import job_backfill_key
-from statemachine.store.schedule_cursor import is_over_budget, newest_runs, next_tick
+from statemachine.store.schedule_cursor import (
+    is_over_budget,
+    load_runs,
+    newest_runs,
+    next_tick,
+    request_completion_check,
+)
 
 
 def run_post_run_actions(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:
     """Apply `after_completion` and `pause_on_failure` to a live job, and return its updated statistics."""
     if maybe_remove(ctx, job):
-        return stats
+        # A job that is kept for its dead runs has nothing left to pause, and a pause would keep it for ever.
+        is_kept = ctx.job(job.job_id) is not None and job.pause_on_failure is not None
+        return replace(stats, failures_answered=stats.consecutive_failures) if is_kept else stats
     return stats if job.pause_on_failure is None else _maybe_pause(ctx, job, job.pause_on_failure, stats)
 
 
 def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
-    """Delete the job if it has completed and asks for auto-delete. Return whether it was deleted."""
+    """Delete the job if it has completed and asks for auto-delete. Return whether both are true.
+
+    Such a job is kept while it has runs in the dead list, because a redrive needs it.
+    """
     if job.after_completion != "delete" or not _is_completed(ctx, job):
         return False
-    remove_job(ctx, job)
+    if ctx.version < 5 or not any(dead_list(ctx).group_keys(groups_prefix(job.team, job.job_id))):
+        remove_job(ctx, job)
     return True
 
 
@@ -47,7 +63,7 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
 
 
 def _is_completed(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether the job has no future tick, no running backfill and no recent unfinished run.
+    """Return whether the job has no future tick, no running backfill and no unfinished run.
 
     A paused job is never complete, because a resume may still run the ticks that the pause skipped.
     """
@@ -56,9 +72,12 @@ def _is_completed(ctx: ApplyContext, job: Job) -> bool:
     if next_tick(ctx.transaction, ctx.tables, job) is not None or _is_backfilled(ctx, job):
         return False
     if is_over_budget(ctx, job.team):
-        request_completion_check(ctx, job)
+        request_completion_check(ctx, job.job_id)
         return False
-    return all(run.state in FINAL_STATES for run in newest_runs(ctx, job, COMPLETED_SCAN_MAX))
+    # A redriven run may be older than the newest ones.
+    redriven = redriven_run_ids(ctx.transaction, ctx.tables, job.job_id, COMPLETED_SCAN_MAX)
+    runs = chain(newest_runs(ctx, job, COMPLETED_SCAN_MAX), load_runs(ctx, job, redriven))
+    return all(run.state in FINAL_STATES for run in runs)
 
 
 def _is_backfilled(ctx: ApplyContext, job: Job) -> bool:

@@ -317,7 +317,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         doc("Pause the job after this many consecutive dead runs.", "Pause after dead runs", ge=1, le=1_000_000),
     ] = None
     after_completion: Annotated[
-        Literal["keep", "delete"], doc("Keep or delete the job after its last run finishes.", "After completion")
+        Literal["keep", "delete"],
+        doc("Keep or delete the job after its last run finishes. A run in the dead list keeps it.", "After completion"),
     ] = "keep"
     keep_runs: KeepRuns = None
     keep_days: KeepDays = None

@@ -681,8 +681,8 @@ class RollupEntry(Record, frozen=True, kw_only=True):
     run_id: str
     kind: RollupKind
     """ended: the run finished. reopened: it left the terminal `state`. retried: an attempt failed and will be retried.
-    started: a long run started late. waiting: it is late and has not started. spent: an update left the job without
-    ticks; there is no run, and `run_id` holds the job id. node_ended: a node run finished; only its parent counts.
+    started: a long run started late. waiting: it is late and has not started. spent: the job may have
+    completed; there is no run, and `run_id` holds the job id. node_ended: a node run finished; only its parent counts.
     start_delay: a long run started on time, or was already reported as late; only the time series count it."""
     state: RunState
     at_ms: int

@@ -917,7 +917,8 @@ class ArchiveRuns(Command, frozen=True, kw_only=True, tag="archive_runs"):
 class RestoreRun(Command, frozen=True, kw_only=True, tag="restore_run"):
     """Copy a dead run back from the archive, which had this sequence number when it was read.
 
-    Errors: `version_conflict` (the archive has changed), `unknown_job` (deleted), `unknown_backfill` (expired).
+    Errors: `version_conflict` (the archive has changed), `unknown_job` (deleted), `unknown_backfill` (expired),
+    `unknown_run` (the copy predates a redrive).
     """
 
     run: Run

@@ -15,6 +15,7 @@ from statemachine.access.idempotency import read_idempotency_entry
 from statemachine.cluster.backups import may_claim_backup, read_backup_status
 from statemachine.cluster.integrity import own_report, read_alarms
 from statemachine.dead.index import DeadList
+from statemachine.dead.redrives import current_retries_min
 from statemachine.history.activity import NO_TEAM, Interval, Resolution, count_queued, read_series
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.notifications import read_failures, read_outbox
@@ -690,6 +691,10 @@ class ReadView:
     ) -> ExpiredRecords:
         """Return the job's records that have expired under `keep`. `now_ms` is the cluster clock."""
         return find_expired(self._transaction, self._tables, job, keep, now_ms, runs_max)
+
+    def current_retries_min(self, run_id: str) -> int:
+        """Return the value of `retries` below which an archived copy of the run predates a redrive."""
+        return current_retries_min(self._transaction, self._tables, run_id)
 
     def history_status(self) -> HistoryStatus:
         return read_history_status(self._transaction, self._tables)

@@ -8,7 +8,7 @@ from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_THRESHOLD_MS
 from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import run_id_of
+from statemachine.store.schedule_cursor import request_completion_check
 
 _NODE = RunKind.NODE  # see lifecycle.py
 
@@ -46,13 +46,7 @@ def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:
 def maybe_request_completion_check(ctx: ApplyContext, job: Job) -> None:
     """Queue the auto-delete check for a job that a change left with no future ticks."""
     if job.after_completion == "delete" and job.first_due_ms is None:
-        request_completion_check(ctx, job)
-
-
-def request_completion_check(ctx: ApplyContext, job: Job) -> None:
-    """Make a later renewal check whether the job is complete."""
-    no_run = run_id_of(job.job_id, 0)
-    ctx.add_rollup_entry(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
+        request_completion_check(ctx, job.job_id)
 
 
 def _record_start_delay(ctx: ApplyContext, run: Run, late_ms: int | None) -> None:

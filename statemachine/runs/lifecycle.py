@@ -12,6 +12,7 @@ from typing import Any, Literal
 import msgspec
 
 from statemachine.dead.changes import list_run, unlist_run
+from statemachine.dead.redrives import note_redrive
 from statemachine.model.limits import ATTEMPTS_KEPT_MAX
 from statemachine.model.records import FINAL_STATES, Attempt, Job, Run, RunKind, RunState, TimerEntry, Wait
 from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
@@ -327,6 +328,7 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
         unlist_run(ctx, run)
+        note_redrive(ctx, run)
     else:
         unindex_state(ctx.transaction, ctx.tables, run)
 

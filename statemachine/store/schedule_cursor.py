@@ -6,13 +6,13 @@ has one row per job, at that tick.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, takewhile
 from typing import NamedTuple
 
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX
-from statemachine.model.records import DueEntry, Job, Run, RunState, SkipReason
+from statemachine.model.records import DueEntry, Job, RollupEntry, Run, RunState, SkipReason
 from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.protocol.events import DueChanged
 from statemachine.store.apply_context import ApplyContext
@@ -161,6 +161,12 @@ def notify_bucket_owner(ctx: ApplyContext, job_id: str, at_ms: int) -> None:
         ctx.emit(owner, DueChanged(at_ms=at_ms))
 
 
+def request_completion_check(ctx: ApplyContext, job_id: str) -> None:
+    """Make a later renewal check whether the job is complete."""
+    no_run = run_id_of(job_id, 0)
+    ctx.add_rollup_entry(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
+
+
 def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
     """Yield up to `limit` scheduled runs, then up to `limit` other runs, newest first."""
     for scheduled in (True, False):
@@ -172,15 +178,19 @@ def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
 
 
 def newest_runs(ctx: ApplyContext, job: Job, limit: int) -> Iterator[Run]:
-    """Load the runs of `newest_run_ids`, and charge them to the team's budget.
+    """Load the runs of `newest_run_ids`."""
+    return load_runs(ctx, job, newest_run_ids(ctx, job.job_id, limit))
+
+
+def load_runs(ctx: ApplyContext, job: Job, run_ids: Iterable[str]) -> Iterator[Run]:
+    """Yield those of the job's runs that are stored, and charge the reads to the team's budget.
 
     A limit per read is not enough, because one apply can contain a thousand commands that each read a job's history.
     """
-    for run_id in newest_run_ids(ctx, job.job_id, limit):
-        run = ctx.run(run_id)
-        assert run is not None, "a row must have its run"
+    for run_id in run_ids:
         ctx.history_reads[job.team] = ctx.history_reads.get(job.team, 0) + 1
-        yield run
+        if (run := ctx.run(run_id)) is not None:
+            yield run
 
 
 def is_over_budget(ctx: ApplyContext, team: str) -> bool:

@@ -102,6 +102,7 @@ class Tables:
     dead_group_order: Any  # team or nothing \0 last stamp, key of dead_groups → nothing
     dead_list_counts: Any  # team or nothing \0 → number of runs in the dead list
     dismissed_runs: Any  # job_id \0 stamp run_id → nothing: runs that were dismissed one by one
+    redriven_runs: Any  # job_id \0 run_id → lowest current `retries`, time of the redrive (dead/redrives.py)
     active_by_job: Any  # scope \0 run_id → "c" if catch-up: runs that count against a concurrency limit
     parked: Any  # scope \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
     fan_outs: Any  # team \0 class run_id → nothing: parent runs with work to do (dispatch/fan_out.py)

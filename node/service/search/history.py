@@ -23,7 +23,7 @@ from node.service.search.run_search import LONG_SEARCHES_MAX, find_runs, label_t
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import DAY_S
-from statemachine.model.records import FINAL_STATES, Job, Run, RunKind
+from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import node_runs_prefix, parse_run_id
 
@@ -52,9 +52,10 @@ class RunHistory(BaseService):
             if (key := parse_run_id(run_id)) is None or view.job(key.job_id) is None:
                 raise NotFound.of("run", run_id)
             selection, files = self._files(view, Selection.of_run(key.job_id, run_id))
+            retries_min = view.current_retries_min(run_id)
         async with _time_limit():
             runs, _ = await self._search(files, selection, 1)
-            if not runs or await self._expired(runs):
+            if not runs or runs[0].retries < retries_min or await self._expired(runs):
                 raise NotFound.of("run", run_id)
         return runs[0], read
 
@@ -105,7 +106,8 @@ class RunHistory(BaseService):
                 has_labels = label_test(view, selection)
                 for run in (run for run in found if has_labels(run.job_id)):
                     if (stored := view.run(run.run_id)) is None:
-                        archived.add(runs.setdefault(run.run_id, run).run_id)
+                        if run.state is not RunState.DEAD or run.retries >= view.current_retries_min(run.run_id):
+                            archived.add(runs.setdefault(run.run_id, run).run_id)
                     elif selection.matches(stored):  # a redrive may have changed it
                         runs[run.run_id] = with_pending_reason(view, stored)
         newest_first = (runs[run_id] for run_id in sorted(runs, reverse=True) if run_id >= cut_at)

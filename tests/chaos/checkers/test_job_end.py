@@ -185,3 +185,12 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
+
+
+def test_listed_dead_run_must_keep_its_job() -> None:
+    def violations(**fields: Any) -> int:
+        history = job_history(*DEAD, max_runs=2, **fields)
+        states = [replace(state, dead_list={DEAD[0].run_id: True}) for state in history.states]
+        return len(list(completed_jobs_auto_delete(replace(history, states=states))))
+
+    assert violations(**DELETED) and not violations(**DELETE)

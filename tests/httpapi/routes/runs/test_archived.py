@@ -13,10 +13,14 @@ from aiohttp.test_utils import TestClient
 from httpapi.middleware.authorization import Access
 from node.archive.parquet.query import Query
 from node.interface import shared_limit
+from node.leader.retention import RetentionScan
 from node.service.search import history
 from statemachine.model.history_files import DAY_MS
+from statemachine.model.limits import PRUNE_AFTER_MS
+from statemachine.protocol.commands import ChangeHistoryFiles, PruneRuns
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
+from tests.support.node.archive import files_of
 
 
 @pytest.fixture
@@ -222,3 +226,40 @@ async def test_run_on_all_nodes_is_listed_and_redriven_from_the_archive(
         assert (await answer(api, "POST", f"/v1/runs/{ids[redriven]}:redrive"))[0] == 200
     backend.finish(ids["node"])
     assert backend.run(ids["parent"]).state == "succeeded"
+
+
+async def expire_history(backend: Backend) -> None:
+    """Let the minimum retention pass, and run one retention scan."""
+    backend.set_time(backend.clock.now_ms + 2 * PRUNE_AFTER_MS)
+    with backend.reader.read_view() as view:
+        items = RetentionScan(keep_days=90).step(view)
+    backend.apply(PruneRuns(now_ms=backend.clock.now_ms, items=tuple(items)))
+
+
+@pytest.mark.parametrize("outcome", ["succeeded", "failed"])
+@pytest.mark.parametrize("loss", ["keep_runs", "keep_days", "file expires", "copied before the redrive"])
+async def test_dead_copy_stays_hidden_after_the_redriven_run_expires(
+    backend: Backend, api: TestClient, loss: str, outcome: str
+) -> None:
+    job_id, (_, other, run_id) = await job_with_runs(backend, "dds")
+    backend.archive([other, run_id], delete=loss != "copied before the redrive")
+    assert (await answer(api, "POST", f"/v1/runs/{run_id}:redrive"))[0] == 200
+    backend.finish(run_id, outcome=outcome)
+    if loss == "file expires":
+        backend.archive([run_id])
+        newer = files_of(backend)[0]
+        backend.apply(ChangeHistoryFiles(now_ms=backend.clock.now_ms, sequence=newer.sequence + 1, removed=(newer,)))
+    else:
+        setting = {"keep_days": 0.0001} if loss == "keep_days" else {"keep_runs": 1}
+        assert (await answer(api, "PATCH", f"/v1/jobs/{job_id}", json=setting))[0] == 200
+        await expire_history(backend)
+        assert (await answer(api, "PATCH", f"/v1/jobs/{job_id}", json=dict.fromkeys(setting)))[0] == 200
+    assert backend.run(run_id) is None
+
+    for path in ("/v1/runs?state=dead", f"/v1/jobs/{job_id}/runs?limit=1"):
+        assert {other, run_id}.intersection(await listed(api, path)) == {other}
+    assert run_id not in await listed(api, "/v1/dead-runs?limit=9")
+    for method, verb in (("GET", ""), ("POST", ":redrive"), ("POST", ":dismiss")):
+        assert (await answer(api, method, f"/v1/runs/{run_id}{verb}"))[0] == 404
+    await answer(api, "POST", "/v1/runs:redrive", json={"job_id": job_id})
+    assert backend.run(run_id) is None

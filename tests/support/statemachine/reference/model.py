@@ -13,6 +13,7 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
+from statemachine.dead.causes import cause_of
 from statemachine.model.fair_share import headroom
 from statemachine.model.records import (
     Attempt,
@@ -636,7 +637,7 @@ class Model:
             self.maybe_remove(self.jobs[backfill.job_id])
 
     def maybe_remove(self, job: Job) -> bool:
-        """Delete an auto-delete job that has no future ticks, running backfills or unfinished runs."""
+        """Delete an auto-delete job that has no future ticks, running backfills, dead runs or unfinished runs."""
         has_ticks = job.job_id in self.due or job.paused_ms is not None
         fills = any(
             backfill.job_id == job.job_id and backfill.state == "running" for backfill in self.backfills.values()
@@ -644,7 +645,8 @@ class Model:
         is_over = not has_ticks and not fills and all(run.state in FINAL for run in self.runs_of(job.job_id))
         if job.after_completion != "delete" or not is_over:
             return False
-        self.remove(job)
+        if not any(run.state is RunState.DEAD for run in self.runs_of(job.job_id)):
+            self.remove(job)
         return True
 
     # Ticks
@@ -1557,6 +1559,9 @@ class Model:
             job = self.jobs[job_id]
             if not self.maybe_remove(job) and job.pause_on_failure is not None:
                 self.pause_on_failures(job, job.pause_on_failure)
+            elif job_id in self.jobs and job.pause_on_failure is not None:
+                stats = self.history.stats_of(job_id)
+                self.history.handled_failures[job_id] = (stats.last_success_run_id, stats.consecutive_failures)
 
     def scan_late_runs(self) -> None:
         """Record each late waiting run once, in lane order."""
@@ -1620,6 +1625,8 @@ class Model:
             for run in going:
                 del self.runs[run.run_id]
                 self.fired_by.pop(run.run_id, None)
+                if run.state is RunState.DEAD and not self.has_dead_run_like(run):
+                    self.history.spent.add(job.job_id)
             pruned += [(run.run_id, run.attempt) for run in going]
             is_gone = job.job_id in self.deleted and not self.runs_of(job.job_id)
             kept_ms = MINUTE if is_gone else 30 * 24 * 60 * MINUTE
@@ -1636,6 +1643,10 @@ class Model:
         if pruned:
             self.events.append(("*", ev.RunsPruned(runs=tuple(pruned), by=self.proposer)))
         return c.PlainReply()
+
+    def has_dead_run_like(self, run: Run) -> bool:
+        others = self.runs_of(run.job_id)
+        return any(other.state is RunState.DEAD and cause_of(other) == cause_of(run) for other in others)
 
     def is_expired(self, run: Run) -> bool:
         ended_ms = max(run.finished_ms or 0, run.until_ms or run.due_ms)
