@@ -14,6 +14,8 @@ from raftlog.consensus.outbox import Outgoing
 from raftlog.ipc.server import LogServer
 from raftlog.replica.disk_pressure import DiskMonitor
 from raftlog.replica.node import RaftNode
+from raftlog.replica.ready import Ready
+from raftlog.standby import Standby
 from raftlog.transport.peers import Peers
 
 
@@ -36,6 +38,10 @@ class Driver:
         self._disk_monitor = disk_monitor
         self._selector = selector
         self._clock = clock
+        self._standby = Standby(self._turn_during_commit, selector)
+
+    def close(self) -> None:
+        self._standby.close()
 
     def run(self) -> str:
         """Run until the server finishes, and return its reason. The last tick is committed."""
@@ -45,20 +51,34 @@ class Driver:
 
     def turn(self) -> None:
         """Wait for input or the next deadline, then run one tick in the order that `RaftNode` requires."""
-        for key, mask in self._selector.select(self._wait_s()):
-            key.data(mask)
-        self._peers.turn()
-        self._server.turn()
+        self._read_input()
         ready = self._node.step()
         self._send(ready.immediate)
-        self._node.commit()
+        self._node.commit(self._standby)
         self._send(ready.held)
-        ready = self._disk_monitor.completed(ready)
-        self._server.deliver(replace(ready, status=replace(ready.status, peer_errors=self._peers.errors())))
+        self._deliver(self._node.refreshed(ready))
         self._send(self._disk_monitor.turn())
         self._peers.set_cluster_id(ready.status.cluster_id)
         self._peers.reach(self._node.peers_to_connect())
         self._peers.set_isolated(self._disk_monitor.should_isolate())
+
+    def _turn_during_commit(self) -> bool:
+        """Serve the peers and the node process without the disk. Return False once the node process has left."""
+        self._read_input()
+        ready = self._node.step_during_commit()
+        self._send(ready.immediate)
+        self._deliver(ready)
+        return self._server.finished is None
+
+    def _read_input(self) -> None:
+        for key, mask in self._selector.select(self._wait_s()):
+            key.data(mask)
+        self._peers.turn()
+        self._server.turn()
+
+    def _deliver(self, ready: Ready) -> None:
+        ready = self._disk_monitor.completed(ready)
+        self._server.deliver(replace(ready, status=replace(ready.status, peer_errors=self._peers.errors())))
 
     def _wait_s(self) -> float:
         deadline_s = min(self._node.next_deadline(), self._peers.next_turn_s(), self._server.next_turn_s())

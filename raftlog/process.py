@@ -167,7 +167,11 @@ def _started(
     server = LogServer(socket_path(settings.data_dir), node=disk_monitor, selector=selector, clock=monotonic)
     stack.callback(peers.close)
     stack.callback(server.close)
-    return Driver(node=node, peers=peers, server=server, disk_monitor=disk_monitor, selector=selector, clock=monotonic)
+    driver = Driver(
+        node=node, peers=peers, server=server, disk_monitor=disk_monitor, selector=selector, clock=monotonic
+    )
+    stack.callback(driver.close)
+    return driver
 
 
 def _peers(

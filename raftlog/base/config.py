@@ -35,6 +35,8 @@ class RaftConfig:
     """Upper limit of the apply budget, which grows to match the duration of the last commit. With a fixed budget, a
     node with a slow disk spends most of its time committing and never catches up.
     """
+    commit_wait_max_s: float = 8.0
+    """A leader steps down when one commit has lasted this long, even if no member is known to have a faster disk."""
     tick_wait_max_s: float = 0.25
     """Maximum interval between two ticks."""
 
@@ -150,7 +152,10 @@ class RaftConfig:
             (0 < self.batch_bytes_max <= self.envelope_bytes_max, "0 < batch_bytes_max <= envelope_bytes_max"),
             (0 < self.lane_bytes_min <= self.lane_bytes_max, "0 < lane_bytes_min <= lane_bytes_max"),
             (0 < self.client_target_s <= self.work_target_s, "0 < client_target_s <= work_target_s"),
-            (self.appended_bytes_max > 0, "appended_bytes_max > 0"),
+            (
+                0 < 2 * self.appended_bytes_max <= self.journal_cache_bytes,
+                "0 < 2 x appended_bytes_max <= journal_cache_bytes",
+            ),
             (
                 self.command_bytes_max < self.client_waiting_bytes_max <= self.waiting_bytes_max,
                 "command_bytes_max < client_waiting_bytes_max <= waiting_bytes_max",

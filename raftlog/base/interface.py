@@ -183,7 +183,9 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """True while this node receives the state from the leader. `waiting_reason` then gives the progress."""
     proposals_pending: int = 0
     commit_seconds: float = 0.0
-    """Duration of the last LMDB commit, including fsync."""
+    """Duration of the last LMDB commit, including its syncs, or of the commit in progress once that is longer."""
+    slow_disks: Mapping[str, float] = {}
+    """The seconds that a commit takes, for this node and each connected node whose disk is slow or stuck."""
     first_index: int = 1
     """Index of the oldest entry that has not been compacted."""
     log_bytes: int = 0

@@ -51,7 +51,9 @@ class AppendResponse(Message, tag="next_node_idx"):
     seq: Number
     next_index: Index = field(name="next_node_idx")
     rejected: bool = field(name="reset")
-    """True if the consistency check failed. Neither this nor `success` is set in the response to a stale leader."""
+    """True if the consistency check failed. Neither this nor `success` is set in the response to a stale leader, or
+    by a follower that will handle the request after its commit.
+    """
     success: bool
     joined: bool
     """True if the sender may count toward a quorum (see `Joining`)."""
@@ -66,18 +68,21 @@ class MembersReport(Message, tag="members"):
 # Elections.
 
 
-class VoteRequest(Message, tag="request_vote"):
+class VoteRequest(Message, tag="request_vote", omit_defaults=True):
     term: Number
     last_log_index: Number
     last_log_term: Number
     transfer: bool
     """True in a leadership transfer, which overrides leader stickiness."""
+    round: Number = 0
+    """Increases when the candidate asks again in the same term. The vote echoes it."""
 
 
-class Vote(Message, tag="response_vote"):
+class Vote(Message, tag="response_vote", omit_defaults=True):
     """A granted vote. A denied request gets no response."""
 
     term: Number
+    round: Number = 0
 
 
 class PreVoteRequest(Message, tag="pre_vote"):
@@ -187,13 +192,15 @@ class Position(NamedTuple):
     """The number of commits, over all starts, that changed the term, the vote or the log."""
 
 
-class Hello(Message, tag="hello"):
+class Hello(Message, tag="hello", omit_defaults=True):
     """Opens a connection."""
 
     seen: Position | None
     """The recipient's last position that the sender knows."""
     damage: tuple[Number, Annotated[str, Meta(max_length=REASON_LENGTH_MAX)]] | None
     """The `Damage` from which the sender is rebuilding."""
+    reports_latency: bool = False
+    """True if the sender's release sends and accepts `LatencyReport`."""
 
 
 class PositionReport(Message, tag="position"):
@@ -204,6 +211,12 @@ class DiskReport(Message, tag="disk", forbid_unknown_fields=True):
     """The sender's disk pressure; see replica/disk_pressure.py."""
 
     low: bool
+
+
+class LatencyReport(Message, tag="latency"):
+    """The duration of the sender's commits, or 0 if its disk is no longer slow; see replica/disk_latency.py."""
+
+    commit_ms: Number
 
 
 _DECODER: msgpack.Decoder[Message] = msgpack.Decoder(Union[*Message.__subclasses__()])

@@ -62,6 +62,8 @@ class SyncObjAdapter(syncobj.SyncObj, ABC):  # type: ignore[misc]  # the library
     last_applied: int = _alias("_SyncObj__raftLastApplied")
     leader: str | None = _alias("_SyncObj__raftLeader")
     election_deadline: float = _alias("_SyncObj__raftElectionDeadline")
+    vote_count: int = _alias("_SyncObj__votesCount")
+    """The votes of a candidate, including its own."""
     connected: set[str] = _alias("_SyncObj__connectedNodes")
     learners: set[str] = _alias("_SyncObj__readonlyNodes")
     """The connected peers that receive entries but count toward no quorum."""
@@ -104,6 +106,10 @@ class SyncObjAdapter(syncobj.SyncObj, ABC):  # type: ignore[misc]  # the library
     def _become_follower(self, term: int) -> None:
         """Enter a higher term, without a vote or a leader."""
         self._SyncObj__setCurrentTerm(term, None)
+        self._step_down()
+
+    def _step_down(self) -> None:
+        """Become a follower in the same term, which writes nothing."""
         self._SyncObj__setState(syncobj._RAFT_STATE.FOLLOWER)
         self.leader = None
 

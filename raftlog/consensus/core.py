@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftlog.base.errors import LogFatalError, LogHalted, MessageRejected
+from raftlog.base.interface import Role
 from raftlog.base.messages import (
     AppendEntries,
     AppendResponse,
@@ -27,6 +28,7 @@ from raftlog.base.messages import (
 from raftlog.consensus import guards
 from raftlog.consensus.conf_change import ConfChanges
 from raftlog.consensus.elections import Dependencies
+from raftlog.consensus.outbox import Outgoing
 from raftlog.consensus.replication import Progress, ResponseBuffer
 from raftlog.storage.entry_codec import REGULAR, Entry
 
@@ -43,15 +45,18 @@ class Core(ConfChanges):
         self.last_applied = applied_index
         if applied_index:
             self._joining.applied(self._journal.entry(applied_index)[2], applied_index)
-        self.committed()
         self.last_commit_s = 0.0
+        self.committed()
 
     # Queries and requests.
 
-    def committed(self) -> None:
-        """Record that everything appended and applied so far is durable."""
+    def committed(self, commit_s: float | None = None) -> None:
+        """Record that everything appended and applied so far is durable. `commit_s` is None if nothing was written."""
         self.durable_index = self._journal.last_index
         self.durable_applied_index = self.last_applied
+        if commit_s is not None:
+            self.last_commit_s = commit_s
+            self._adjust_timers(commit_s)
 
     def join_as_founder(self) -> None:
         self._joining.found()
@@ -122,7 +127,7 @@ class Core(ConfChanges):
 
         Raises LogHalted on a leader that cannot replay an entry, because it would block the cluster.
         """
-        before, term = self.commit_index, self.current_term
+        before = self.commit_index
         self._start_forced_campaign()
         self._run_tick()
         self._clear_forced_campaign()
@@ -131,14 +136,44 @@ class Core(ConfChanges):
                 f"this release cannot replay Raft log entry {self._unreplayable_index}, and a leader cannot request a "
                 "snapshot; run the previous release on this node until it has caught up (docs/runbooks/upgrade.md)"
             )
-        if self.current_term != term:
-            self._candidacy_ends_at = self._clock() + self._config.election_max_s
         if self.commit_index > before and not guards.is_durable(self.commit_index, self.durable_index):
             raise LogFatalError(
                 f"entry {self.commit_index} was committed before it was durable (durable index {self.durable_index})"
             )
         self._advance_transfer()
         self._snapshots_in.step(self._snapshot_floor())
+
+    # During a commit. These methods write nothing.
+
+    def preview(self, peer: str, message: Message) -> None:
+        """Do what cannot wait for a message that `receive` gets after the commit. Raises MessageRejected.
+
+        A follower echoes its leader's request. That acknowledges no entry. It only says that this node has not entered
+        a later term, which is all that check quorum and the read index need.
+        """
+        if not isinstance(message, AppendEntries | AppendResponse):
+            return
+        if message.term > self.current_term and self.is_leader():
+            self._step_down()
+        if isinstance(message, AppendEntries) and message.term == self.current_term and self.role() is Role.FOLLOWER:
+            if message.initial_members is not None:
+                self._check_initial_members(peer, message.initial_members)
+            self.leader = self.leader or peer
+            self._heard_leader_at = self._clock()
+            self._reset_election_timer()
+            next_index, joined = self.commit_index + 1, self._may_count()
+            echo = AppendResponse(message.term, message.seq, next_index, rejected=False, success=False, joined=joined)
+            self._outbox.immediate.append(Outgoing(peer, echo))
+
+    def tick_during_commit(self, waited_s: float) -> None:
+        """As leader, send heartbeats, or step down without a quorum or after waiting too long for the disk."""
+        if self.is_leader() and (waited_s >= self._config.commit_wait_max_s or not self.has_quorum()):
+            self._step_down()
+        if self.is_leader() and self._clock() > self.heartbeat_deadline:
+            self._broadcast_append()
+        self._advance_transfer()
+
+    # Output.
 
     def send_pending_appends(self, read_seq: int) -> None:
         """Send append_entries to followers that lack entries or the commit index, or must confirm a pending read."""
@@ -231,7 +266,7 @@ class Core(ConfChanges):
 
     def _update_progress(self, peer: str, message: AppendResponse) -> None:
         follower = self._progress[peer]
-        follower.echoed(message.seq, joined=message.joined)
+        follower.echoed(message)
         if not message.joined:
             self._forget_acknowledgements(peer, message.next_index)
         rewind = message.rejected and guards.is_new_rejection(message, follower.rejection_floor)

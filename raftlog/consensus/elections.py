@@ -8,12 +8,12 @@ Together, these rules prevent a partitioned or restarted node from deposing a he
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from math import inf
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.interface import Applier
+from raftlog.base.interface import Applier, Role
 from raftlog.base.members import majority_of
 from raftlog.base.messages import PreVoteRequest, PreVoteResponse, TimeoutNow, Vote, VoteRequest
 from raftlog.consensus import guards
@@ -83,15 +83,19 @@ class PreVotes:
 
 
 class VoteTracker:
-    """The nodes that voted for this node in the current term, so that each counts only once ("duplicate vote")."""
+    """The nodes that voted for this node in the current round, so that each counts only once ("duplicate vote").
+
+    A campaign has more than one round only if votes arrive too late to count.
+    """
 
     def __init__(self) -> None:
-        self._term = 0
+        self.round = 0
         self._voters: set[str] = set()
 
-    def is_first(self, term: int, voter: str) -> bool:
-        if term != self._term:
-            self._term, self._voters = term, set()
+    def start(self, round_number: int) -> None:
+        self.round, self._voters = round_number, set()
+
+    def is_first(self, voter: str) -> bool:
         if voter in self._voters:
             return False
         self._voters.add(voter)
@@ -140,8 +144,13 @@ class Elections(SyncObjAdapter):
         self._pre_votes = PreVotes(majority=self._majority, round_s=config.election_max_s)
         self._leader_transfer = LeaderTransfer()
         self._forced_campaign = False
+        self._is_transfer = False
+        """True if the current campaign is part of a leadership transfer."""
         self._heard_leader_at = -inf
-        self._candidacy_ends_at = -inf
+        self._candidacy_ends_at = self._postponed_to = -inf
+        self._durable_vote = journal.current_term, journal.voted_for
+        self._requested_round = 0
+        """The round of the vote request that is being handled."""
         has_history = journal.current_term > 0 and len(self._members) > 1
         self.abstains_until = self._clock() + config.startup_wait_s if has_history else -inf
         """Until this time, the node does not vote or count: a peer may yet report that its disk was rolled back."""
@@ -197,6 +206,8 @@ class Elections(SyncObjAdapter):
             return False
         if self._forced_campaign or self._pre_votes.is_won():
             self._pre_votes.reset()
+            self._votes.start(0)
+            self._is_transfer = self._forced_campaign
             return True
         self._send_pre_votes()
         return False
@@ -224,7 +235,32 @@ class Elections(SyncObjAdapter):
 
     def _request_vote(self, voter: str) -> None:
         last_term, last_index = self._last_entry()
-        self._outbox.put(voter, VoteRequest(self.current_term, last_index, last_term, transfer=self._forced_campaign))
+        request = VoteRequest(self.current_term, last_index, last_term, self._is_transfer, self._votes.round)
+        self._outbox.put(voter, request)
+
+    def _adjust_timers(self, commit_s: float) -> None:
+        """Adjust the election's timers after a commit of `commit_s` seconds.
+
+        After a vote, the election needs another node's commit, which may be as slow. A timer that expired during a slow
+        commit gets new jitter, once, because nodes that commit in step would otherwise campaign at the same moment.
+        """
+        now = self._clock()
+        if (vote := (self.current_term, self._journal.voted_for)) != self._durable_vote:
+            self._durable_vote = vote
+            self._candidacy_ends_at = now + self._config.election_max_s  # The requests leave now.
+            self.election_deadline += 2 * min(commit_s, self._config.commit_wait_max_s)
+        elif commit_s > self._config.heartbeat_s and self._postponed_to < self.election_deadline < now:
+            self.election_deadline = self._postponed_to = now + self._config.election_min_s * self._random.random()
+
+    def _request_votes_again(self) -> None:
+        """Discard the votes, and start another round. A voter whose vote is durable repeats it without a commit."""
+        self._votes.start(self._votes.round + 1)
+        self.vote_count = 1
+        self._candidacy_ends_at = self._clock() + self._config.election_max_s
+        self._pre_votes.reset()
+        self._reset_election_timer()
+        for peer in self._peers:
+            self._request_vote(peer)
 
     def _last_entry(self) -> tuple[int, int]:
         """Return the last entry's (term, index). The log with the greater pair is more up to date."""
@@ -258,10 +294,16 @@ class Elections(SyncObjAdapter):
         if not self._may_vote() or (self._has_active_leader() and not message.transfer):
             return
         self._pre_votes.reset()
-        self._handle_vote_request(peer, message)
+        self._requested_round = message.round
+        is_repeat = (message.term, peer) == (self.current_term, self._journal.voted_for) and message.round > 0
+        if is_repeat and (message.last_log_term, message.last_log_index) >= self._last_entry():
+            self._reset_election_timer()
+            self._grant_vote(peer)
+        else:
+            self._handle_vote_request(peer, message)
 
     def _grant_vote(self, candidate: str) -> None:
-        self._outbox.put(candidate, Vote(self.current_term))
+        self._outbox.put(candidate, Vote(self.current_term, self._requested_round))
 
     def _is_voter(self, voter: str) -> bool:
         return voter in self._members
@@ -271,9 +313,12 @@ class Elections(SyncObjAdapter):
         return self._clock() > self._candidacy_ends_at
 
     def _on_vote(self, peer: str, message: Vote) -> None:
-        if self._has_candidacy_expired():
+        is_current = (message.term, message.round) == (self.current_term, self._votes.round)
+        if not (is_current and self._is_voter(peer) and self.role() is Role.CANDIDATE):
             return
-        if self._is_voter(peer) and message.term == self.current_term and self._votes.is_first(message.term, peer):
+        if self._has_candidacy_expired():
+            self._request_votes_again()
+        elif self._votes.is_first(peer):
             self._handle_vote(peer, message)
 
     def _on_pre_vote(self, peer: str, message: PreVoteRequest) -> None:
@@ -302,8 +347,8 @@ class Elections(SyncObjAdapter):
 
     # Leadership transfer.
 
-    def start_transfer(self, peer: str | None) -> None:
-        """Start transferring leadership to `peer`, or to the most up-to-date follower.
+    def start_transfer(self, among: Collection[str] | None) -> None:
+        """Start transferring leadership to the most up-to-date follower of `among`, or of all.
 
         Does nothing if this node is not the leader, a transfer is in progress, or no responsive follower has been sent
         the whole log.
@@ -314,7 +359,7 @@ class Elections(SyncObjAdapter):
         eligible = [
             follower
             for follower in self._peers
-            if peer in (None, follower)
+            if (among is None or follower in among)
             and self.is_connected(follower)
             and self._responded_since(follower, now - self._config.election_min_s)
             and guards.was_sent_whole_log(self.next_index[follower], self._journal.last_index)

@@ -9,6 +9,7 @@ from raftlog.base.messages import (
     AppendEntries,
     AppendResponse,
     Hello,
+    LatencyReport,
     MembersReport,
     Message,
     PreVoteRequest,
@@ -28,7 +29,7 @@ from raftlog.base.messages import (
 
 IMMEDIATE: Final = frozenset(
     {AppendEntries, PreVoteRequest, PreVoteResponse, TimeoutNow, SnapshotOffer, SnapshotChunk, MembersReport}
-    | {Propose, ReadIndexRequest, ReadIndexResponse, Hello, StoreReport}
+    | {Propose, ReadIndexRequest, ReadIndexResponse, Hello, StoreReport, LatencyReport}
 )
 """Message types that may be sent before the tick's commit, because they do not depend on this node's unsaved writes:
 entries count only once acknowledged, read indexes and snapshots cover committed data, and pre-votes are not binding.

@@ -41,11 +41,12 @@ class Progress:
             self.in_flight.append((seq, size))
             self.in_flight_bytes += size
 
-    def echoed(self, seq: int, *, joined: bool) -> None:
-        self.has_joined = joined
-        if joined:
-            self.echoed_seq = max(self.echoed_seq, seq)
-        while self.in_flight and self.in_flight[0][0] <= seq:
+    def echoed(self, response: AppendResponse) -> None:
+        self.has_joined = response.joined
+        if response.joined:
+            self.echoed_seq = max(self.echoed_seq, response.seq)
+        is_handled = response.success or response.rejected
+        while is_handled and self.in_flight and self.in_flight[0][0] <= response.seq:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
 
     def clear_in_flight(self) -> None:

@@ -53,6 +53,7 @@ class Founding:
             founding_stores=meta.founding_stores(),
             is_rebuilding=identity.damage is not None,
         )
+        self._founding_term = meta.founding_term()
         self._is_fixed = bool(identity.cluster_id)
         self._maybe_found()
 
@@ -62,7 +63,7 @@ class Founding:
 
     def message(self, term: int) -> StoreReport | None:
         """Return the first message for a new connection, or None if the cluster ID is fixed by the configuration."""
-        own = self._own if term == self._meta.founding_term() else replace(self._own, founding_stores=())
+        own = self._own if term == self._founding_term else replace(self._own, founding_stores=())
         return None if self._is_fixed else own
 
     def take_changed(self) -> bool:
@@ -166,6 +167,7 @@ class Founding:
     def _enter(self, cluster_id: str, origin: str, stores: tuple[str, ...]) -> None:
         self._own = replace(self._own, cluster_id=cluster_id, origin=origin, founding_stores=stores)
         self._meta.put_cluster(cluster_id, stores)
+        self._founding_term = self._meta.founding_term()
         self._meta.put_origin(origin)
         self._changed = True
 

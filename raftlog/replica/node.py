@@ -9,6 +9,8 @@ The driver runs each tick in this order, on input or at `next_deadline()`:
     send ready.held             (acknowledgements, votes and results, which are now durable)
     deliver ready.results, ready.read_states, ready.events and ready.status
 
+While a commit is slow, the driver keeps passing inputs, and calls `step_during_commit()` instead of `step()`.
+
 Any exception other than RECOVERABLE_ERRORS aborts the open transaction and closes the node. Every later call raises
 LogFatalError, and the process must exit. The peer messages are in base/messages.py.
 """
@@ -18,8 +20,11 @@ from __future__ import annotations
 import logging
 import random as random_module
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from math import inf
 from types import TracebackType
+
+from msgspec.structs import replace
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import (
@@ -33,7 +38,9 @@ from raftlog.base.errors import (
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.base.members import Members
 from raftlog.base.messages import (
+    AppendResponse,
     Hello,
+    LatencyReport,
     Message,
     PositionReport,
     Propose,
@@ -47,6 +54,8 @@ from raftlog.consensus.adapter import LibraryContext
 from raftlog.consensus.core import Core
 from raftlog.consensus.elections import Dependencies
 from raftlog.consensus.outbox import Outbox, Outgoing
+from raftlog.replica.deferred import NEEDS_DISK, DeferredMessages, Received
+from raftlog.replica.disk_latency import DiskLatency
 from raftlog.replica.founding import Founding
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
 from raftlog.replica.read_index import LeaderReads, LocalReads
@@ -153,8 +162,11 @@ class RaftNode:
         self._results: list[Result] = []
         self._events: list[AppliedEvents] = []
         self._connections = ConnectionNumbers()
-        self._stepped = False
-        self._commit_seconds = 0.0
+        self._deferred = DeferredMessages(4 * config.in_flight_bytes_max)
+        self._latency = DiskLatency(identity.node, self._outbox, clock)
+        self._commit_started_at: float | None = None
+        """Set from a step until its commit has finished."""
+        self._has_transaction = self._is_status_stale = False
         try:
             self._core = self._open_store(random)
             self._founding = Founding(identity, self._meta, self._on_founded)
@@ -165,7 +177,7 @@ class RaftNode:
         self._call_guard = CallGuard(self._context, self.close)
         self._core.committed()
         self._reads = LocalReads(config, self._incarnation)
-        self._status = self._current_status()
+        self._status = self._durable_status = self._current_status()
 
     def _open_store(self, random: random_module.Random) -> Core:
         meta = MetaStore(self._disk)
@@ -234,7 +246,9 @@ class RaftNode:
             number = self._connections.open(peer)
             self._founding.forget(peer)
             if (greeting := self._founding.message(self._core.current_term)) is not None:
-                self._outbox.put(peer, greeting)
+                is_durable = greeting.cluster_id == self._durable_status.cluster_id
+                (self._outbox.immediate if is_durable else self._outbox.held).append(Outgoing(peer, greeting))
+            self._latency.disconnected(peer)
             self._rollback.connected(peer)
             self._core.peer_connected(peer)
             return number
@@ -244,6 +258,7 @@ class RaftNode:
         with self._call_guard:
             if self._connections.close(peer, connection):
                 self._founding.forget(peer)
+                self._latency.disconnected(peer)
                 self._rollback.disconnected(peer)
                 self._core.peer_disconnected(peer)
 
@@ -256,10 +271,14 @@ class RaftNode:
             if not self._connections.is_open(peer, connection):
                 return
             guards.check_message(message, self._config)
-            if isinstance(message, StoreReport):
-                self._founding.receive(peer, message)
-            elif self._founding.admits(peer, message):
-                self._dispatch(peer, message)
+            if self._commit_started_at is None:
+                self._handle_deferred()
+            elif self._needs_disk(message):
+                if self._durable_status.cluster_id and self._founding.admits(peer, message):
+                    self._core.preview(peer, message)
+                self._deferred.add(Received(peer, message, connection))
+                return
+            self._handle(peer, message)
 
     def propose(self, proposal: Proposal) -> None:
         """Accept a local proposal and retry it until a Ready contains its result or it is cancelled.
@@ -292,7 +311,7 @@ class RaftNode:
         if this node is not the leader or no member is eligible.
         """
         with self._call_guard:
-            self._core.start_transfer(peer)
+            self._core.start_transfer(None if peer is None else [peer])
 
     def change_member(self, node: str, address: str | None) -> None:
         """Promote a learner to a member at `address`, or demote a member if `address` is None, in the next step.
@@ -307,9 +326,10 @@ class RaftNode:
     def step(self) -> Ready:
         """Run elections, replication and apply. Must be followed by `commit()`."""
         with self._call_guard:
-            if self._stepped:
+            if self._commit_started_at is not None:
                 raise LogFatalError("step() was called before the previous step was committed")
-            self._stepped = True
+            self._commit_started_at = self._clock()
+            self._handle_deferred()
             self._announce_cluster()
             self._founding.log_waiting(self._clock())
             self._verify_incarnation()
@@ -319,24 +339,62 @@ class RaftNode:
             self._run_leader_work()
             self._core.send_snapshots()
             self._core.flush_responses()
-            self._rollback.step(self._journal.promises(), self._journal.membership.members)
-            return self._take_ready()
+            has_applied = self._core.last_applied != self._core.durable_applied_index
+            self._rollback.step(self._journal.promises(), self._journal.membership.members, has_applied=has_applied)
+            self._latency.step()
+            ready = self._take_ready(self._current_status(), self._core.last_applied)
+            self._has_transaction = self._disk.seal()
+            self._commit_started_at = self._clock()
+            self._latency.commit_started()
+            return ready
 
-    def commit(self) -> None:
-        """Make the step durable with one commit. No fsync occurs if nothing was written."""
-        if not self._stepped:
-            raise LogFatalError("commit() was called without a step")
-        self._stepped = False
+    def step_during_commit(self) -> Ready:
+        """Run the work that needs no disk: heartbeats, read indexes and forwarding. Handle the whole Ready at once."""
         with self._call_guard:
-            started = self._clock()
-            if self._disk.commit():
-                self._commit_seconds = self._core.last_commit_s = self._clock() - started
-            self._core.committed()
+            self._latency.commit_continues()
+            self._route_own()
+            self._core.tick_during_commit(self._latency.waited_s)
+            self._run_leader_work()
+            self._latency.step()
+            held, self._outbox.held = self._outbox.held, []
+            ready = self._take_ready(self._with_live_fields(self._durable_status), self._core.durable_applied_index)
+            self._outbox.held = held
+            self._is_status_stale = True
+            return ready
+
+    def commit(self, waiting: AbstractContextManager[None] | None = None) -> None:
+        """Make the step durable with one commit. No fsync occurs if nothing was written.
+
+        The wait for the disk happens inside `waiting`, where another thread may use this node.
+        """
+        if self._call_guard.is_closed or self._commit_started_at is None:
+            raise LogFatalError("commit() was called without a step, or after the log was closed")
+        try:
+            with waiting if waiting is not None and self._has_transaction else nullcontext():
+                wrote = self._disk.commit()
+        except BaseException:
+            self.close()
+            raise
+        self._core.committed(self._clock() - self._commit_started_at if wrote else None)
+        self._commit_started_at, self._disk.is_sealed = None, False
+        self._latency.commit_ended(wrote=wrote)
+        if self._is_status_stale:
+            self._status = self._current_status()
+        self._durable_status = self._status
+
+    def refreshed(self, ready: Ready) -> Ready:
+        """Return a committed step's Ready with the current status, if steps during the commit have outdated its own."""
+        is_stale, self._is_status_stale = self._is_status_stale, False
+        return replace(ready, status=self._status, status_changed=True) if is_stale else ready
 
     def next_deadline(self) -> float:
-        """Return the time, on `clock`, by which `step()` must be called again. It is now if work remains."""
+        """Return the time, on `clock`, by which the next step must run. It is now if work remains."""
         now = self._clock()
-        if self._core.has_backlog() or (self._leader_proposals.waits and not self._core.is_transferring()):
+        if self._commit_started_at is not None:
+            heartbeat = self._core.heartbeat_deadline + TIMER_SLACK_S if self._core.is_leader() else inf
+            return max(now, min(now + self._config.heartbeat_s, heartbeat))
+        has_proposals = self._leader_proposals.waits and not self._core.is_transferring()
+        if has_proposals or self._core.has_backlog() or self._deferred.messages or self._outbox.held:
             return now
         routed = inf
         if self._route() is not None:
@@ -428,6 +486,10 @@ class RaftNode:
             self._leader_proposals.reset()
             self._leader_reads.reset()
             return
+        if (successors := self._latency.successors(self._status.members)) and not self._core.is_transferring():
+            self._core.start_transfer(successors)
+            if self._core.is_transferring():
+                self._latency.handing_over()
         if self._core.has_applied_own_term():
             self._leader_reads.number(self._core.commit_index, self._core.next_append_seq())
         self._core.send_pending_appends(self._leader_reads.wanted_seq())
@@ -442,12 +504,33 @@ class RaftNode:
 
     # Message handlers.
 
+    def _needs_disk(self, message: Message) -> bool:
+        if isinstance(message, AppendResponse):
+            return message.term > self._core.current_term
+        return type(message) in NEEDS_DISK or not self._durable_status.cluster_id
+
+    def _handle_deferred(self) -> None:
+        for peer, message, connection in self._deferred.take() if self._deferred.messages else ():
+            try:
+                if self._connections.is_open(peer, connection):
+                    self._handle(peer, message)
+            except MessageRejected as error:  # Its sender will repeat it, and then lose the connection.
+                logger.debug("dropped a message from %s: %s", peer, error)
+
+    def _handle(self, peer: str, message: Message) -> None:
+        if isinstance(message, StoreReport):
+            self._founding.receive(peer, message)
+        elif self._founding.admits(peer, message):
+            self._dispatch(peer, message)
+
     def _dispatch(self, peer: str, message: Message) -> None:
         match message:
             case PositionReport():
                 self._rollback.on_position(peer, message)
             case Hello():
                 self._on_hello(peer, message)
+            case LatencyReport():
+                self._on_latency_report(peer, message)
             case Propose():
                 if self._core.is_leader():
                     proposal = guards.forwarded_proposal(peer, message.envelope)
@@ -464,8 +547,17 @@ class RaftNode:
 
     def _on_hello(self, peer: str, message: Hello) -> None:
         self._rollback.on_hello(peer, message)
+        if message.reports_latency:
+            self._latency.connected(peer)
         if all(map(self._rollback.has_verified, self._journal.membership.members.keys() - {self._identity.node})):
             self._core.abstains_until = -inf
+
+    def _on_latency_report(self, peer: str, message: LatencyReport) -> None:
+        """Record a peer's latency. If the leader is slow, test this disk with a write, because it may hand over."""
+        is_news = peer not in self._latency.slow_disks and self._identity.node not in self._latency.slow_disks
+        self._latency.on_report(peer, message)
+        if is_news and message.commit_ms and peer == self._core.leader and not self._disk.is_sealed:
+            self._meta.put_commit_index(self._journal.commit_index)
 
     # Applying.
 
@@ -507,9 +599,9 @@ class RaftNode:
 
     # Outputs.
 
-    def _take_ready(self) -> Ready:
+    def _take_ready(self, status: LogStatus, applied_index: int) -> Ready:
         immediate, held = self._outbox.take()
-        previous, self._status = self._status, self._current_status()
+        previous, self._status = self._status, status
         status_changed = _key_fields(previous) != _key_fields(self._status)
         status_changed |= (previous.joined, previous.damaged_peers) != (self._status.joined, self._status.damaged_peers)
         if status_changed:
@@ -520,10 +612,23 @@ class RaftNode:
             immediate=immediate,
             held=held,
             results=results,
-            read_states=self._reads.take_completed(self._core.last_applied),
+            read_states=self._reads.take_completed(applied_index),
             events=events,
             status=self._status,
             status_changed=status_changed,
+        )
+
+    def _with_live_fields(self, status: LogStatus) -> LogStatus:
+        """Update the fields of `status` that do not describe the stored state."""
+        return replace(
+            status,
+            role=self._core.role(),
+            leader=self._core.leader,
+            term=self._core.current_term,
+            quorum=self._core.has_quorum(),
+            disconnected=self._core.disconnected_members(),
+            commit_seconds=max(self._core.last_commit_s, self._latency.waited_s),
+            slow_disks=self._latency.slow_disks,
         )
 
     def _current_status(self) -> LogStatus:
@@ -542,7 +647,8 @@ class RaftNode:
             waiting_reason=self._founding.waiting_reason() or self._core.waiting_reason(),
             is_receiving_snapshot=self._core.is_receiving_snapshot(),
             proposals_pending=len(self._proposals),
-            commit_seconds=self._commit_seconds,
+            commit_seconds=self._core.last_commit_s,
+            slow_disks=self._latency.slow_disks,
             first_index=self._journal.first_index,
             log_bytes=self._core.log_bytes(),
             snapshots_sent=self._core.snapshots_out.installed,
@@ -555,7 +661,7 @@ class RaftNode:
 def _key_fields(status: LogStatus) -> tuple[object, ...]:
     """Return the fields whose changes are reported immediately."""
     cluster = status.cluster_id, status.waiting_reason
-    peers = status.members, status.disconnected
+    peers = status.members, status.disconnected, status.slow_disks
     return status.role, status.leader, status.term, status.quorum, peers, status.snapshots_received, cluster
 
 

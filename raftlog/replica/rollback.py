@@ -23,7 +23,9 @@ STARTS_KEPT_MAX: Final = 100
 PEERS_KEPT_MAX: Final = 300
 """Maximum stored positions of other nodes: every member and learner that can be connected, with some to spare."""
 SAVE_PERIOD_S: Final = 1.0
-"""Minimum interval between writes of the peers' positions. A peer's restart is written immediately."""
+"""Longest wait before the peers' positions are written. A peer's restart is written immediately."""
+SHARED_SAVE_PERIOD_S: Final = 0.1
+"""Minimum interval between writes of the positions in a tick that commits anyway, which saves a commit of their own."""
 
 
 def rolled_back(evidence: str) -> LogCorrupted:
@@ -55,7 +57,7 @@ class RollbackDetector:
         """None until this node has joined: until then it promises nothing."""
         self._promises: object = None
         self._seen = {peer: Position(*position) for peer, position in meta.peer_positions().items()}
-        self._save_at = inf
+        self._save_at, self._saved_at = inf, -inf
         self._verified: dict[str, tuple[Position | None, float]] = {}
         """For each connected peer whose hello was verified, the last position sent to it and the time."""
         self.incarnation_seen = 0
@@ -74,7 +76,7 @@ class RollbackDetector:
 
     def connected(self, peer: str) -> None:
         self.disconnected(peer)
-        self._outbox.put(peer, Hello(seen=self._seen.get(peer), damage=self._identity.damage))
+        self._outbox.put(peer, Hello(seen=self._seen.get(peer), damage=self._identity.damage, reports_latency=True))
 
     def disconnected(self, peer: str) -> None:
         self._verified.pop(peer, None)
@@ -106,15 +108,16 @@ class RollbackDetector:
         has_restarted = previous is None or previous[:2] != position[:2]
         self._save_at = min(self._save_at, self._clock() + (0.0 if has_restarted else SAVE_PERIOD_S))
 
-    def step(self, promises: object, members: Collection[str]) -> None:
+    def step(self, promises: object, members: Collection[str], *, has_applied: bool) -> None:
         """Count this tick's commit if it changes `promises`, and tell the `members`. Called last in the tick.
 
         A position is sent only once it is durable. It precedes the tick's other messages, so a peer that has received
         a vote or an acknowledgement also knows the position that includes it.
         """
         now = self._clock()
-        if now >= self._save_at:
-            self._save_at = inf
+        can_share = (has_applied or promises != self._promises) and now >= self._saved_at + SHARED_SAVE_PERIOD_S
+        if now >= self._save_at or (can_share and self._save_at < inf):
+            self._save_at, self._saved_at = inf, now
             self._meta.put_peer_positions(self._seen)
         if self._position is None:
             return

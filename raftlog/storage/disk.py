@@ -11,6 +11,7 @@ from typing import Any, Protocol
 import lmdb
 
 from raftlog.base.config import MIB
+from raftlog.base.errors import LogFatalError
 from raftlog.storage.corruption import DATA_NAME, check_catalog, check_files, check_length
 
 DATABASES_MAX = 256
@@ -64,6 +65,9 @@ def pages_of(stat: dict[str, int]) -> int:
 class Disk(Protocol):
     """A node's storage. The write transaction starts on first use and ends with `commit` or `abort`."""
 
+    is_sealed: bool
+    """True from `seal` until the node has seen the end of the commit. Only read transactions are allowed."""
+
     @property
     def environment(self) -> Any:
         """The lmdb.Environment, for opening named databases and read transactions."""
@@ -76,6 +80,10 @@ class Disk(Protocol):
 
     def database(self, name: str) -> Any:
         """Open or create a named database. No write transaction may be open."""
+        ...
+
+    def seal(self) -> bool:
+        """Forbid use of the write transaction, which is about to be committed. Return False if none is open."""
         ...
 
     def commit(self) -> bool:
@@ -116,9 +124,12 @@ class LmdbDisk:
         self._length = self._data.stat().st_size
         self._transaction: Any = None
         self._databases: dict[str, Any] = {}
+        self.is_sealed = False
 
     @property
     def transaction(self) -> Any:
+        if self.is_sealed:
+            raise LogFatalError("the write transaction was used during its commit")
         if self._transaction is None:
             self._transaction = self.environment.begin(write=True)
         return self._transaction
@@ -128,6 +139,10 @@ class LmdbDisk:
             assert self._transaction is None, "a database may be opened only between transactions"
             self._databases[name] = self.environment.open_db(name.encode())
         return self._databases[name]
+
+    def seal(self) -> bool:
+        self.is_sealed = True
+        return self._transaction is not None
 
     def commit(self) -> bool:
         if self._transaction is None:
@@ -146,6 +161,7 @@ class LmdbDisk:
             os.truncate(self._data, self._length)
 
     def abort(self) -> None:
+        self.is_sealed = False
         if self._transaction is not None:
             transaction, self._transaction = self._transaction, None
             transaction.abort()

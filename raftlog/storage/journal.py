@@ -205,7 +205,11 @@ class LmdbJournal:
             self._cache_first += 1
 
     def _read(self, index: int) -> Entry:
-        stored: Any = self._disk.transaction.get(_KEY.pack(index), db=self._database)
+        if self._disk.is_sealed:  # The entries that are being committed are in the cache.
+            with self._disk.environment.begin() as transaction:
+                stored: Any = transaction.get(_KEY.pack(index), db=self._database)
+        else:
+            stored = self._disk.transaction.get(_KEY.pack(index), db=self._database)
         if stored is None:
             error = LogCorrupted if self.first_index <= index <= self.last_index else LogFatalError
             raise error(f"entry {index} is missing from the log ({self.first_index} to {self.last_index})")

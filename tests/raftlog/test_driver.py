@@ -59,8 +59,11 @@ class Script:
         self.call("step")
         return Ready(**self.out, results=[], read_states=[], events=[], status=STATUS, status_changed=False)
 
-    def commit(self) -> None:
+    def commit(self, waiting: object) -> None:
         self.call("commit")
+
+    def refreshed(self, ready: Ready) -> Ready:
+        return ready
 
     def next_deadline(self) -> float:
         return self.deadlines["node"]
@@ -133,6 +136,7 @@ class Monitor:
 def script() -> Iterator[Script]:
     script = Script()
     yield script
+    script.driver.close()
     script.selector.close()
 
 

@@ -104,6 +104,10 @@ class SimulatedDisk(LmdbDisk):
         self._machine = machine
         machine.is_map_full = is_map_full
 
+    def has_writes(self) -> bool:
+        """Return True if the tick has used the write transaction, so that its commit may sync."""
+        return self._transaction is not None
+
     def commit(self) -> bool:
         if self._transaction is not None:
             self._machine.maybe_fail_commit(super().commit, self.abort)

@@ -25,6 +25,7 @@ from raftlog.ipc.protocol import socket_path
 from raftlog.ipc.service import LogService
 from raftlog.replica.node import RaftNode
 from raftlog.replica.ready import Ready
+from raftlog.standby import TAKEOVER_S
 from statemachine.protocol.codec import decode_event
 from statemachine.protocol.events import RunClaimed, SessionRenewed
 from statemachine.reader import StateReader
@@ -85,7 +86,8 @@ class RaftProcess:
         self._ended = ended
         self._charged_s = 0.0
         self._inbox: deque[tuple[str, int, Message]] = deque()
-        self._stepping = False
+        self._busy_until_s = 0.0
+        """During a commit, the time at which the standby thread takes over."""
         self._committing: tuple[VirtualHandle, Ready] | None = None
         self._wake_s = float("inf")
         self._machine = machine
@@ -140,7 +142,8 @@ class RaftProcess:
         self.wake_at(self._loop.now_s)
 
     def wake_at(self, at_s: float) -> None:
-        if at_s < self._wake_s and not self._stepping:  # The pending commit schedules the next step.
+        at_s = max(at_s, self._busy_until_s)
+        if at_s < self._wake_s:
             self._wake_s = at_s
             self._loop.call_at(at_s, self._step, at_s, context=self.process.context)
 
@@ -148,21 +151,29 @@ class RaftProcess:
         if at_s != self._wake_s:
             return  # Superseded by an earlier wake-up.
         self._wake_s = float("inf")
-        if self._stepping:
-            return  # The pending commit schedules the next step.
         try:
             while self._inbox:
                 source, number, message = self._inbox.popleft()
                 self.node.receive(source, message, connection=number)
             self._charged_s = 0.0
-            ready = self.node.step()
+            ready = self.node.step_during_commit() if self._committing else self.node.step()
         except Exception as error:
             self._exit_on_disk_error(error)
             return
-        self._stepping = True
         self._network.send(self.name, ready.immediate)
-        took_s = self._charged_s + self._rng.expovariate(1 / self._plan.commit_s) + self.slow_s
+        if self._committing:
+            self._service.deliver(ready)
+            self._wake_at_deadline()
+            return
+        slow_s = self.slow_s if self.disk.has_writes() else 0.0
+        took_s = self._charged_s + self._rng.expovariate(1 / self._plan.commit_s) + slow_s
         self._committing = self._commit_in(took_s, ready), ready
+        self._busy_until_s = self._loop.now_s + self._charged_s + 2 * TAKEOVER_S
+        if took_s > 2 * TAKEOVER_S:
+            self.wake()
+
+    def _wake_at_deadline(self) -> None:
+        self.wake_at(self._loop.now_s + max(self.node.next_deadline() - self._clock(), 0.0))
 
     def _commit_in(self, seconds: float, ready: Ready) -> VirtualHandle:
         return self._loop.call_later(seconds, self._commit, ready, context=self.process.context)
@@ -185,7 +196,7 @@ class RaftProcess:
     def _end(self, reason: str) -> None:
         """Mark the process dead now, so that callbacks queued during a pause do not run before the node reacts."""
         self.process.alive = False
-        self._stepping = True
+        self._busy_until_s = float("inf")
         self._ended(reason)
 
     def _commit(self, ready: Ready) -> None:
@@ -199,7 +210,7 @@ class RaftProcess:
         except Exception as error:
             self._exit_on_disk_error(error)
             return
-        self._stepping = False
+        self._busy_until_s, self._wake_s = 0.0, float("inf")
         if crashing and self._crash_at(AFTER_COMMIT):
             return
         if crashing:
@@ -207,10 +218,10 @@ class RaftProcess:
             self._crash_at(HALF_SENT)
             return
         self._network.send(self.name, ready.held)
-        self._service.deliver(ready)
+        self._service.deliver(self.node.refreshed(ready))
         if self._inbox:
             self.wake()
-        self.wake_at(self._loop.now_s + max(self.node.next_deadline() - self._clock(), 0.0))
+        self._wake_at_deadline()
 
     def _crash_at(self, moment: str) -> bool:
         assert self.crash_point is not None

@@ -31,7 +31,7 @@ def test_default_config_is_valid() -> None:
         ({"lane_bytes_min": 1024 * 1024}, "lane_bytes_min <= lane_bytes_max"),
         ({"client_target_s": 1.0}, "client_target_s <= work_target_s"),
         ({"client_waiting_bytes_max": 1024}, "command_bytes_max < client_waiting_bytes_max"),
-        ({"appended_bytes_max": 0}, "appended_bytes_max > 0"),
+        ({"appended_bytes_max": 0}, "appended_bytes_max <= journal_cache_bytes"),
         ({"tick_wait_max_s": 1.0}, "tick_wait_max_s <= election_min_s"),
         ({"command_bytes_max": 256 * 1024}, "command_bytes_max .+ <= envelope_bytes_max"),
         ({"append_batch_bytes": 256 * 1024}, "envelope_bytes_max < append_batch_bytes"),

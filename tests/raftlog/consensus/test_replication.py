@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from raftlog.base.messages import AppendResponse
 from raftlog.consensus.elections import VoteTracker
@@ -81,13 +82,15 @@ def test_echo_releases_in_flight_bytes() -> None:
     for seq, size in ((1, 100), (2, 0), (3, 50)):
         follower.sent(seq, size, commit_index=1)
     assert follower.in_flight_bytes == 150
-    follower.echoed(3, joined=False)
+    follower.echoed(replace(accepted(3, 2), joined=False))
     assert follower.in_flight_bytes == 0 and follower.echoed_seq == 0, "an empty store confirms nothing"
     follower.sent(3, 50, commit_index=1)
-    follower.echoed(2, joined=True)
+    follower.echoed(accepted(2, 2))
     assert (follower.in_flight_bytes, follower.echoed_seq) == (50, 2)
-    follower.echoed(1, joined=True)
+    follower.echoed(accepted(1, 2))
     assert follower.echoed_seq == 2, "the echoed sequence number never decreases"
+    follower.echoed(replace(accepted(3, 2), success=False))
+    assert (follower.in_flight_bytes, follower.echoed_seq) == (50, 3), "a follower in a commit still holds the entries"
     follower.clear_in_flight()
     assert follower.in_flight_bytes == 0
 
@@ -97,9 +100,10 @@ def test_rejection_is_new_only_above_the_floor() -> None:
     assert is_new_rejection(rejected(6), rejection_floor=5)
 
 
-def test_vote_counts_once_per_term() -> None:
+def test_vote_counts_once_per_round() -> None:
     votes = VoteTracker()
-    assert votes.is_first(1, "n2")
-    assert not votes.is_first(1, "n2")
-    assert votes.is_first(1, "n3")
-    assert votes.is_first(2, "n2")
+    assert votes.is_first("n2")
+    assert not votes.is_first("n2")
+    assert votes.is_first("n3")
+    votes.start(1)
+    assert votes.is_first("n2")

@@ -230,7 +230,7 @@ def test_entry_larger_than_an_envelope_is_rejected(bench: Bench, guard: Any) -> 
 
 def test_duplicate_vote_counts_once(bench_of_five: Bench, guard: Any) -> None:
     """n1's own vote and two from n2 are not a quorum of five."""
-    guard.remove(elections.VoteTracker, "is_first", lambda self, term, voter: True)
+    guard.remove(elections.VoteTracker, "is_first", lambda self, voter: True)
     bench = bench_of_five
     bench.campaign("n1")
     bench.step("n1")

@@ -25,6 +25,14 @@ class Faults:
         self.change_member()
         if self._simulator.plan.stale_disks:
             self._simulator.after(2.0, self.save_disk)
+        if self._simulator.plan.slow_disks:
+            self.change_disk_speeds()
+
+    def change_disk_speeds(self) -> None:
+        if not self._simulator.healing:
+            self._simulator.after(self._rng.uniform(1.0, 6.0), self.change_disk_speeds)
+            for machine in self._simulator.machines.values():
+                machine.slow_s = self._rng.choice([0.0, 0.0, 0.2, 0.7, 1.4, 4.0])
 
     def change_member(self) -> None:
         """Request a random membership change on every node, so that any node that believes it leads will try."""

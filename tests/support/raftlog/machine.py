@@ -48,6 +48,8 @@ class Plan:
     """Mean interval between membership changes, or None for none."""
     stale_disks: bool = False
     """True to put older copies of the disks back."""
+    slow_disks: bool = False
+    """True to change the speed of the disks every few seconds."""
 
     @classmethod
     def draw(cls, seed: int, duration_s: float) -> Plan:
@@ -94,6 +96,10 @@ class Machine:
         self.inbox: deque[tuple[str, int, Message]] = deque()
         self.busy_until = 0.0
         self.stepping = False
+        self.takeover_at = 0.0
+        """During a commit, the time at which the standby thread takes over."""
+        self.slow_s = 0.0
+        """Extra duration of each commit that writes."""
         self.wake_at = float("inf")
         self.next_seq = 1
         self.crash_point: str | None = None
@@ -108,6 +114,9 @@ class Machine:
     @property
     def is_healthy(self) -> bool:
         return self.node is not None and self.node.status.joined and not self.is_suspect
+
+    def has_writes(self) -> bool:
+        return self.disk is not None and self.disk._transaction is not None
 
     def clock(self) -> float:
         return self.offset + (self.world.now + self.charged_s) * self.rate

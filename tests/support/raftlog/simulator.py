@@ -23,6 +23,7 @@ from raftlog.base.errors import LogCorrupted
 from raftlog.base.interface import Proposal, Role
 from raftlog.base.messages import Message
 from raftlog.replica.ready import Ready
+from raftlog.standby import TAKEOVER_S
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.meta import MetaStore
 from tests.support.raftlog.faults import Faults
@@ -123,28 +124,36 @@ class Simulator:
         if machine.node is None or machine.life != life or self.now < machine.wake_at:
             return
         machine.wake_at = float("inf")
-        if machine.stepping:
-            return  # its commit schedules the next step
+        if machine.stepping and self.now < machine.takeover_at:
+            self.schedule(machine, machine.takeover_at)
+            return
         if self.now < machine.busy_until:
             self.schedule(machine, machine.busy_until)
             return
         try:
             for source, number, message in self.take_inbox(machine):
                 machine.node.receive(source, message, connection=number)
-            ready = machine.node.step()
+            ready = machine.node.step_during_commit() if machine.stepping else machine.node.step()
         except LogCorrupted as error:
             assert machine.is_suspect, f"{machine.name} has an intact disk but reported: {error}"
             self.crash(machine.name)
             shutil.rmtree(self.root / machine.name)
             machine.rebuilds, machine.is_suspect = machine.rebuilds + 1, False
             return
-        machine.stepping = True
         status = ready.status
         self.note("step", machine.name, status.role, status.term, status.commit_index, status.last_index)
         if status.role is Role.LEADER:
             self.checker.led(machine.name, status.term)
         self.network.send(machine, ready.immediate)
+        if machine.stepping:
+            self.deliver(machine, ready)
+            self.schedule(machine, self.node_time(machine, machine.node.next_deadline()))
+            return
+        machine.stepping, machine.takeover_at = True, self.now + machine.charged_s + 2 * TAKEOVER_S
         took = machine.charged_s + self._disks.expovariate(1 / self.plan.commit_s)
+        took += machine.slow_s if machine.has_writes() else 0.0
+        if self.now + took > machine.takeover_at:
+            self.schedule(machine, machine.takeover_at)
         machine.charged_s = 0.0
         self.after(took, self.commit, machine, life, ready)
 
@@ -211,6 +220,7 @@ class Simulator:
         for name in self.members:
             self.machines[name].busy_until = min(self.machines[name].busy_until, self.now)
             self.machines[name].crash_point = None
+            self.machines[name].slow_s = 0.0
             self.boot(name)
 
     # Workload.
@@ -263,7 +273,8 @@ class Simulator:
             assert machine.node is not None and machine.disk is not None
             assert not machine.outstanding, f"{machine.name} still waits for {sorted(machine.outstanding)}"
             assert not machine.read_floors, f"{machine.name} still waits for reads"
-            digests[machine.name] = machine.applier_view().digest(machine.disk.transaction)
+            with machine.disk.environment.begin() as transaction:
+                digests[machine.name] = machine.applier_view().digest(transaction)
         assert len(set(digests.values())) == 1, f"replicas differ: {digests}"
         members = {machine.node.status.members for machine in self.machines.values() if machine.node is not None}
         assert len(members) == 1, f"nodes count different members: {members}"
