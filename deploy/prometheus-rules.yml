@@ -74,6 +74,12 @@ groups:
         annotations:
           summary: "The clock on {{ $labels.instance }} is off by {{ $value }} s"
           description: Horae follows the median of the nodes' clocks. Fix time synchronization on this machine.
+      - alert: HoraeClockJump
+        expr: max(abs(horae_clock_jump_seconds{job="horae"})) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Most members' clocks have jumped by {{ $value }} s"
+          description: The cluster keeps its own time for five minutes. Correct the clocks, or run `horae cluster accept-time`.
       - alert: HoraeDiskLow
         expr: horae_disk_low{job="horae"} == 1
         labels: {severity: critical}

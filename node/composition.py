@@ -79,6 +79,7 @@ class NodeDependencies:
 class Node:
     runtime: Runtime
     service: Scheduler
+    skews: ClockSkews
 
 
 def compose(
@@ -183,4 +184,4 @@ def compose(
             metrics_text=metrics.text,
         ),
     )
-    return Node(runtime=runtime, service=service)
+    return Node(runtime=runtime, service=service, skews=skews)

@@ -42,6 +42,7 @@ from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import Session
 from statemachine.model.targets import REMOTE_TYPES, TARGET_TYPES
+from statemachine.model.timekeeping import age_cutoff_ms
 from statemachine.protocol.codec import Undecodable, decode_event
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import (
@@ -370,9 +371,9 @@ class Runtime:
     async def _prune(self) -> None:
         """Delete expired run logs. Use the cluster clock, because a local clock far ahead would expire every log."""
         with self._reader.read_view() as view:
-            clock_ms = view.clock_ms()
+            clock_ms, gaps = view.clock_ms(), view.clock_gaps()
         if clock_ms is not None:
-            await self._logs.prune(clock_ms - self._config.logs_keep_days * DAY_MS)
+            await self._logs.prune(age_cutoff_ms(gaps, clock_ms, self._config.logs_keep_days * DAY_MS))
 
 
 def _connection_errors(status: LogStatus) -> str:

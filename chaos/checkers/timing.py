@@ -8,19 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
+from chaos.history.events import Claimed, Defined, Finished, Fired, History, Violation
 from chaos.history.queries import accepted_claims, claims_of, first_deliveries, jobs_with_constant, latest_state
 from chaos.history.slots import SlotUsage
 from statemachine.model.records import FINAL_STATES, SkipReason
 
 BOUND_MS = 6_000
 """Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""
-AGREEING = 3
-"""Number of nodes with a session that are needed to outvote one wrong clock."""
-LEFT_ALONE_S = 25.0
-"""Minimum time for which a node must be the only one left before the cluster trusts its clock."""
-AGREED_S = 3.0
-"""Time for all nodes to learn the cluster time: two session renewals."""
 RECOVERED_S = 10.0
 """Time after healing for the backlog to clear."""
 DELAY_P99_MAX_S = 2.0
@@ -31,16 +25,10 @@ CLOCK_SKEW_S = 12.0
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
-    """Check that no tick is skipped as a misfire more than 6 s before its grace period ends.
-
-    Periods in which a wrong clock may set the cluster time are exempt.
-    """
-    exempt = untrusted_clock_windows(history)
+    """Check that no tick is skipped as a misfire more than 6 s before its grace period ends."""
     graces_s = _graces_s(history)
     for entry in history.truth:
         if not isinstance(entry, Fired) or entry.at_s is None or entry.job_id not in graces_s:
-            continue
-        if _within(entry.at_s, exempt):
             continue
         versions = graces_s[entry.job_id]
         grace_ms = round(1000 * versions[max(version for version in versions if version <= entry.version)])
@@ -62,45 +50,13 @@ def _graces_s(history: History) -> dict[str, dict[int, float]]:
 
 
 def no_early_starts(history: History) -> Iterator[Violation]:
-    """Check that no target is called more than 6 s before its run's release.
-
-    Periods in which a wrong clock may set the cluster time are exempt.
-    """
-    exempt = untrusted_clock_windows(history)
+    """Check that no target is called more than 6 s before its run's release."""
     claims = claims_of(history)
     for call in history.calls:
         claim = claims.get((call.run_id, call.token))
         early_ms = 0 if claim is None else claim.release_ms - history.wall_ms(call.at_s)
-        if early_ms > BOUND_MS and not _within(call.at_s, exempt):
+        if early_ms > BOUND_MS:
             yield Violation("start-delay", f"run {call.run_id} was started {early_ms / 1000:.1f} s early")
-
-
-def untrusted_clock_windows(history: History) -> list[tuple[float, float]]:
-    """Return the (start, end) times, in seconds, during which one wrong clock may set the cluster time.
-
-    A window opens when the first node opens a session, or `LEFT_ALONE_S` after all sessions but one have ended. It
-    closes once three nodes have sessions, because two nodes that disagree keep the previous cluster time.
-    """
-    times: list[tuple[float, float]] = []
-    live: dict[str, int] = {}
-    since_s: float | None = None
-    for entry in history.truth:
-        if isinstance(entry, SessionOpened) and entry.token_id is None:  # A stateless worker has no vote on the time.
-            live[entry.node] = entry.incarnation
-            if len(live) == 1:
-                since_s = entry.at_s
-            elif since_s is not None and len(live) >= AGREEING:
-                times.append((since_s, entry.at_s + AGREED_S))
-                since_s = None
-        elif isinstance(entry, SessionEnded) and live.get(entry.node) == entry.incarnation:
-            del live[entry.node]
-            if since_s is None and len(live) == 1:
-                since_s = entry.at_s + LEFT_ALONE_S
-    return times if since_s is None else [*times, (since_s, history.end_s)]
-
-
-def _within(at_s: float, times: list[tuple[float, float]]) -> bool:
-    return any(from_s <= at_s <= until_s for from_s, until_s in times)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -202,11 +158,8 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
 def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     """Check that no first delivery happens after the job's `start_deadline_s`, whatever its token.
 
-    If no call was recorded, a first claim that led to a result counts as the delivery. Periods in which a wrong clock
-    may set the cluster time are exempt, but only after a clock fault: these periods also follow ordinary outages.
+    If no call was recorded, a first claim that led to a result counts as the delivery.
     """
-    exempt = untrusted_clock_windows(history)
-    wrong_from_s = min((fault.at_s for fault in history.faults if fault.kind == "clock"), default=float("inf"))
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
     finished = accepted_claims(history, Finished)
     delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
@@ -214,7 +167,7 @@ def no_starts_after_deadline(history: History) -> Iterator[Violation]:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
             key = entry.run_id, entry.token
             started_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
-            if started_s is None or (started_s >= wrong_from_s and _within(started_s, exempt)):
+            if started_s is None:
                 continue
             late_s = (history.wall_ms(started_s) - entry.release_ms) / 1000 - deadline_s
             if late_s > CLOCK_SKEW_S:

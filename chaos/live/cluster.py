@@ -24,7 +24,7 @@ from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, log_in, open_session
 from chaos.live.network import BridgedNetwork, name_of
 from chaos.live.node import Exit, LiveNode
-from chaos.live.plan import FaultFailed, LivePlan
+from chaos.live.plan import CLOCK_KINDS, FaultFailed, LivePlan
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.requests import NodeUnreachable
@@ -131,7 +131,7 @@ class LiveCluster:
         await self._stack.aclose()
 
     async def _open(self) -> None:
-        if "clock" in self._plan.nemeses:
+        if CLOCK_KINDS.keys() & self._plan.nemeses:
             self._stack.callback(delete_stale_faketime_files)
         places = await self._places()
         for name, place in places.items():
@@ -196,7 +196,7 @@ class LiveCluster:
 
     def _environment(self, name: str) -> Mapping[str, str]:
         library = libfaketime()
-        if "clock" not in self._plan.nemeses or library is None:
+        if not CLOCK_KINDS.keys() & self._plan.nemeses or library is None:
             return {}
         self.set_clock(name, 0.0)
         return {

@@ -30,6 +30,10 @@ OUTAGE_S = 20.0
 AT_ONCE = (0.0,)
 """For a fault that is over once its nemesis has injected it."""
 OFFSETS_S = (1.0, 3.0, 30.0, 300.0, 3600.0)
+STEPS_S = (60.0, 3600.0, 365 * 24 * 3600.0)
+STEP_DURATIONS_S = (3.0, 6.0, 12.0, 40.0)
+CLOCK_KINDS = {"clock": OFFSETS_S, "clock-step": STEPS_S}
+"""The faults that need libfaketime, and their offsets."""
 PERIODS_S = (0.2, 0.7, 2.0)
 GAPS_S = (0.3, 1.0, 3.0)
 FIRST_S = 3.0
@@ -63,6 +67,7 @@ KINDS = {
     "reset": Kind(CUTS_S),
     "disk-full": Kind(CUTS_S),
     "clock": Kind(CUTS_S),
+    "clock-step": Kind(STEP_DURATIONS_S, exclusive=True),
     "restart": Kind(AT_ONCE),
     "rolling": Kind(AT_ONCE, exclusive=True),
     "upgrade": Kind(AT_ONCE, exclusive=True),
@@ -127,7 +132,7 @@ class PlannedFault:
     role: Role
     part: Part
     amount: float
-    """The offset in seconds for `clock`; the period for `flap` and `transfer`."""
+    """The offset in seconds for CLOCK_KINDS; the period for `flap` and `transfer`."""
     variant: bool
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
     drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
@@ -160,7 +165,7 @@ def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFa
     role: Role = rng.choice(("leader", "any", "any", "minority", "all"))
     part: Part = rng.choice(("both", "both", "node", "log"))
     lasts_s = rng.choice(KINDS[kind].durations_s) * rng.uniform(0.8, 1.2)
-    amount = rng.choice(OFFSETS_S) * rng.choice((-1, 1)) if kind == "clock" else rng.choice(PERIODS_S)
+    amount = rng.choice(CLOCK_KINDS[kind]) * rng.choice((-1, 1)) if kind in CLOCK_KINDS else rng.choice(PERIODS_S)
     return PlannedFault(
         number=number,
         at_s=at_s,

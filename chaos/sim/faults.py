@@ -17,6 +17,7 @@ from chaos.sim.environment.disk import CORRUPTIONS, DISK_FAULTS
 from chaos.sim.environment.network import CONNECTION_TIMEOUT_S, NO_PROCESS, Link
 from chaos.sim.environment.targets import TARGET_CRASH_POINTS
 from chaos.sim.environment.world import World
+from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
 from chaos.sim.hosts.worker import SimulatedWorker
@@ -49,6 +50,11 @@ OFFSET_SPACING_S = 10.0
 """Minimum difference between large clock offsets. Peers briefly remember a node's wrong clock after it is corrected, so
 the same offset on a second node could form a majority.
 """
+STEPS_S = tuple(sign * by_s for sign in (1, -1) for by_s in (200.0, 7200.0, 400 * 24 * 3600.0))
+"""Shared clock steps. None cancels one of JUMPS_S."""
+STEP_DURATIONS_S = (1.0, 4.0, 12.0, 60.0)
+STEP_STAGGERS_S = (0.0, 0.0, 0.3, 3.0)
+STEP_POLL_S = 0.05
 DRIFT_S = 8
 CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
 
@@ -482,9 +488,7 @@ def _all_disks_intact(faults: FaultInjector) -> bool:
 
 
 def clock(faults: FaultInjector) -> str:
-    """Step or slew a node's wall clock. Only one clock is far off at a time, because the cluster follows a
-    majority.
-    """
+    """Step or slew a node's wall clock. Only one clock is far off at a time."""
     node, by_s, drifts = faults.pick_node(), faults.rng.choice(JUMPS_S), faults.rng.random() < 0.2
     if abs(by_s) > SMALL_OFFSET_S_MAX:
         by_s += math.copysign(OFFSET_SPACING_S * list(faults.nodes).index(node.name), by_s)
@@ -502,6 +506,32 @@ def clock(faults: FaultInjector) -> str:
 def _drift(faults: FaultInjector, node: SimulatedNode, to_s: float) -> None:
     if abs(to_s) <= SMALL_OFFSET_S_MAX or faults.skewed_node is node:
         node.clock.offset_s = to_s
+
+
+def clock_step(faults: FaultInjector) -> str:
+    """Step the wall clocks of all hosts, or of a majority of the members, by the same amount, and correct them."""
+    rng, members = faults.rng, faults.world.members
+    by_s, seconds, stagger_s = rng.choice(STEPS_S), rng.choice(STEP_DURATIONS_S), rng.choice(STEP_STAGGERS_S)
+    majority, is_everyone = rng.sample(members, len(members) // 2 + 1), rng.random() < 0.6
+    everyone: list[Host] = [*faults.nodes.values(), *faults.workers.values()]
+    if any(host.clock.step_s for host in everyone):
+        return "skipped"
+    hosts = [host for host in everyone if is_everyone or host.name in majority]
+    _hold_step(faults, hosts, by_s, faults.world.loop.time(), stagger_s, seconds)
+    return f"{'all' if is_everyone else '+'.join(majority)} {by_s:+}s for {seconds}s"
+
+
+def _hold_step(
+    faults: FaultInjector, hosts: Sequence[Host], by_s: float, from_s: float, stagger_s: float, seconds: float
+) -> None:
+    """Keep the step until it ends, or until most members have restarted: they would take it for an outage."""
+    passed_s, members = faults.world.loop.time() - from_s, [faults.nodes[name] for name in faults.world.members]
+    keepers = sum(member.node is not None and member.node.skews.reading().time_ms is not None for member in members)
+    lasts = passed_s < seconds and 2 * keepers > len(members)
+    for number, host in enumerate(hosts):
+        host.clock.step_s = by_s if lasts and passed_s >= number * stagger_s else 0.0
+    if lasts:
+        faults.later(STEP_POLL_S, _hold_step, faults, hosts, by_s, from_s, stagger_s, seconds)
 
 
 def freeze(faults: FaultInjector) -> str:
@@ -669,5 +699,6 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "reset-storm": reset_storm,
     "learner": learner,
     "worker": worker,
+    "clock-step": clock_step,
 }
 """Faults by command-line name. Seeds draw from it by position, so a change alters what existing seeds do."""

@@ -620,6 +620,10 @@ class Client:
         """Resume a paused or restored cluster. With `skip_missed`, record the missed ticks as skipped."""
         await self._transport.send("POST", "/v1/cluster:resume", body={"skip_missed": skip_missed})
 
+    async def accept_time(self) -> Json:
+        """Follow the `clock_jump` that `cluster()` reports at once, and return it."""
+        return await self._json("POST", "/v1/cluster:accept-time")
+
     async def preview_resume(self, *, limit: int | None = None) -> Json:
         """Return the missed ticks and waiting runs that a resume would start, with up to `limit` jobs."""
         return await self._get("/v1/cluster/resume-preview", limit=limit)

@@ -33,6 +33,7 @@ from statemachine.model.records import (
     RunState,
     Token,
 )
+from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerSession
 from statemachine.store.keys import parent_id_of
 
@@ -222,7 +223,12 @@ def cluster(view: ClusterView) -> Json:
         pause=_pause(view.pause),
         workers=_fill(responses.WorkerTotalsResponse, view.workers),
         nodes=msgspec.to_builtins(view.nodes),
+        clock_jump=view.clock_jump and clock_jump(view.clock_jump),
     )
+
+
+def clock_jump(jump: ClockJump) -> Json:
+    return _fill(responses.ClockJumpResponse, jump, offset_s=jump.offset_ms / 1000)
 
 
 def _pause(pause: ClusterPause | None) -> Json | None:

@@ -545,6 +545,14 @@ class ClusterPauseResponse(ResponseBody, frozen=True, kw_only=True):
     restored: Annotated[bool, doc("True after a restore. Notifications and history retention are paused too.")]
 
 
+class ClockJumpResponse(ResponseBody, frozen=True, kw_only=True):
+    """A jump of most members' clocks that the cluster has not followed. Times are cluster time."""
+
+    offset_s: Annotated[float, doc("Seconds by which the clocks are ahead of the cluster time. Negative if behind.")]
+    since_at: Annotated[Instant, doc("Time of the jump.")]
+    accept_at: Annotated[Instant, doc("Time at which the cluster follows the clocks, unless they are corrected.")]
+
+
 class ClusterPausedResponse(ResponseBody, frozen=True, kw_only=True):
     """The result of pausing the cluster."""
 
@@ -625,6 +633,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]
     workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")]
     nodes: Annotated[list[NodeResponse], doc("The nodes that have a replica of the state.")]
+    clock_jump: Annotated[ClockJumpResponse | None, doc("The clock jump that the cluster is not following, or null.")]
 
 
 class NodeReportResponse(ResponseBody, frozen=True, kw_only=True):

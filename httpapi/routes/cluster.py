@@ -12,6 +12,7 @@ from httpapi.formats import render
 from httpapi.formats.decode import shorten
 from httpapi.formats.operations import BINARY, Response
 from httpapi.formats.responses import (
+    ClockJumpResponse,
     ClusterPausedResponse,
     ClusterResponse,
     LeaderResponse,
@@ -383,6 +384,23 @@ async def resume_cluster(api: Scheduler, body: ClusterResumeBody) -> web.Respons
     """
     await api.pause.resume(skip_missed=body.skip_missed)
     return web.Response(status=204)
+
+
+@route(
+    "POST",
+    "/v1/cluster:accept-time",
+    role="admin",
+    scope=scopes.all_teams,
+    responses={200: Response("The cluster time has followed this jump.", ClockJumpResponse)},
+    errors=(409,),
+)
+async def accept_time(api: Scheduler) -> web.Response:
+    """Accept a clock jump.
+
+    When most members' clocks jump by more than 15 seconds, the cluster keeps its own time for five minutes and reports
+    `clock_jump` in its status. This request makes it follow the clocks at once.
+    """
+    return json_response(render.clock_jump(await api.cluster.accept_time()))
 
 
 @route(

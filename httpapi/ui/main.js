@@ -1,7 +1,7 @@
 // Entry point: client-side navigation and keyboard shortcuts.
 
 import { element } from "./lib/dom.js";
-import { refreshPause } from "./components/pause_banner.js";
+import { refreshBanners } from "./components/cluster_banner.js";
 import { routeOf } from "./routes.js";
 import { updateHeader } from "./components/header.js";
 import { identity, loadIdentity } from "./lib/identity.js";
@@ -43,7 +43,7 @@ function showPage({ focus }) {
   } else {
     route.show(page);
   }
-  refreshPause();
+  refreshBanners();
   if (focus && !main.contains(document.activeElement)) heading.focus({ preventScroll: true });
 }
 

@@ -118,8 +118,10 @@ class Archiver:
         now_ms = self._now_ms()
         if now_ms is None:
             return False
+        with self._reader.read_view() as view:
+            gaps = view.clock_gaps()
         _, files = await read_manifest(self._reader)
-        if await self._expire_all(expired_files(files, now_ms, self._config.runs_keep_days), now_ms):
+        if await self._expire_all(expired_files(files, now_ms, gaps, self._config.runs_keep_days), now_ms):
             return True
         if self._log.status.low_disks:
             return False  # A merge needs room for two copies.

@@ -13,6 +13,7 @@ from node.archive.scan import SLICE_PAUSE_S, SLICE_ROWS, Partition, partition_of
 from node.archive.store import ArchiveStore
 from statemachine.history.retention import retention_of, retention_rule
 from statemachine.model.history_files import DAY_MS, HistoryFile
+from statemachine.model.timekeeping import Gaps, age_cutoff_ms
 from statemachine.reader import StateReader
 
 FILE_RUNS_MAX = 2_000_000
@@ -23,13 +24,13 @@ SETTLED_AFTER_MS = 12 * 3600 * 1000
 """Time without new runs after which a day's remaining small files are merged."""
 
 
-def expired_files(files: Iterable[HistoryFile], now_ms: int, keep_days: float) -> list[HistoryFile]:
+def expired_files(files: Iterable[HistoryFile], now_ms: int, gaps: Gaps, keep_days: float) -> list[HistoryFile]:
     """Return the files whose retention class has expired. `keep_days` applies to files without a retention class."""
-    return [
-        file
-        for file in files
-        if file.ended_ms < now_ms - (keep_days if file.keep_hours is None else file.keep_hours / 24) * DAY_MS
-    ]
+
+    def keep_ms(file: HistoryFile) -> int:
+        return round((keep_days if file.keep_hours is None else file.keep_hours / 24) * DAY_MS)
+
+    return [file for file in files if file.ended_ms < age_cutoff_ms(gaps, now_ms, keep_ms(file))]
 
 
 class KeptRuns(NamedTuple):
@@ -52,10 +53,11 @@ async def find_kept_runs(
     while counts := await asyncio.to_thread(lambda: next(batches, None)):
         for start in range(0, len(counts), SLICE_ROWS):
             with reader.read_view() as view:
+                gaps = view.clock_gaps()
                 for job_id, runs in counts[start : start + SLICE_ROWS]:
                     job = view.job(job_id)
                     team = None if job is None else view.team(job.team)
-                    if job is None or file.ended_ms < retention_rule(job, team, keep_days, now_ms).after_ms:
+                    if job is None or file.ended_ms < retention_rule(job, team, keep_days, now_ms, gaps).after_ms:
                         mask += b"\0" * runs
                     else:
                         mask += b"\1" * runs

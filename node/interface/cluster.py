@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from node.interface.responses import KeyUseResponse, NodeResponse
 from statemachine.model.records import Alarm, BackupStatus, ClusterPause, DiskUsage
+from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerTotals
 
 
@@ -45,3 +46,4 @@ class ClusterView:
     backup_interval_s: int | None
     keys: KeyUseResponse
     alarms: Sequence[Alarm]
+    clock_jump: ClockJump | None

@@ -87,7 +87,7 @@ class Notifier:
             if view.scheduling().is_restored:
                 return
             busy = _usage(self._in_progress.values())
-            for notification in view.notifications_until(self._clock.wall_ms()):
+            for notification in view.notifications_due(self._clock.wall_ms()):
                 key = notification.next_ms, notification.number
                 if key in self._in_progress or key in self._reported:
                     continue

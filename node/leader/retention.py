@@ -80,7 +80,7 @@ class RetentionScan:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
         if self._disk_low and job.deleted_ms is not None:
             return RetentionRule(after_ms=now_ms, runs=None)  # Otherwise deleting jobs would free nothing for days.
-        return retention_rule(job, view.team(job.team), self._keep_days, now_ms)
+        return retention_rule(job, view.team(job.team), self._keep_days, now_ms, view.clock_gaps())
 
 
 class RetentionLoop:

@@ -76,7 +76,7 @@ class Timekeeper:
         self._waiting_since_s = None
         before = timekeeping or Timekeeping()
         offsets_ms = [reading.wall_ms - now_ms for node, reading in readings.items() if node in members]
-        move_ms, jump = self._follow(now_ms, offsets_ms, len(members) // 2 + 1, before.jump)
+        move_ms, jump = self._follow(now_ms, offsets_ms, len(members) // 2 + 1, before)
         # A step takes effect when it is applied, on this node as on the others.
         step_ms = move_ms if abs(move_ms) > TRUSTED_MS and timekeeping is not None else 0
         self._skews.lead(now_ms + move_ms - step_ms)
@@ -101,13 +101,15 @@ class Timekeeper:
         return now_s - self._waiting_since_s < ALL_READINGS_WAIT_S and any(node not in disconnected for node in silent)
 
     def _follow(
-        self, now_ms: int, offsets_ms: Collection[int], majority: int, jump: ClockJump | None
+        self, now_ms: int, offsets_ms: Collection[int], majority: int, before: Timekeeping
     ) -> tuple[int, ClockJump | None]:
         """Return how far to move the time, and the jump to record. `offsets_ms` are the wall clocks less `now_ms`."""
-        middle_ms = median_ms(offsets_ms, 0, NEAR_MS) or 0
+        jump, middle_ms = before.jump, median_ms(offsets_ms, 0, NEAR_MS) or 0
         agree = sum(abs(offset_ms - middle_ms) <= NEAR_MS for offset_ms in offsets_ms) >= majority
         far_ms = [offset_ms for offset_ms in offsets_ms if abs(offset_ms) > CLOCK_SKEW_MAX_MS]
-        if agree and abs(middle_ms) <= CLOCK_SKEW_MAX_MS:
+        # If the clocks undo an accepted jump forward, the monotonic clock was right after all.
+        is_undone = before.step_ms > 0 > middle_ms and not is_clock_skewed(-middle_ms, before.step_ms)
+        if agree and (is_undone or abs(middle_ms) <= CLOCK_SKEW_MAX_MS):
             return middle_ms, None
         if not agree and len(far_ms) < majority:
             return 0, (None if len(offsets_ms) - len(far_ms) >= majority else jump)

@@ -67,6 +67,7 @@ from statemachine.model.records import (
     RunState,
     SkipReason,
 )
+from statemachine.model.timekeeping import age_cutoff_ms
 from statemachine.protocol.commands import (
     AnyReply,
     Command,
@@ -255,7 +256,7 @@ class Jobs(BaseService):
             if (
                 entry is None
                 or entry.digest != digest
-                or entry.created_ms + IDEMPOTENCY_KEPT_MS <= self._clock.wall_ms()
+                or entry.created_ms <= age_cutoff_ms(view.clock_gaps(), self._clock.wall_ms(), IDEMPOTENCY_KEPT_MS)
             ):
                 return None
             job = view.job(entry.job_id)

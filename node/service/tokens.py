@@ -37,6 +37,8 @@ from statemachine.queries.read_view import ReadView
 
 TOKEN_NAME_LENGTH_MAX = 100
 
+_CLUSTER_CALLER = Caller(caller_id=CLUSTER_KEY, name=CLUSTER_KEY, role="admin")
+
 
 class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to create an API token."""
@@ -140,17 +142,25 @@ class Tokens(BaseService):
     async def authenticate(self, text: str) -> Caller:
         """Return a token's caller. Raise Unauthorized, or Unavailable for an unknown token when there is no quorum."""
         now_ms = self._clock.wall_ms()
-        if any(is_cluster_token(secret, text, now_ms / 1000) for secret in self._deps.keys.cluster_secrets()):
-            return Caller(caller_id=CLUSTER_KEY, name=CLUSTER_KEY, role="admin")
+        if self._is_cluster_token(text, now_ms):
+            return _CLUSTER_CALLER
         parsed = parse_token(text)
         token = None if parsed is None else await self._find(parsed.token_id)
         if token is None or not token_matches(text, token.digest):
+            with self._reads.open_at(0) as (view, _):
+                jump = view.clock_jump()
+            # An operator who has to accept a clock jump creates the bootstrap token with a clock that has jumped.
+            if jump is not None and self._is_cluster_token(text, now_ms + jump.offset_ms):
+                return _CLUSTER_CALLER
             raise Unauthorized("The token is invalid or has been revoked.")
         if token.expires_ms is not None and token.expires_ms <= now_ms:
             raise Unauthorized(f"The token {token.name} has expired.")
         return Caller(
             caller_id=token.token_id, name=token.name, role=token.role, team=token.team, expires_ms=token.expires_ms
         )
+
+    def _is_cluster_token(self, text: str, now_ms: int) -> bool:
+        return any(is_cluster_token(secret, text, now_ms / 1000) for secret in self._deps.keys.cluster_secrets())
 
     def verify_completion_token(self, run_id: str, text: str) -> int | None:
         """Return the fencing token of the attempt that a completion token was issued for, or None if it is invalid."""

@@ -304,6 +304,11 @@ def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
         ("horae_runs_outstanding", "Runs that are queued, claimed or running.", view.outstanding_runs()),
         ("horae_rollup_backlog", "Run results not yet in job statistics and notifications.", view.rollup_backlog()),
         ("horae_cluster_paused", "1 if the whole cluster is paused.", view.scheduling().pause is not None),
+        (
+            "horae_clock_jump_seconds",
+            "Offset of most members' clocks from the cluster time, while the cluster does not follow them. Else 0.",
+            jump.offset_ms / 1000 if (jump := view.clock_jump()) else 0,
+        ),
         ("horae_notifications_pending", "Notifications waiting for delivery.", view.notifications_pending()),
     )
 

@@ -262,7 +262,7 @@ def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     cursor.first()
     oldest = decode_audit_entry(cursor.value())
-    if oldest.at_ms <= ctx.now_ms - AUDIT_KEPT_MS:
+    if oldest.at_ms <= ctx.age_cutoff_ms(AUDIT_KEPT_MS):
         return oldest
     held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
     used = ctx.transaction.count(ctx.tables.audit)

@@ -21,7 +21,7 @@ def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> Ide
     if key is None:
         return None
     entry = read_idempotency_entry(ctx.transaction, ctx.tables, team, key)
-    return entry if entry is not None and entry.created_ms + IDEMPOTENCY_KEPT_MS > ctx.now_ms else None
+    return entry if entry is not None and entry.created_ms > ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS) else None
 
 
 def read_idempotency_entry(transaction: Transaction, tables: Tables, team: str, key: str) -> IdempotencyEntry | None:
@@ -63,7 +63,7 @@ def _prune(ctx: ApplyContext, now_ms: int) -> None:
             return
         time_key = cursor.key()
         created_ms = U64.unpack_from(time_key)[0]
-        if created_ms + IDEMPOTENCY_KEPT_MS > now_ms:
+        if created_ms > ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS, now_ms):
             return
         cursor.delete()
         ctx.transaction.delete(time_key[U64.size :], db=ctx.tables.idempotency)

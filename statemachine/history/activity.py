@@ -215,7 +215,8 @@ def _add(ctx: ApplyContext, at_ms: int, total: Activity, teams: Mapping[str, Act
 
 def _prune(ctx: ApplyContext, resolution: Resolution) -> None:
     """Delete the oldest expired rows. The scan ends at the current interval at the latest, which has just got a row."""
-    end = _key(resolution, resolution.starts(ctx.now_ms)[0], NO_TEAM)
+    first_kept_ms = resolution.start_of(ctx.age_cutoff_ms(resolution.steps * resolution.step_ms))
+    end = _key(resolution, max(first_kept_ms, 0), NO_TEAM)
     cursor = ctx.transaction.cursor(db=ctx.tables.activity)
     cursor.set_range(_key(resolution, 0, NO_TEAM))
     for _ in range(ACTIVITY_PRUNED_MAX):

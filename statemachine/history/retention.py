@@ -30,10 +30,11 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, Team
+from statemachine.model.timekeeping import Gaps, age_cutoff_ms
 from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
 from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
 from statemachine.protocol.events import RunsPruned
-from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_gaps
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
@@ -79,10 +80,11 @@ def retention_of(job: Job, team: Team | None) -> tuple[float | None, int | None]
     )
 
 
-def retention_rule(job: Job, team: Team | None, keep_days: float, now_ms: int) -> RetentionRule:
+def retention_rule(job: Job, team: Team | None, keep_days: float, now_ms: int, gaps: Gaps) -> RetentionRule:
     """Return the history that a job keeps at `now_ms`. `keep_days` is the cluster's setting."""
     days, runs = retention_of(job, team)
-    return RetentionRule(after_ms=now_ms - round((keep_days if days is None else days) * DAY_S * 1000), runs=runs)
+    age_ms = round((keep_days if days is None else days) * DAY_S * 1000)
+    return RetentionRule(after_ms=age_cutoff_ms(gaps, now_ms, age_ms), runs=runs)
 
 
 # Scanning, outside apply
@@ -102,7 +104,7 @@ def find_expired(
     needed_ms, latest_ms = needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
     scanned = 0
-    last_kept = _last_kept(transaction, tables, job.job_id, keep)
+    last_kept = _last_kept(transaction, tables, job.job_id, keep, now_ms)
     for run_id, ended_before_ms in _expiry_candidates(transaction, tables, job.job_id, keep, last_kept, latest_ms):
         if len(found) == runs_max or scanned == PRUNE_SCAN_MAX:
             break
@@ -131,12 +133,16 @@ def find_expired(
     return ExpiredRecords(item, scanned + len(backfills) + dead_rows + len(redrives))
 
 
-def _last_kept(transaction: Transaction, tables: Tables, job_id: str, keep: RetentionRule) -> RunKey | None:
+def _last_kept(
+    transaction: Transaction, tables: Tables, job_id: str, keep: RetentionRule, now_ms: int
+) -> RunKey | None:
     """Return the oldest run that `keep_runs` keeps, or None if the job has fewer runs or no such limit."""
     if not keep.runs:
         return None
     # Node runs do not count. They sort just above their parent, so they expire with it.
-    counted = _newest(transaction, tables, job_id, LANE_END, node_runs=False)
+    # Nor do runs from a time that the clock has since gone back from, which would push out every new run.
+    end = U64.pack(now_ms + FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS)
+    counted = _newest(transaction, tables, job_id, end, node_runs=False)
     return parse_run_id(next(islice(counted, keep.runs - 1, None), ""))
 
 
@@ -158,7 +164,8 @@ def _expired_backfills(
     """Return the ids of the job's oldest expired backfills."""
     before_ms = _backfills_before_ms(transaction, tables, job, now_ms)
     if job.deleted_ms is not None and job.deleted_ms >= keep.after_ms:
-        before_ms = now_ms - BACKFILLS_KEPT_MS  # The archive may still have runs of the job.
+        # The archive may still have runs of the job.
+        before_ms = age_cutoff_ms(read_gaps(transaction, tables), now_ms, BACKFILLS_KEPT_MS)
     oldest = islice(_backfills_of(transaction, tables, job.job_id), BACKFILLS_SCAN_MAX)
     return [
         backfill.backfill_id for backfill in oldest if _is_backfill_expired(transaction, tables, backfill, before_ms)
@@ -298,7 +305,7 @@ def _backfills_before_ms(transaction: Transaction, tables: Tables, job: Job, now
     Backfills expire sooner if the job is deleted and has no runs left.
     """
     is_gone = job.deleted_ms is not None and _oldest_due_ms(transaction, tables, job.job_id) is None
-    return now_ms - (PRUNE_AFTER_MS if is_gone else BACKFILLS_KEPT_MS)
+    return age_cutoff_ms(read_gaps(transaction, tables), now_ms, PRUNE_AFTER_MS if is_gone else BACKFILLS_KEPT_MS)
 
 
 def _is_backfill_expired(transaction: Transaction, tables: Tables, backfill: Backfill, before_ms: int) -> bool:

@@ -29,6 +29,7 @@ from statemachine.model.limits import (
     JOB_ID_LENGTH_MAX,
     NODE_LENGTH_MAX,
     NONCE_LENGTH_MAX,
+    NOTIFICATION_BACKOFF_MAX_MS,
     PRUNED_RUNS_MAX,
     RUNS_SCAN_MAX,
     SECRET_NAME_LENGTH_MAX,
@@ -64,7 +65,7 @@ from statemachine.model.records import (
     Team,
     Token,
 )
-from statemachine.model.timekeeping import Timekeeping
+from statemachine.model.timekeeping import ClockJump, Gaps, Timekeeping
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
 from statemachine.protocol.codec import (
     decode_audit_entry,
@@ -93,6 +94,7 @@ from statemachine.store.apply_context import (
     ApplyContext,
     read_clock_ms,
     read_counters,
+    read_gaps,
     read_scheduling,
     read_timekeeping,
 )
@@ -544,6 +546,15 @@ class ReadView:
         """Return the history of the cluster clock, or None until the leader keeps the time."""
         return read_timekeeping(self._transaction, self._tables)
 
+    def clock_jump(self) -> ClockJump | None:
+        """Return the jump of the members' wall clocks that the cluster is not following, if any."""
+        timekeeping = self.timekeeping()
+        return None if timekeeping is None else timekeeping.jump
+
+    def clock_gaps(self) -> Gaps:
+        """Return the periods that the cluster clock skipped. Use `age_cutoff_ms` with them to delete by age."""
+        return read_gaps(self._transaction, self._tables)
+
     def alarms(self) -> tuple[Alarm, ...]:
         return read_alarms(self._transaction, self._tables)
 
@@ -672,6 +683,13 @@ class ReadView:
         for key, value in self._transaction.cursor(db=self._tables.outbox):
             if key >= end:
                 return
+            yield decode_notification(value)
+
+    def notifications_due(self, now_ms: int) -> Iterator[Notification]:
+        """Yield the notifications to deliver now. No backoff explains a distant time, so the clock has gone back."""
+        yield from self.notifications_until(now_ms)
+        distant = outbox_key(now_ms + NOTIFICATION_BACKOFF_MAX_MS + CLOCK_SKEW_MAX_MS, 0)
+        for _, value in self._transaction.rows(b"", distant, db=self._tables.outbox):
             yield decode_notification(value)
 
     def notification_failures(self, job_id: str) -> list[NotificationFailure]:

@@ -70,7 +70,7 @@ def has_row(ctx: ApplyContext, table: str, key: bytes) -> bool:
 
 
 def _is_past(ctx: ApplyContext, at_ms: int, threshold_ms: int) -> bool:
-    return ctx.clock_ms is not None and at_ms + threshold_ms < ctx.clock_ms
+    return ctx.clock_ms is not None and at_ms < ctx.age_cutoff_ms(threshold_ms, ctx.clock_ms)
 
 
 def _is_live(ctx: ApplyContext, node: str | None, incarnation: int | None = None) -> bool:

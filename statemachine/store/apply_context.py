@@ -25,7 +25,7 @@ from statemachine.model.records import (
     Session,
     Team,
 )
-from statemachine.model.timekeeping import Timekeeping
+from statemachine.model.timekeeping import Gaps, Timekeeping, age_cutoff_ms
 from statemachine.model.workers import WorkerPool, WorkerSession
 from statemachine.protocol.codec import (
     APPLYING_VERSION,
@@ -208,6 +208,11 @@ class ApplyContext:
         if self._clocks_changed:
             self._read_clocks()
         return self._now_ms
+
+    def age_cutoff_ms(self, age_ms: int, now_ms: int | None = None) -> int:
+        """Return the time up to which records are `age_ms` old, not counting time that the cluster clock skipped."""
+        gaps = () if self.timekeeping is None else self.timekeeping.gaps
+        return age_cutoff_ms(gaps, self.now_ms if now_ms is None else now_ms, age_ms)
 
     def is_clock_skewed(self, wall_ms: int) -> bool:
         """Return whether a wall clock is too far from the cluster clock to be trusted."""
@@ -492,6 +497,12 @@ def read_clock_ms(transaction: Transaction, tables: Tables) -> int | None:
 def read_timekeeping(transaction: Transaction, tables: Tables) -> Timekeeping | None:
     """Return the history of the cluster clock, or None until the leader keeps the time."""
     return transaction.read(TIMEKEEPING_KEY, tables.meta, _decode_timekeeping)
+
+
+def read_gaps(transaction: Transaction, tables: Tables) -> Gaps:
+    """Return the periods that the cluster clock skipped."""
+    timekeeping = read_timekeeping(transaction, tables)
+    return () if timekeeping is None else timekeeping.gaps
 
 
 def may_advance_clock(proposer: Session, now_ms: int, clock_ms: int | None) -> bool:

@@ -30,6 +30,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "reset": partitions.reset,
     "disk-full": storage.disk_full,
     "clock": processes.clock,
+    "clock-step": processes.clock_step,
     "restart": processes.restart,
     "rolling": processes.rolling,
     "upgrade": processes.upgrade,

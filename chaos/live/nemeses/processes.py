@@ -8,9 +8,12 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 
 from chaos.live.cluster import READY_S, LiveCluster
-from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of, paused, victims_of
+from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of, paused, require_ready, victims_of
 from chaos.live.node import LiveNode
 from chaos.live.plan import PlannedFault
+
+STEP_NOTICED_S = 2.0
+"""Time for libfaketime to apply an offset, and for a member that has just started to learn the cluster time."""
 
 
 @asynccontextmanager
@@ -94,7 +97,7 @@ async def _restart_in_turn(cluster: LiveCluster, builds: Iterable[tuple[LiveNode
 
 @asynccontextmanager
 async def clock(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Offset the wall clocks of at most a minority, because the cluster follows the majority's time."""
+    """Offset the wall clocks of at most a minority."""
     free = (len(cluster.nodes) - 1) // 2 - len(cluster.clock_offsets)
     candidates = [node for node in victims_of(cluster, planned, rng) if node.name not in cluster.clock_offsets]
     victims = candidates[: max(free, 0)]
@@ -105,3 +108,25 @@ async def clock(cluster: LiveCluster, planned: PlannedFault, rng: random.Random)
     finally:
         for node in victims:
             cluster.set_clock(node.name, 0.0)
+
+
+@asynccontextmanager
+async def clock_step(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Step the wall clocks of all processes, or of a majority of the members. With `variant`, also kill the leader."""
+    await require_ready(cluster)
+    await asyncio.sleep(STEP_NOTICED_S)
+    majority = rng.sample(list(cluster.nodes), len(cluster.nodes) // 2 + 1)
+    names = majority if planned.role == "minority" else list(cluster.processes)
+    try:
+        for name in names:
+            cluster.set_clock(name, planned.amount)
+        await asyncio.sleep(STEP_NOTICED_S)
+        killed = cluster.leader if planned.variant and len(cluster.nodes) > 1 else None
+        if killed is not None:
+            cluster.expect_exit(killed, EXIT_EXPECTED_S)
+            cluster.nodes[killed].kill()
+        yield f"{'+'.join(names)} {planned.amount:+g} s{f', {killed} killed' if killed else ''}"
+    finally:
+        for name in names:
+            cluster.set_clock(name, 0.0)
+        await asyncio.sleep(STEP_NOTICED_S)  # The next fault may restart all members.

@@ -32,6 +32,8 @@ class SimulatedClock:
         self._booted_s = booted_s
         self.offset_s = offset_s
         """Seconds by which the wall clock is ahead of true time."""
+        self.step_s = 0.0
+        """Extra offset that this clock shares with others."""
         self.strobe_s = 0.0
         """Extra offset applied during every other STROBE_S interval."""
         self.frozen_s: float | None = None
@@ -46,7 +48,7 @@ class SimulatedClock:
     def wall_ms(self) -> int:
         now_s = self._loop.now_s if self.frozen_s is None else self.frozen_s
         strobe_s = self.strobe_s if self.strobe_s and int(self._loop.now_s / STROBE_S) % 2 else 0.0
-        return self._epoch_ms + int((now_s + self.offset_s + strobe_s) * 1000)
+        return self._epoch_ms + int((now_s + self.offset_s + self.step_s + strobe_s) * 1000)
 
     def monotonic(self) -> float:
         return self._booted_s + self._loop.now_s * self.rate
@@ -55,7 +57,7 @@ class SimulatedClock:
 
     def repair(self) -> None:
         """Reset the wall clock to true time."""
-        self.offset_s = self.strobe_s = 0.0
+        self.offset_s = self.step_s = self.strobe_s = 0.0
         self.frozen_s = None
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from horae.cli.cluster.backup import backup, forget_history, restore, verify_backup
+from horae.cli.cluster.clock import accept_time
 from horae.cli.cluster.init import init, init_node, renew_certs
 from horae.cli.cluster.keys import keys
 from horae.cli.cluster.nodes import add, drain, purge, remove, transfer, workers
@@ -23,6 +24,7 @@ def cluster() -> None:
     """
 
 
+cluster.add_command(accept_time)
 cluster.add_command(add)
 cluster.add_command(alarm)
 cluster.add_command(backup)

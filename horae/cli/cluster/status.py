@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from horae.cli.cluster.clock import describe_jump
 from horae.cli.cluster.nodes import describe_held_runs, describe_workers
 from horae.cli.cluster.offline import mib
 from horae.cli.cluster.pause import describe_pause
@@ -95,6 +96,8 @@ def _backups(backups: Json) -> str:
 
 def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
+    if jump := view.pop("clock_jump", None):
+        view["clock_jump"] = describe_jump(jump)
     view["workers"] = describe_workers(view["workers"])
     if view["database"] is not None:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from statistics import median_low
 from typing import Literal, NamedTuple
 
+from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
 from horae.cli.cluster.nodes import describe_held_runs
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
@@ -172,6 +173,8 @@ def check_versions(facts: Facts) -> Iterator[Note]:
 
 def check_clocks(facts: Facts) -> Iterator[Note]:
     """Compare the clocks of one collection with their median. Report only skew that network delay cannot explain."""
+    if jump := facts.status.get("clock_jump"):
+        yield Note("error", describe_jump(jump), JUMP_REMEDY)
     reports = max((item["reports"] for item in facts.diagnostics.values()), key=len)
     if len(reports) < 2:
         yield Note("skipped", "Only one node responded")

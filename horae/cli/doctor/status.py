@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
 from horae.cli.support.api import ClusterUnavailable, client_options, optional
@@ -151,6 +152,8 @@ def _cluster(cluster: Json) -> Iterator[str]:
     yield f"{live}, leader {cluster['leader']}" if cluster["quorum"] else f"NO QUORUM, {live}"
     if cluster["pause"]:
         yield describe_pause(cluster["pause"])
+    if jump := cluster.get("clock_jump"):
+        yield f"CLOCK JUMP: {describe_jump(jump)}. {JUMP_REMEDY}"
     if cluster["alarms"]:
         yield f"{plural(len(cluster['alarms']), 'ALARM', 'ALARMS')}: see `horae cluster alarm list`"
     for node in nodes:

@@ -17,7 +17,7 @@ from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
 from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
-from chaos.live.plan import KINDS, WITHOUT_NAMESPACES, WORKER_KINDS, WORKERS, LivePlan
+from chaos.live.plan import CLOCK_KINDS, KINDS, WITHOUT_NAMESPACES, WORKER_KINDS, WORKERS, LivePlan
 from chaos.live.run import LiveRun, LiveVerdict
 from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.tools.chaos_report import PAGE, write_page
@@ -134,9 +134,9 @@ def _available(kinds: tuple[str, ...], missing: list[str], upgrade_to: Path | No
     if missing:
         kept = ", ".join(WITHOUT_NAMESPACES)
         click.echo(f"network namespaces unavailable ({', '.join(missing)}); injecting only {kept} on loopback")
-    if "clock" in possible and libfaketime() is None:
+    if CLOCK_KINDS.keys() & possible and libfaketime() is None:
         click.echo("libfaketime not found; skipping clock faults")
-        possible = tuple(kind for kind in possible if kind != "clock")
+        possible = tuple(kind for kind in possible if kind not in CLOCK_KINDS)
     if "upgrade" in possible and upgrade_to is None:
         click.echo("--upgrade-to not given; skipping upgrade faults")
         possible = tuple(kind for kind in possible if kind != "upgrade")

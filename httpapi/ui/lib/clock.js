@@ -2,6 +2,7 @@
 
 const MIN_CORRECTION_MS = 2000;
 let offset = 0;
+let jump = 0;
 
 /** Correct for a wrong browser clock, using a response's Date header. */
 export function syncClock(response) {
@@ -11,8 +12,13 @@ export function syncClock(response) {
   offset = Math.abs(difference) < MIN_CORRECTION_MS ? 0 : difference;
 }
 
+/** Correct for a clock jump that the cluster does not follow. The Date header does follow it. */
+export function setClockJump(seconds) {
+  jump = seconds * 1000;
+}
+
 export function now() {
-  return Date.now() + offset;
+  return Date.now() + offset - jump;
 }
 
 const callbacks = new Set();

@@ -3,7 +3,7 @@
 import { element, svg } from "../lib/dom.js";
 import { read } from "../lib/api.js";
 import { timeElement } from "../lib/format.js";
-import { showPause } from "../components/pause_banner.js";
+import { showBanners } from "../components/cluster_banner.js";
 import { showPolled } from "../lib/polling.js";
 import { badge } from "../components/states.js";
 import { row, table } from "../components/table.js";
@@ -53,7 +53,7 @@ async function readWorkers(cursor, signal) {
 }
 
 function render({ cluster, workers }) {
-  showPause(cluster.pause);
+  showBanners(cluster);
   const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
   const nodes = table("Nodes", COLUMNS);
   nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, maxIndex)));

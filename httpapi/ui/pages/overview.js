@@ -9,7 +9,7 @@ import { showPolled } from "../lib/polling.js";
 import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
 import { activityCharts } from "../components/activity.js";
 import { clockTime, forecastChart, minuteUrl } from "../components/forecast.js";
-import { showPause } from "../components/pause_banner.js";
+import { showBanners } from "../components/cluster_banner.js";
 import { badge, healthBadge } from "../components/states.js";
 import { teamFilterBar } from "../components/team_filter.js";
 import { empty, staleNotice } from "../components/view.js";
@@ -59,7 +59,7 @@ export function showOverview(page) {
 
   function draw({ body, staleSeconds }) {
     overview = body;
-    showPause(overview.cluster.pause);
+    showBanners(overview.cluster);
     redraw(notices, [staleNotice(staleSeconds)]);
     notices.hidden = staleSeconds === 0;
     refreshForecast();
@@ -102,11 +102,12 @@ function tilesOf(overview, forecast, team) {
   ];
 }
 
-function clusterTile({ quorum, pause, alarms, nodes }) {
+function clusterTile({ quorum, pause, alarms, nodes, clock_jump: jump }) {
   const live = nodes.filter((node) => node.live).length;
   const [, status, tone] = [
     [!quorum, "No quorum", "bad"],
     [pause, "Paused", "bad"],
+    [jump, "Clock jump", "bad"],
     [alarms.length, count(alarms.length, "alarm"), "bad"],
     [live < nodes.length, "Degraded", "warn"],
     [nodes.some((node) => node.disk_low), "Disk low", "warn"],

@@ -137,7 +137,8 @@ class ScheduledBackups(BaseService):
             await self._store.delete(partial)
 
     async def _delete_old_backups(self, newest: str) -> None:
-        others = [name for name in await self._own_files("") if name != newest]
+        """Keep the newest backups. Those with a later date do not count: the clock has gone back since."""
+        others = [name for name in await self._own_files("") if name < newest]
         if expired := others[: max(len(others) + 1 - self._schedule.keep, 0)]:
             await self._store.delete(expired)
         await delete_unused_history(self._store, self._log.status.cluster_id)

@@ -35,8 +35,9 @@ from statemachine.model.records import (
     DISCONNECTED,
     Session,
 )
+from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerSession
-from statemachine.protocol.commands import REAP_SLICE_MAX, ClearAlarm, ExpireLeases
+from statemachine.protocol.commands import REAP_SLICE_MAX, AcceptClock, ClearAlarm, ExpireLeases
 from statemachine.queries.read_view import ReadView
 
 ANNOUNCE_TIMEOUT_S = 5.0
@@ -83,7 +84,7 @@ class Cluster(BaseService):
             cluster_version = view.cluster_version()
             by_key = view.secrets_by_key()
             pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
-            backups, workers = view.backup_status(), view.worker_totals()
+            backups, workers, clock_jump = view.backup_status(), view.worker_totals(), view.clock_jump()
         return ClusterView(
             keys=KeyUseResponse(
                 checked_at=rfc3339(self._clock.wall_ms()),
@@ -102,6 +103,7 @@ class Cluster(BaseService):
             pause=pause,
             workers=workers,
             alarms=alarms,
+            clock_jump=clock_jump,
             database=self._reads.reader.space(),
             backups=backups,
             archive=self._archive.status(),
@@ -139,6 +141,17 @@ class Cluster(BaseService):
         if not alarms[node].rebuilt and node in self._log.status.damaged_peers:
             raise Conflict(f"Node {node} is still rebuilding. Clear its alarm when it has finished.")
         expect_ok(await self._proposer.propose(ClearAlarm(now_ms=self._clock.wall_ms(), node=node), lane=Lane.WORK))
+
+    async def accept_time(self) -> ClockJump:
+        """Follow the jump of the members' wall clocks, and return it. Raise Conflict if there is none."""
+        with await self._reads.open() as (view, _):
+            jump = view.clock_jump()
+        if jump is not None:
+            reply = await self._proposer.propose(AcceptClock(now_ms=self._clock.wall_ms()), lane=Lane.WORK)
+            if reply.code != "no_clock_jump":
+                expect_ok(reply)
+                return jump
+        raise Conflict("There is no clock jump to accept: the cluster time follows the members' clocks.")
 
     def node_addresses(self) -> Mapping[str, str]:
         """Return the HTTP address of each node with a live session."""

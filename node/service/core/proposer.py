@@ -128,8 +128,8 @@ def expect_ok(reply: AnyReply) -> None:
     if reply.code == "clock_off":
         raise Unavailable(
             "Nothing was changed: this node's clock differs too much from the cluster's. "
-            "This is expected for up to a minute after downtime, a recovery or a restore, while the cluster clock "
-            "catches up: wait and retry. If it lasts longer, check time synchronization."
+            "This is expected for a few seconds after a restart, downtime or a clock jump, until the node has "
+            "learned the cluster time: wait and retry. If it lasts longer, check time synchronization."
         )
     if reply.code == "quarantined":
         raise Quarantined

@@ -158,7 +158,7 @@ class RunHistory(BaseService):
         now_ms = view.clock_ms()
         if now_ms is None or job.quarantine is not None or view.scheduling().is_restored:
             return RetentionRule(after_ms=0, runs=None)
-        return retention_rule(job, view.team(job.team), self._keep_days, now_ms)
+        return retention_rule(job, view.team(job.team), self._keep_days, now_ms, view.clock_gaps())
 
     # --- The archive
 

@@ -16,7 +16,7 @@ from chaos.checkers.timing import (
     start_delay_is_bounded,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Fault, Fired, History, SessionEnded, SessionOpened
+from chaos.history.events import Fault, Fired, History, SessionOpened
 from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import (
@@ -120,29 +120,6 @@ def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
 
 
-def test_lone_wrong_clock_is_exempt_until_three_nodes_have_sessions() -> None:
-    misfire = Fired(index=9, at_s=143.9, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS, EPOCH_MS + 90_000, 46, "misfire")])
-
-    def opened(at_s: float, *nodes: str) -> list[SessionOpened]:
-        return [SessionOpened(index=1, at_s=at_s, node=node, incarnation=1) for node in nodes]
-
-    def ended(at_s: float, *nodes: str) -> list[SessionEnded]:
-        return [SessionEnded(index=5, at_s=at_s, node=node, incarnation=1) for node in nodes]
-
-    three = opened(1.0, "n1", "n2", "n3")
-    for truth, exempt in (
-        (three, False),
-        ([*three, *ended(110.0, "n1")], False),
-        ([*three, *ended(110.0, "n1", "n2")], True),
-        ([*three, *ended(120.0, "n1", "n2")], False),
-        ([*three, *ended(120.0, "n1", "n2", "n3"), *opened(121.0, "n3")], True),
-        ([*three, *ended(110.0, "n1", "n2"), *opened(140.5, "n1")], True),
-        ([*three, *ended(110.0, "n1", "n2"), *opened(140.5, "n1", "n2")], False),
-    ):
-        history = replace(GOOD, truth=[*truth, misfire], end_s=200.0)
-        assert (list(no_early_misfires(history)) == []) is exempt, truth
-
-
 def test_start_delay_counts_only_first_deliveries() -> None:
     history = with_calls(target_call(8, 2, at_s=30.0), target_call(10, 2, at_s=11.5))
     history = replace(history, truth=[*history.truth, claimed(8, 2), claimed(10, 2)])
@@ -158,15 +135,6 @@ def test_start_delay_is_grouped_by_release_time() -> None:
     parts = start_delay_by_phase(history)
     assert (parts.overall.count, parts.in_faults.count, parts.recovered.count) == (5, 2, 1)
     assert parts.recovered.max_s == 0.5
-
-
-def test_late_start_is_exempt_only_if_a_wrong_clock_may_set_the_cluster_time() -> None:
-    opened = [SessionOpened(index=1, at_s=1.0, node=node, incarnation=1) for node in ("n1", "n2", "n3")]
-    wrong = [Fault(at_s=0.5, description="clock n1 -60.0s")]
-    late = started(23.0)
-    for sessions, faults, exempt in ((opened[:2], wrong, True), (opened[:2], [], False), (opened, wrong, False)):
-        history = replace(late, truth=[*sessions, *late.truth], faults=faults)
-        assert (list(no_starts_after_deadline(history)) == []) is exempt, (sessions, faults)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Wall clock jumps in an otherwise healthy simulated cluster.
 
-A jump on one node must not skip a tick or move a run by more than two seconds, during the jump or after its correction.
+A jump must not skip a tick or move a run by more than two seconds, during the jump or after its correction.
 """
 
 from __future__ import annotations
@@ -11,8 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.convergence import replicas_agree
-from chaos.checkers.ticks import one_run_per_tick
 from chaos.checkers.timing import no_early_misfires, no_early_starts
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import Claimed, Fired, History
@@ -77,6 +75,10 @@ def majority(cluster: SimulatedCluster) -> list[str]:
     return [*leader(cluster), *follower(cluster)]
 
 
+def everyone(cluster: SimulatedCluster) -> list[str]:
+    return list(cluster.nodes)
+
+
 def delays_s(history: History) -> Iterator[float]:
     """Yield the true time from release to target call for each first attempt."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
@@ -120,13 +122,19 @@ def assert_jump_is_harmless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, vic
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
-def test_clock_jump_on_a_majority_duplicates_no_tick_and_keeps_replicas_equal(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float
+@pytest.mark.parametrize(("victims", "jump_s"), [(everyone, 3600.0), (majority, -YEAR_S)])
+def test_shared_clock_jump_does_not_move_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
 ) -> None:
-    history = play(tmp_path, monkeypatch, jump_s, majority)
-    assert [*one_run_per_tick(history), *replicas_agree(history)] == []
-    assert history.errors == []
+    assert_jump_is_harmless(tmp_path, monkeypatch, victims, jump_s)
+
+
+@pytest.mark.long
+def test_shared_clock_jump_that_the_leader_follows_is_caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.leader.timekeeper.CLOCK_SKEW_MAX_MS", 10**12)
+    history = play(tmp_path, monkeypatch, 3600.0, everyone)
+    assert list(no_early_misfires(history)) != []
+    assert list(no_early_starts(history)) != []
 
 
 @pytest.mark.slow

@@ -117,6 +117,7 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("DELETE /v1/cluster/alarms", "node=n1", None, 403),
     ("POST /v1/cluster:pause", "", None, 403),
     ("POST /v1/cluster:resume", "", None, 403),
+    ("POST /v1/cluster:accept-time", "", None, 403),
     ("GET /v1/cluster/resume-preview", "", None, 403),
     ("POST /v1/cluster/members", "", None, 403),
     ("DELETE /v1/cluster/members", "node=n1", None, 403),

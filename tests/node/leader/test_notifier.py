@@ -355,3 +355,11 @@ async def test_stuck_destinations_delay_neither_other_destinations_nor_other_tea
     running.cancel()
     await asyncio.wait([running])
     await loop._tasks.wait_idle()
+
+
+async def test_notification_from_a_false_future_is_delivered(idle: LiveNode) -> None:
+    create_dead_runs(idle, "A")
+    idle.clock.ahead_s -= 86_400
+    receiver = Receiver()
+    await run_step(loop_of(idle, receiver))
+    assert len(receiver.messages) == 1

@@ -38,6 +38,9 @@ class FakeView:
     queries: list[tuple[str, RetentionRule]] = field(default_factory=list)
     now_ms: int | None = NOW_MS
 
+    def clock_gaps(self) -> tuple[()]:
+        return ()
+
     def clock_ms(self) -> int | None:
         return self.now_ms
 

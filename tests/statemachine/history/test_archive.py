@@ -224,9 +224,9 @@ def test_only_old_enough_runs_are_archivable(owned: Driver) -> None:
 
 def test_retention_of_a_job_overrides_its_team_and_the_cluster() -> None:
     team = Team(team="t", keep_days=2, keep_runs=5)
-    assert retention_rule(a_job(), None, 3, 9 * DAY_MS) == (6 * DAY_MS, None)
-    assert retention_rule(a_job(), team, 3, 9 * DAY_MS) == (7 * DAY_MS, 5)
-    assert retention_rule(a_job(keep_days=1, keep_runs=4), team, 3, 9 * DAY_MS) == (8 * DAY_MS, 4)
+    assert retention_rule(a_job(), None, 3, 9 * DAY_MS, ()) == (6 * DAY_MS, None)
+    assert retention_rule(a_job(), team, 3, 9 * DAY_MS, ()) == (7 * DAY_MS, 5)
+    assert retention_rule(a_job(keep_days=1, keep_runs=4), team, 3, 9 * DAY_MS, ()) == (8 * DAY_MS, 4)
 
 
 def test_backfill_of_a_deleted_job_is_kept_as_long_as_its_archived_runs(owned: Driver) -> None:

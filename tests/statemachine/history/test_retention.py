@@ -366,3 +366,13 @@ def test_a_deleted_job_expires_after_its_backfills(owned: Driver) -> None:
     assert last is not None and (last.backfills, last.job) == ((), True)
     prune(owned, last)
     assert owned.table("job_backfills") == owned.table("backfills") == owned.table("job_archive") == {}
+
+
+def test_runs_from_a_false_future_do_not_count_towards_keep_runs(owned: Driver) -> None:
+    create_history(owned)
+    owned.apply(c.SetClock(now_ms=NOW_MS + 2 * HOUR))
+    for nonce in "abc":
+        owned.apply(c.RunNow(now_ms=NOW_MS + 2 * HOUR, job_id="A", nonce=nonce))
+    owned.apply(c.SetClock(now_ms=LATER_MS, step_ms=-HOUR))
+    prune(owned, expired(owned, RetentionRule(after_ms=0, runs=3)))
+    assert kept(owned)[:-3] == DUES[-3:]

@@ -69,6 +69,7 @@ ROUTE_ROLES = {
     "DELETE /v1/cluster/alarms": "admin",
     "POST /v1/cluster:pause": "admin",
     "POST /v1/cluster:resume": "admin",
+    "POST /v1/cluster:accept-time": "admin",
     "GET /v1/cluster/resume-preview": "viewer",
     "POST /v1/cluster/members": "admin",
     "DELETE /v1/cluster/members": "admin",

@@ -12,6 +12,7 @@ from tests.support.httpapi.fixtures import Pair, api, backend, pair  # noqa: F40
 NOW_S = 1_800_000_000.0
 KEYS = {"version": 1, "cluster_secrets": ["a"], "encryption_keys": ["b"], "file_invalid": False}
 ALARM = {"node": "n2", "raised_at": "2027-01-15T08:00:00.000Z", "reason": "bad checksum", "rebuilt": False}
+JUMP = {"offset_s": -3600.0, "since_at": "2027-01-15T08:00:00.000Z", "accept_at": "2027-01-15T08:05:00.000Z"}
 N1, N2 = "reports.n1", "reports.n2"
 N2_SEEN = "reports.n1.status.nodes.1"
 REMOVED = {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.role": "learner", f"{N2_SEEN}.live": False}
@@ -38,6 +39,7 @@ CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("versions", "warning", "2020a (n2)", {f"{N2}.status.tzdata": "2020a"}),
     ("clocks", "warning", "n2 is 1.0 s ahead", {f"{N2}.clock_s": NOW_S + 1}),
     ("clocks", "error", "n2 is 30.0 s ahead", {f"{N2}.clock_s": NOW_S + 30}),
+    ("clocks", "error", "jumped 3,600 s back", {f"{N1}.status.clock_jump": JUMP}),
     ("clocks", "ok", "", {f"{N2}.clock_s": NOW_S + 1, f"{N2}.clock_error_s": 0.9}),
     ("disk", "warning", "n2 has only 512 MiB", {f"{N2}.status.disk_free_bytes": GIB // 2}),
     ("disk", "error", "n2", {f"{N2_SEEN}.disk_low": True}),

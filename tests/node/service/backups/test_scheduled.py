@@ -81,6 +81,7 @@ async def test_retention_deletes_only_own_old_files_and_only_after_a_success(
     folder.mkdir()
     own = [f"horae-{idle.log.status.cluster_id}-200{year}0101T000000Z.backup" for year in range(3)]
     foreign = {"horae-0123456789abcdef-19990101T000000Z.backup", f"{own[0]}.keep", "notes.txt"}
+    foreign.add(own[0].replace("-20000101T", "-20990101T"))  # from a wrong clock, so it does not count
     for name in (*own, *foreign, f"{own[0]}.ab12.partial"):
         (folder / name).touch()
     with monkeypatch.context() as patch:

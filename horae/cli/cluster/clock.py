@@ -1,0 +1,36 @@
+"""`horae cluster accept-time`."""
+
+from __future__ import annotations
+
+import click
+
+from horae.cli.support.api import call, client_options
+from horae.cli.support.output import Json, format_time, show
+
+JUMP_REMEDY = "Correct the clocks or, if they are right, run `horae cluster accept-time`."
+
+
+@click.command()
+@client_options
+def accept_time(server: str, output: str | None) -> None:
+    """Follow a jump of the members' clocks now.
+
+    When most members' clocks jump by more than 15 seconds, the cluster keeps its own time for five minutes. Use this
+    command if the clocks are right, for example because the virtual machines were paused. After a jump forward, each
+    job's misfire policy applies to the ticks in between.
+
+    \b
+    Example:
+      horae cluster accept-time
+    """
+    jump = call(server, lambda client: client.accept_time())
+    show(jump, output, lambda _: f"moved the cluster time by {jump['offset_s']:+,.0f} s")
+
+
+def describe_jump(jump: Json) -> str:
+    """Return one sentence, without a full stop, about a clock jump that the cluster has not followed."""
+    offset = f"{abs(jump['offset_s']):,.0f} s {'ahead' if jump['offset_s'] > 0 else 'back'}"
+    return (
+        f"Most members' clocks jumped {offset} at {format_time(jump['since_at'])}, "
+        f"and the cluster keeps its own time until {format_time(jump['accept_at'])}"
+    )
