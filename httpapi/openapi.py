@@ -213,7 +213,7 @@ def _patch_of(schema: Json) -> Json:
     properties = {
         name: {"anyOf": [_partial(member), {"type": "null"}], "description": member["description"]}
         for name, member in schema["properties"].items()
-        if name != "idempotency_key"
+        if name in DEFINITION_FIELDS
     }
     return {"type": "object", "properties": properties, "additionalProperties": False, "title": "JobPatch"}
 

@@ -16,7 +16,7 @@ from chaos.fuzz.scenario import REFERENCE, Json, Step
 from httpapi.app import build_app
 from node.base.clock import unix_ms
 from node.service.scheduler import Scheduler
-from statemachine.model.job_spec import JobRequest
+from statemachine.model.job_spec import DEFINITION_FIELDS
 
 SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
@@ -174,6 +174,7 @@ class Client:
             self._model.cancelled_ms.setdefault(response.body["run_id"], self._cluster.now_ms)
         elif path == "/v1/jobs" and body is not None and response.body["job_id"] not in self._model.jobs:
             job = JobModel(job_id=response.body["job_id"], name=body["name"])
+            job.runs_before, job.starts_finished = body.get("runs_used", 0), body.get("finished", False)
             shown, _ = self._send("GET", f"{path}/{job.job_id}")
             if shown.ok:  # A one-off may have run and deleted itself already.
                 self._model.jobs[job.job_id] = self._named[job.name] = job
@@ -261,7 +262,7 @@ class Client:
 
 def _verified(shown: Json, requested: Json) -> Json:
     """Return the definition in a response, with its defaults. Raises Failed if it contradicts the request."""
-    definition = {name: shown[name] for name in JobRequest.__struct_fields__ if name != "idempotency_key"}
+    definition = {name: shown[name] for name in DEFINITION_FIELDS}
     for name, value in definition.items():
         if not _contains(value, requested.get(name)):
             raise Failed("definition", f"{name} is {value!r}, but the client set it to {requested[name]!r}")

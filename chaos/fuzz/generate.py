@@ -108,6 +108,9 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "idempotency_key": _one_of("k1", "k2"),
 }
 """A value generator for each job field. A test fails if a field has no generator."""
+PROGRESS_FIELDS: dict[str, Callable[[Draw], Any]] = {"runs_used": _one_of(1, 2), "finished": _one_of(True)}
+"""The generators of the fields that only a new job can use."""
+PROGRESS_RATE = 0.1
 
 THEMES = (
     ("misfire_policy", "misfire_grace_s", "misfire_window_s", "jitter_s", "exclude_calendars"),
@@ -152,6 +155,7 @@ def generate(seed: int) -> list[Step]:
 class _Generator:
     def __init__(self, seed: int) -> None:
         self.draw = draw = Draw(seed)
+        self.progress_draw = Draw(seed + 1)
         self.names = draw.pick("a", "abc", "abcde")
         self.fields = ["schedule", "args", *draw.sample(list(JOB_FIELDS), draw.pick(0, 3, 6, 15))]
         theme = draw.choice(THEMES)
@@ -182,6 +186,8 @@ class _Generator:
     def job(self, name: str) -> Json:
         chosen = ["schedule", "max_retries", "backoff_base_s", *(f for f in self.fields if self.draw.random() < 0.4)]
         body = {"tz": "UTC", "target": {"type": "http", "url": "http://target.test/"}, **self.values(chosen)}
+        draw = self.progress_draw
+        body |= {field: value(draw) for field, value in PROGRESS_FIELDS.items() if draw.random() < PROGRESS_RATE}
         return {field: value for field, value in body.items() if value is not None} | {"name": name}
 
     def values(self, fields: list[str]) -> Json:

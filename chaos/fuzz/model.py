@@ -78,6 +78,10 @@ class JobModel:
     name: str
     revisions: list[Revision] = field(default_factory=list)
     deleted: bool = False
+    runs_before: int = 0
+    """The `runs_used` that the job was created with."""
+    starts_finished: bool = False
+    """True if the job was created with `finished`, so that a `run_at` in the past does not run."""
     runs: dict[str, Json] = field(default_factory=dict)
     """The last seen state of every run that the job's history ever listed, by run ID."""
     pruned: set[str] = field(default_factory=set)
@@ -109,7 +113,8 @@ class JobModel:
             back_ms = min(jitter_ms, before.jitter_ms)
             since = before.paused or when
             after = Span(*(max(old, new - back_ms) for old, new in zip(before.ticks_after, since, strict=True)))
-        if definition["run_at"] is not None and (before is None or before["run_at"] != definition["run_at"]):
+        is_new_time = not self.starts_finished if before is None else before["run_at"] != definition["run_at"]
+        if definition["run_at"] is not None and is_new_time:
             after = Span(*(min(at_ms, unix_ms(definition["run_at"]) - 1) for at_ms in after))
         self.revisions.append(
             Revision(

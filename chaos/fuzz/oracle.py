@@ -121,11 +121,16 @@ class _JobOracle:
             revision = self.job.revisions[revision.version - 2]
         return revision
 
+    def _runs_left(self, revision: Revision) -> int:
+        """Return a revision's max_runs, less the runs that the job was created with if they still count."""
+        before = self.job.runs_before if self._limited_since(revision).version == 1 else 0
+        return int(revision["max_runs"]) - before
+
     def _check_max_runs(self) -> Iterator[Finding]:
         for revision in self.active:
             if revision["max_runs"] is not None:
                 executed = self._executed(self._limited_since(revision), revision)
-                if executed > revision["max_runs"] and self._executed(revision, revision):
+                if executed > self._runs_left(revision) and self._executed(revision, revision):
                     yield Finding("max-runs", f"{executed} ticks executed with max_runs {revision['max_runs']}")
 
     def _executed(self, first: Revision, last: Revision) -> int:
@@ -155,7 +160,7 @@ class _JobOracle:
         for limited in self.job.revisions:
             if limited["max_runs"] is not None and limited.ended.last_ms >= tick:
                 since_ms = self._limited_since(limited).started.first_ms - PROMPT_MS
-                if sum(self._may_count(run, since_ms, at_ms) for run in others) >= limited["max_runs"]:
+                if sum(self._may_count(run, since_ms, at_ms) for run in others) >= self._runs_left(limited):
                     return True
         return False
 

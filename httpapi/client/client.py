@@ -97,6 +97,10 @@ class Client:
         headers = {} if has_own_key else _idempotency_header(idempotency_key)
         return await self._json("POST", "/v1/jobs", headers=headers, body=spec)
 
+    async def validate_job(self, spec: Mapping[str, Any], *, job_id: str | None = None) -> Json:
+        """Raise the error that creating the job, or replacing the job `job_id`, would raise. Changes nothing."""
+        return await self._json("POST", "/v1/jobs:validate", query=query_of(job_id=job_id), body=spec)
+
     async def create_jobs(
         self, specs: Sequence[Mapping[str, Any] | bytes], *, idempotency_key: str | None = None
     ) -> list[Json]:

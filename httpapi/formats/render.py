@@ -16,7 +16,7 @@ from node.interface.access import Caller
 from node.interface.cluster import ClusterView
 from node.interface.dead_runs import DeadGroups
 from node.interface.explanations import Explanation
-from node.interface.jobs import JobCreated, JobView, Preview, Upcoming, job_state
+from node.interface.jobs import JobCreated, JobValidated, JobView, Preview, Upcoming, job_state
 from node.interface.runs import Heartbeat, RunCancelled
 from node.service.backfills import BackfillPlan, BackfillView
 from node.service.cluster.pause import ResumePreview
@@ -84,6 +84,8 @@ def job(view: JobView) -> Json:
         "paused_by": record.paused_by,
         "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
         "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
+        "runs_used": view.runs_used,
+        "finished": view.finished,
         "version": record.version,
         "next_run_at": rfc3339_or_none(view.next_run_ms),
         "created_at": rfc3339(record.created_ms),
@@ -93,6 +95,10 @@ def job(view: JobView) -> Json:
             _fill(responses.NotificationFailureResponse, failure) for failure in view.notification_failures
         ],
     }
+
+
+def job_validated(found: JobValidated) -> Json:
+    return _fill(responses.JobValidatedResponse, found)
 
 
 def explanation(found: Explanation) -> Json:

@@ -90,6 +90,20 @@ class JobCreatedResponse(ResponseBody, frozen=True, kw_only=True):
     version: Version
 
 
+class JobValidatedResponse(ResponseBody, frozen=True, kw_only=True):
+    """A job definition that the cluster would accept."""
+
+    completed_at: Annotated[
+        Instant | None,
+        doc(
+            "Time at which `after_completion` deleted a job of this name that has done all of this work, or null. "
+            "Creating the job would repeat that work."
+        ),
+    ]
+    runs_used: Annotated[int, doc("Ticks that count towards `max_runs`, including those of such a deleted job.")]
+    jobs_left: Annotated[int | None, doc("For a new job of a team with `max_jobs`: the jobs that it may still create.")]
+
+
 class EndedRun(ResponseBody, frozen=True, kw_only=True):
     """A finished run."""
 
@@ -180,6 +194,8 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     quarantine_reason: Annotated[
         str | None, doc("The internal error that caused the quarantine: its type, operation and log index.")
     ]
+    runs_used: Annotated[int, doc("Ticks that count towards `max_runs`, including runs that are about to start.")]
+    finished: Annotated[bool, doc("True if the job has no tick left.")]
     version: Version
     next_run_at: NextRunAt
     created_at: CreatedAt

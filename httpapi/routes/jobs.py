@@ -20,6 +20,7 @@ from httpapi.formats.responses import (
     JobDeletedResponse,
     JobPageResponse,
     JobResponse,
+    JobValidatedResponse,
     RunResponse,
 )
 from httpapi.framework import parameters, scopes
@@ -32,6 +33,7 @@ from httpapi.framework.parameters import (
     TeamFilter,
 )
 from httpapi.framework.parsing import (
+    ID_LENGTH_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
     REASON_LENGTH_MAX,
     checked_reason,
@@ -91,7 +93,7 @@ TARGET = parameters.choice("target", "Filter by target type.", TargetType)
 CALENDAR = parameters.text("calendar", "Filter by a calendar in `exclude_calendars`.")
 SOURCE = parameters.text(
     "source",
-    "Filter by the `source.name` of imported jobs. A value that ends with `/` selects the sources in that folder. "
+    "Filter by the `source.name` of a job. A value that ends with `/` selects the sources in that folder. "
     "The cluster or host alone, such as `prod` for `kubernetes:prod:default`, also matches.",
     SOURCE_LENGTH_MAX,
 )
@@ -103,6 +105,7 @@ SORT = parameters.choice(
 )
 AT = parameters.instant("at", "Explain the tick at this time, or the last one before it.")
 RUN_ID = parameters.text("run_id", "Explain this run of the job.")
+REPLACED_ID = parameters.text("job_id", "Validate a replacement of this job instead of a new job.", ID_LENGTH_MAX)
 
 
 class RunNowBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -146,6 +149,25 @@ async def create(api: Scheduler, request: web.Request, body: JobRequest, key: Id
     created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
     headers = {"Location": public_path(request, f"/v1/jobs/{created.job_id}")} | etag(created.version)
     return json_response(render.job_created(created), status=201 if created.created else 200, headers=headers)
+
+
+@route(
+    "POST",
+    "/v1/jobs:validate",
+    role="viewer",
+    scope=scopes.body_team,
+    example=examples.JOB,
+    responses={200: Response("The cluster would accept the job.", JobValidatedResponse)},
+    errors=(404, 409),
+)
+async def validate(api: Scheduler, body: JobRequest, job_id: Annotated[str | None, REPLACED_ID]) -> web.Response:
+    """Validate a job.
+
+    Responds with the error that creating or replacing the job would get, and changes nothing.
+    """
+    if job_id is not None:
+        await scopes.check_job(api, job_id)
+    return json_response(render.job_validated(await api.jobs.validate(body, job_id=job_id)))
 
 
 @route(

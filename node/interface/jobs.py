@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -25,6 +25,11 @@ def job_state(job: Job) -> JobState:
     if job.quarantine is not None:
         return "quarantined"
     return "active" if job.paused_ms is None else "paused"
+
+
+def has_labels(labels: Mapping[str, str], wanted: Sequence[tuple[str, str | None]]) -> bool:
+    """Return whether `labels` has each (name, value). A value of None matches any value."""
+    return all(name in labels and value in (None, labels[name]) for name, value in wanted)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -61,7 +66,7 @@ class JobFilter:
             and self.name in (None, job.name)
             and (self.prefix is None or job.name.encode().lower().startswith(self.prefix.encode().lower()))
             and (self.text is None or self.text.casefold() in job.name.casefold())
-            and all(name in job.labels and value in (None, job.labels[name]) for name, value in self.labels)
+            and has_labels(job.labels, self.labels)
             and self.state in (None, job_state(job))
             and self.target in (None, job.target_type)
             and (
@@ -86,6 +91,8 @@ class JobView:
     last_error: JobError | None = None
     notification_failures: Sequence[NotificationFailure] = ()
     """The destinations that its notifications do not reach, masked."""
+    runs_used: int = 0
+    finished: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -121,6 +128,15 @@ class NewJob(msgspec.Struct, frozen=True, kw_only=True):
     """The job, or the reason why it is invalid. A repeated request can be invalid and still have a result."""
     idempotency_key: str | None
     digest: bytes
+    runs_used: int = 0
+
+
+class JobValidated(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of validating a request. See JobValidatedResponse."""
+
+    completed_ms: int | None = None
+    runs_used: int = 0
+    jobs_left: int | None = None
 
 
 class JobCreated(msgspec.Struct, frozen=True, kw_only=True):

@@ -235,6 +235,10 @@ def _parse_times(
         schedule = compile_schedule(spec, job_id)
         if before is not None and has_same_ticks(spec, before.job):
             return Times(spec=spec, first_due_ms=_continue_at_ms(request, schedule, job_id, now_ms, before))
+        if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
+            return Times(spec=spec, first_due_ms=None)
+        if before is None and request.finished:
+            return Times(spec=spec, first_due_ms=schedule.next(now_ms))
         since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
         if before is not None and spec.run_at_ms is not None and spec.run_at_ms <= (before.settled_ms or -1):
             raise InvalidSchedule(

@@ -32,6 +32,7 @@ from node.interface.jobs import (
     JobFilter,
     JobPage,
     JobSort,
+    JobValidated,
     JobView,
     NewJob,
     Preview,
@@ -62,6 +63,7 @@ from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
     PAUSE_FIELDS,
+    CompletedJob,
     Job,
     Run,
     RunState,
@@ -192,7 +194,34 @@ class Jobs(BaseService):
             job = self._admit(request, job_id, now_ms)
         except Invalid as error:
             job = error.with_traceback(None)  # The frames would keep the request in memory.
-        return NewJob(team=request.team, job=job, idempotency_key=key, digest=digest_of(request) if key else b"")
+        digest = digest_of(request) if key else b""
+        return NewJob(team=request.team, job=job, idempotency_key=key, digest=digest, runs_used=request.runs_used)
+
+    async def validate(self, request: JobRequest, *, job_id: str | None = None) -> JobValidated:
+        """Raise the error that creating a job, or replacing the job `job_id`, would raise. Change nothing."""
+        now_ms = self._clock.wall_ms()
+        if job_id is not None:
+            before = await self._before(job_id, None)
+            job = self._admit(request, job_id, now_ms, before)
+            with await self._reads.open() as (view, _):
+                self._proposer.check_version(PutJob(now_ms=now_ms, job=job), view.cluster_version())
+                _check_reply(job_id, view.predict_reply(job, before.job))
+                return JobValidated(runs_used=view.runs_used(before.job))
+        with await self._reads.open() as (view, _):
+            # Admitting the request first also checks the names, which the lookup uses as a key.
+            job = self._admit(replace(request, finished=True), self._deps.new_id(), now_ms)
+            completed = view.completed_job(job.team, job.name)
+            used = max(request.runs_used, completed.runs_used if completed and job.max_runs and job.expressions else 0)
+            if completed is not None and _is_complete(job, completed):
+                return JobValidated(completed_ms=completed.at_ms, runs_used=used)
+            job = self._admit(request, job.job_id, now_ms)
+            self._proposer.check_version(PutJob(now_ms=now_ms, job=job, runs_used=used), view.cluster_version())
+            reply, team = view.predict_reply(job, None), view.team(job.team)
+            left = None if team is None or team.max_jobs is None else team.max_jobs - view.team_use(job.team).jobs
+            _created(
+                job, JobReply(code="jobs_limit") if reply.code == "ok" and left is not None and left < 1 else reply
+            )
+            return JobValidated(runs_used=used, jobs_left=left)
 
     def _admit(self, request: JobRequest, job_id: str, now_ms: int, before: Before | None = None) -> Job:
         job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before)
@@ -449,12 +478,22 @@ def digest_of(request: JobRequest) -> bytes:
 
 
 def _command(new: NewJob, job: Job) -> PutJob:
-    return PutJob(now_ms=job.created_ms, job=job, idempotency_key=new.idempotency_key, body_digest=new.digest)
+    key, digest = new.idempotency_key, new.digest
+    return PutJob(now_ms=job.created_ms, job=job, idempotency_key=key, body_digest=digest, runs_used=new.runs_used)
+
+
+def _is_complete(job: Job, completed: CompletedJob) -> bool:
+    """Return whether a new job has no work besides what a deleted job of its name has done."""
+    if job.run_at_ms is not None:
+        return job.run_at_ms == completed.run_at_ms
+    return job.first_due_ms is None or (job.max_runs is not None and completed.runs_used >= job.max_runs)
 
 
 def _job_view(view: ReadView, job: Job) -> JobView:
+    is_finished = False
     try:
         next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job)
+        is_finished = next_ms is None and view.first_unrecorded_ms(job.job_id) is None
         if next_ms is not None and job.exclude_calendars:
             next_ms = next_allowed(make_plan(job).ticks, excluded_days_of(view, job), next_ms - 1)
     except Exception as error:  # One broken job must not fail every list that contains it.
@@ -468,6 +507,8 @@ def _job_view(view: ReadView, job: Job) -> JobView:
         health=health,
         last_error=with_waiting_cause(view, view.last_error(job.job_id, health, stats)),
         notification_failures=failures_of(view, job),
+        runs_used=view.runs_used(job),
+        finished=is_finished,
     )
 
 

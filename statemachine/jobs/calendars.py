@@ -20,7 +20,9 @@ from statemachine.model.records import Calendar, Job
 from statemachine.protocol.codec import decode_calendar, encode
 from statemachine.protocol.commands import CalendarReply, DeleteCalendar, PutCalendar
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR
+from statemachine.store.tables import Tables
 
 
 def put_calendar(ctx: ApplyContext, command: PutCalendar) -> CalendarReply:
@@ -53,9 +55,10 @@ def delete_calendar(ctx: ApplyContext, command: DeleteCalendar) -> CalendarReply
     return CalendarReply(version=before.version)
 
 
-def unknown_calendar(ctx: ApplyContext, job: Job) -> str | None:
+def unknown_calendar(transaction: Transaction, tables: Tables, job: Job) -> str | None:
     """Return the name of the first of the job's calendars that does not exist, or None."""
-    return next((name for name in job.exclude_calendars if _calendar(ctx, name) is None), None)
+    names = job.exclude_calendars
+    return next((name for name in names if transaction.get(name.encode(), db=tables.calendars) is None), None)
 
 
 def add_calendar_refs(ctx: ApplyContext, job: Job) -> None:

@@ -20,10 +20,11 @@ from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJo
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.finished_queue import maybe_request_completion_check
-from statemachine.runs.max_runs import delete_budget
+from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.overlap import has_active_runs, mark_active_runs
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import forget_health
 from statemachine.store.keys import pack_row, prefixes_in
 from statemachine.store.schedule_cursor import (
@@ -34,6 +35,7 @@ from statemachine.store.schedule_cursor import (
     set_first_ticks,
     set_next_due,
 )
+from statemachine.store.tables import Tables
 
 SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
 """No bucket owner has scanned the `due` index further ahead than this, so a later tick needs no event."""
@@ -81,12 +83,36 @@ def _early_reply(ctx: ApplyContext, command: PutJob, granted: set[GrantKey]) -> 
         if denial := missing_grant(ctx.transaction, ctx.tables, job):
             return JobReply(code="target_not_granted", detail=denial)
         granted.add(grant)
-    if job.exclude_calendars and (unknown := unknown_calendar(ctx, job)):
+    if job.exclude_calendars and (unknown := unknown_calendar(ctx.transaction, ctx.tables, job)):
         return JobReply(code="unknown_calendar", detail=unknown)
     if ctx.is_clock_skewed(command.now_ms):
         # The proposer's skewed clock computed the first tick, so earlier ticks could be lost.
         return JobReply(code="clock_off")
     return None
+
+
+def predict_reply(transaction: Transaction, tables: Tables, job: Job, before: Job | None) -> JobReply:
+    """Return the rejection that would keep `job` from being created or from replacing `before`, or else "ok".
+
+    It only reads. Rejections that a retry resolves, such as `clock_off`, are not predicted.
+    """
+    if error := job_error(job):
+        return JobReply(code="malformed", detail=error)
+    if denial := missing_grant(transaction, tables, job):
+        return JobReply(code="target_not_granted", detail=denial)
+    if unknown := unknown_calendar(transaction, tables, job):
+        return JobReply(code="unknown_calendar", detail=unknown)
+    if job_id_by_name(transaction, tables, job.team, job.name) not in (None, job.job_id.encode()):
+        return JobReply(code="name_taken")
+    if before is not None and _hides_active_runs(transaction, tables, before, job):
+        return JobReply(code="runs_active")
+    return JobReply(job_id=job.job_id, version=job.version, next_ms=job.first_due_ms)
+
+
+def _hides_active_runs(transaction: Transaction, tables: Tables, before: Job, job: Job) -> bool:
+    """Return whether new runs would not see the active ones, because overlap is checked per job or per node."""
+    is_rescoped = before.all_nodes != job.all_nodes and has_concurrency_limit(job)
+    return is_rescoped and has_active_runs(transaction, tables, job.job_id)
 
 
 def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
@@ -185,6 +211,10 @@ def _create(ctx: ApplyContext, command: PutJob, new_jobs: NewJobs) -> JobReply:
         return JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {team.max_jobs} jobs")
     use.jobs += 1
     new_jobs.add(job)
+    if command.runs_used and job.max_runs is not None:
+        start_budget(ctx, job, command.runs_used)
+    if job.first_due_ms is None and ctx.version >= 5:
+        maybe_request_completion_check(ctx, job)
     add_calendar_refs(ctx, job)
     store_idempotency_key(ctx, job, command)
     return JobReply(job_id=job.job_id, version=job.version, next_ms=job.first_due_ms)
@@ -200,8 +230,8 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         return JobReply(code="malformed", detail="the team of a job cannot be changed")
     if before.name != job.name and job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None:
         return JobReply(code="name_taken")
-    if before.all_nodes != job.all_nodes and has_concurrency_limit(job) and has_active_runs(ctx, job.job_id):
-        return JobReply(code="runs_active")  # Overlap is checked per job or per node, so new runs would not see them.
+    if _hides_active_runs(ctx.transaction, ctx.tables, before, job):
+        return JobReply(code="runs_active")
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
     clear_next_due(ctx, before)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from statemachine.dead.changes import dead_list
 from statemachine.dead.index import groups_prefix
 from statemachine.dead.redrives import redriven_run_ids
+from statemachine.jobs.completed import record_completion
 from statemachine.jobs.crud import remove_job
 from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
@@ -46,6 +47,7 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
     if job.after_completion != "delete" or not _is_completed(ctx, job):
         return False
     if ctx.version < 5 or not any(dead_list(ctx).group_keys(groups_prefix(job.team, job.job_id))):
+        record_completion(ctx, job)
         remove_job(ctx, job)
     return True
 

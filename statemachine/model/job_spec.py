@@ -109,7 +109,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JobSource(msgspec.Struct, frozen=True, kw_only=True):
-    """The entry of another scheduler that a job was imported from."""
+    """The file that a job was applied from, or the entry of another scheduler that it was imported from."""
 
     name: Annotated[
         str,
@@ -324,7 +324,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     keep_days: KeepDays = None
     source: Annotated[
         JobSource | None,
-        doc("Origin of an imported job, set by the import commands. An update without it keeps it.", "Source"),
+        doc("Origin of the job, set by `job apply` and the imports. An update without it keeps it.", "Source"),
     ] = None
 
 
@@ -357,6 +357,20 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
     max_retries: Annotated[int | None, field_doc(JobSpec, "max_retries")] = None  # type: ignore[assignment]
     priority: Annotated[int | Literal["low", "normal", "high"], field_doc(JobSpec, "priority")] = 5  # type: ignore[assignment]
     misfire_policy: Annotated[MisfirePolicy | None, field_doc(JobSpec, "misfire_policy")] = None  # type: ignore[assignment]
+    runs_used: Annotated[
+        int,
+        doc(
+            "Ticks that count towards `max_runs`. Set it to continue a job from another cluster. Updates ignore it.",
+            ge=0,
+            le=1_000_000_000,
+        ),
+        since(5),
+    ] = 0
+    finished: Annotated[
+        bool,
+        doc("Create the job although `run_at` or `ends_at` has passed, and run no past tick. Updates ignore it."),
+        since(5),
+    ] = False
     idempotency_key: Annotated[
         str | None,
         doc(

@@ -233,6 +233,8 @@ FENCING_TOKENS_SKIPPED = 1_000_000
 """Amount by which a restore or recovery advances fencing tokens: more than any run uses."""
 PRUNE_AFTER_MS = 60_000
 """Minimum retention of a finished run, so that it is rolled up and late reports are still recognized."""
+COMPLETED_JOBS_MAX = 100_000
+"""Completed and deleted jobs that are remembered per team."""
 COMPLETED_SCAN_MAX = 1000
 """Newest scheduled runs, and as many other runs, checked to decide whether a job has completed."""
 KEEP_RUNS_MAX = 10_000

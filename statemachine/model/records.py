@@ -11,7 +11,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX
@@ -125,6 +125,17 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
 
 PAUSE_FIELDS = ("paused_ms", "pause_reason", "paused_by", "interruptions")
 """The fields of a job that an update keeps, and cannot set."""
+
+
+@since(5)
+class CompletedJob(Record, frozen=True, kw_only=True):
+    """A job that `after_completion: delete` removed."""
+
+    number: int
+    """Position among the team's completed jobs."""
+    at_ms: int
+    run_at_ms: int | None
+    runs_used: int
 
 
 class Team(Record, frozen=True, kw_only=True):

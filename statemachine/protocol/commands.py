@@ -197,6 +197,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     body_digest: Digest = b""
     skip: FireSkip | None = None
     """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
+    runs_used: Annotated[Count, since(5)] = 0
+    """The part of `max_runs` that a new job has already used elsewhere. An update ignores it."""
 
 
 class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):

@@ -20,6 +20,8 @@ from statemachine.history.activity import NO_TEAM, Interval, Resolution, count_q
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.notifications import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
+from statemachine.jobs.completed import read_completed
+from statemachine.jobs.crud import predict_reply
 from statemachine.model.health import Health, job_error_of
 from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
@@ -46,6 +48,7 @@ from statemachine.model.records import (
     BackupStatus,
     BucketOwner,
     Calendar,
+    CompletedJob,
     Counters,
     DigestReport,
     IdempotencyEntry,
@@ -84,11 +87,12 @@ from statemachine.protocol.codec import (
     decode_timer,
     decode_token,
 )
-from statemachine.protocol.commands import RepairTable
+from statemachine.protocol.commands import JobReply, RepairTable
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RunIndex, run_ids_before
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
+from statemachine.runs.max_runs import runs_used
 from statemachine.store.apply_context import (
     NO_OWNER,
     ApplyContext,
@@ -268,6 +272,18 @@ class ReadView:
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
         """Return the due times of the job's scheduled records from `from_ms` on."""
         return recorded_ticks(self._transaction, self._tables, job_id, from_ms)
+
+    def runs_used(self, job: Job) -> int:
+        """Return the number of ticks that count against a live job's `max_runs`."""
+        return runs_used(self._transaction, self._tables, job)
+
+    def completed_job(self, team: str, name: str) -> CompletedJob | None:
+        """Return the record of a job that `after_completion: delete` removed, if it is remembered."""
+        return read_completed(self._transaction, self._tables, team, name)
+
+    def predict_reply(self, job: Job, before: Job | None) -> JobReply:
+        """Return the reply to creating `job` or replacing `before` with it, apart from the team's job limit."""
+        return predict_reply(self._transaction, self._tables, job, before)
 
     # Backfills, calendars and idempotency keys
 

@@ -16,8 +16,10 @@ from msgspec.structs import replace
 from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.protocol.commands import FireItem, FireRun
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import notify_bucket_owner, set_next_due
+from statemachine.store.tables import Tables
 
 _BUDGET = Struct(">QQQQ")
 
@@ -80,6 +82,17 @@ def refund(ctx: ApplyContext, run: Run) -> None:
             notify_bucket_owner(ctx, job.job_id, budget.stopped_at_ms)
         budget = _Budget(budget.used, budget.budget_id)
     _write(ctx, job.job_id, budget)
+
+
+def start_budget(ctx: ApplyContext, job: Job, used: int) -> None:
+    """Count `used` ticks against the limit of a new job."""
+    _write(ctx, job.job_id, _Budget(used, job.version))
+
+
+def runs_used(transaction: Transaction, tables: Tables, job: Job) -> int:
+    """Return the number of ticks that count against a live job's `max_runs`, or 0 if it has no limit."""
+    value = None if job.max_runs is None else transaction.get(job.job_id.encode(), db=tables.run_counts)
+    return 0 if value is None else _Budget(*_BUDGET.unpack(value)).used
 
 
 def delete_budget(ctx: ApplyContext, job: Job) -> None:

@@ -25,6 +25,7 @@ from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip, with_wait
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import (
     SEPARATOR,
@@ -38,6 +39,7 @@ from statemachine.store.keys import (
     scope_prefixes,
 )
 from statemachine.store.schedule_cursor import is_over_budget, newest_runs
+from statemachine.store.tables import Tables
 
 USUAL_FACTOR = 2
 """A run may take this many times as long as the last successful one, so that routine overlaps are not reported."""
@@ -121,9 +123,9 @@ def parked_keys_of_job(ctx: ApplyContext, job_id: str) -> Iterator[bytes]:
             yield key
 
 
-def has_active_runs(ctx: ApplyContext, job_id: str) -> bool:
+def has_active_runs(transaction: Transaction, tables: Tables, job_id: str) -> bool:
     """Return whether a run counts towards the job's concurrency limit, in any scope."""
-    return any(any(_scan_prefix(ctx, ctx.tables.active_by_job, prefix)) for prefix in scope_prefixes(job_id))
+    return any(transaction.has_prefix(prefix, db=tables.active_by_job) for prefix in scope_prefixes(job_id))
 
 
 def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> None:

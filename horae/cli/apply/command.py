@@ -13,11 +13,13 @@ from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, sanitize, show
 
 if TYPE_CHECKING:
-    from horae.cli.apply.execute import ApplyResult
+    from horae.cli.apply.execute import Applier, ApplyResult
 
 RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red"}
 COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
 """Labels for the summary line, by JSON key. An unlisted key is shown as it is."""
+OMITTED_IF_ZERO = ("completed", "not_tried")
+COMPLETED = "it has run and was deleted; to run it again, give it another name"
 
 
 @click.command()
@@ -33,7 +35,12 @@ COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
 @click.option("--team", help="Team for jobs that do not specify one. Also limits --prune to this team.")
 @click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
-@click.option("--prune", is_flag=True, help="Delete jobs that match --team and --label but are not in the manifests.")
+@click.option("--prune", is_flag=True, help="Delete the jobs that came from these files and are no longer in them.")
+@click.option(
+    "--source",
+    metavar="NAME",
+    help="Name of this set of files, for --prune. [default: their git repository, or else this host and their path]",
+)
 @selector_option
 @click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation.")
 @client_options
@@ -45,6 +52,7 @@ def apply(
     team: str | None,
     dry_run: bool,
     prune: bool,
+    source: str | None,
     selector: tuple[str, ...],
     yes: bool,
 ) -> None:
@@ -52,7 +60,8 @@ def apply(
 
     A manifest contains one or more jobs with the fields of POST /v1/jobs. Jobs are matched by team and name, and
     omitted fields are reset to their defaults. `state: paused` pauses a job; without `state`, a paused job stays
-    paused. If a job is rejected, the others are still applied and the command exits with 1.
+    paused. `renamed_from: OLD` renames a job. If a job is rejected, the command exits with 1. The other jobs are still
+    applied, except with --prune, which changes nothing unless the whole input is valid.
 
     \b
     Examples:
@@ -60,44 +69,108 @@ def apply(
       horae job apply -f jobs/ --team billing --prune
       horae job export --team billing | horae job apply -f - --server https://staging.example:8101
     """
-    from horae.cli.apply.diff import job_key
-    from horae.cli.apply.execute import apply_documents, jobs_to_prune
+    from horae.cli.apply.execute import Applier
+    from horae.cli.apply.file_set import FileSet
     from horae.cli.support.manifests import read_manifests
 
-    _check_options(prune, selector, team, yes=yes or dry_run, files=files)
-    documents, read_errors = read_manifests(files, is_recursive=recursive)
-    if not documents and not read_errors:
+    _check_options(prune, selector, source, yes=yes or dry_run, files=files)
+    documents, read_errors = read_manifests(files, is_recursive=recursive, may_be_empty=not prune)
+    if not documents and not read_errors and not prune:
         raise click.UsageError("-f: no jobs found in the input.")
-    applied: dict[int, ApplyResult] = {}
+    elsewhere = _jobs_in_subfolders(files, team, read_errors) if prune and not recursive else set()
+    file_set = FileSet(files, name=source, is_recursive=recursive)
+
+    def new_pass(*, dry_run: bool) -> Applier:
+        return Applier(documents=documents, files=file_set, team=team, adopts=prune or bool(source), dry_run=dry_run)
+
+    def has_errors() -> bool:
+        return bool(read_errors) or any(item.result == "refused" for item in (*applier.results.values(), *pruned))
+
+    applier = new_pass(dry_run=dry_run or prune)
     pruned: list[ApplyResult] = []
-    is_unreadable = bool(read_errors) or any(job_key(document.body, team) is None for document in documents)
     try:
-        call(server, lambda client: apply_documents(client, documents, applied, team=team, dry_run=dry_run))
-        if prune and is_unreadable:
-            click.echo(
-                "Nothing was pruned: some manifests could not be read, so jobs that they define might be deleted by "
-                "mistake.",
-                err=True,
-            )
-        elif prune:
-            jobs = call(server, lambda client: jobs_to_prune(client, documents, team=team, labels=selector))
+        call(server, applier.run)
+        if prune and not dry_run and not has_errors():
+            applier = new_pass(dry_run=False)
+            call(server, applier.run)
+        if prune and not has_errors():
+            jobs = _jobs_to_prune(server, applier, elsewhere, selector)
             pruned = _prune(server, jobs, is_dry_run=dry_run, is_confirmed=yes)
+        elif prune:
+            changed = " or changed" if applier.dry_run else ""
+            click.echo(f"Nothing was pruned{changed}, because of the errors below.", err=True)
     finally:  # The results are also reported after a connection failure.
-        outcomes = [applied[number] for number in sorted(applied)] + pruned
+        outcomes = [applier.results[number] for number in sorted(applier.results)] + pruned
+        if applier.dry_run and not dry_run:
+            outcomes = [item for item in outcomes if item.result == "refused"]
         _report(outcomes, read_errors, output, is_dry_run=dry_run, total=len(documents))
-    if is_unreadable or any(item.result == "refused" for item in outcomes):
+    if has_errors():
         raise SystemExit(CommandFailed.exit_code)
 
 
-def _check_options(prune: bool, labels: Sequence[str], team: str | None, *, yes: bool, files: Sequence[str]) -> None:
+def _check_options(prune: bool, labels: Sequence[str], source: str | None, *, yes: bool, files: Sequence[str]) -> None:
+    from horae.cli.apply.file_set import is_pipe
+
+    if source is not None and (not source or source.endswith("/")):
+        raise click.UsageError("--source must be a name that does not end with a slash, such as billing-jobs.")
     if not prune:
         if labels:
             raise click.UsageError("--label requires --prune.")
         return
-    if not labels and team is None:
-        raise click.UsageError("--prune requires --team or --label to limit what is deleted.")
-    if not yes and ("-" in files or not sys.stdin.isatty()):
+    if any(map(is_pipe, files)):
+        raise click.UsageError("--prune cannot tell whether a pipe's input is complete. Write it to a file first.")
+    if not yes and not sys.stdin.isatty():
         raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
+
+
+def _jobs_in_subfolders(files: Sequence[str], team: str | None, errors: list[str]) -> set[tuple[str, str] | None]:
+    """Return the (team, name) of the jobs that only -R would apply, and add to `errors`. A job may have moved there."""
+    from horae.cli.apply.diff import job_key
+    from horae.cli.apply.execute import former_key
+    from horae.cli.support.manifests import ManifestError, files_in_subfolders, read_manifests
+
+    try:
+        documents, unreadable = read_manifests(files_in_subfolders(files))
+    except ManifestError as error:
+        documents, unreadable = [], [str(error)]
+    errors += [message for message in unreadable if message not in errors]
+    return {key(document.body, team) for document in documents for key in (job_key, former_key)}
+
+
+def _jobs_to_prune(
+    server: str, applier: Applier, elsewhere: set[tuple[str, str] | None], labels: Sequence[str]
+) -> list[Json]:
+    """Return the jobs to delete, and say which others the user may have expected among them."""
+    from horae.cli.apply.diff import job_key
+    from horae.cli.apply.execute import former_key, missing_jobs
+    from horae.cli.support.manifests import ManifestError
+    from node.interface.jobs import has_labels
+
+    team, documents = applier.team, applier.documents
+    defined = {key(document.body, team) for document in documents for key in (job_key, former_key)}
+    try:
+        jobs = call(server, lambda client: missing_jobs(client, applier.files, defined | elsewhere))
+    except ManifestError as error:
+        raise CommandFailed(f"Nothing was pruned: {error}") from None
+    wanted = [(name, value if has_value else None) for name, has_value, value in (x.partition("=") for x in labels)]
+    jobs = [job for job in jobs if has_labels(job["labels"], wanted)]
+    # The same files can be applied once for each team, with --team.
+    teams = {team} if team else {key[0] for key in defined if key}
+    notes = [
+        f"The files have no job of team {other} any more. To prune that team's jobs, pass --team {other}."
+        for other in sorted({job["team"] for job in jobs} - teams)
+        if team is None
+    ]
+    for former, count in applier.former_sources.items():
+        origin = "had no source" if former is None else f"came from {former}"
+        notes.append(
+            f"{count} of the jobs {origin}, and belong to these files from now on. Jobs that were removed from the "
+            "files before that are not pruned; delete them with `horae job delete`."
+            + ("" if former is None else " To apply the same files from several places, pass --source.")
+        )
+    for note in notes:
+        click.echo(sanitize(note), err=True)
+    return [job for job in jobs if job["team"] in teams]
 
 
 def _prune(server: str, jobs: Sequence[Json], *, is_dry_run: bool, is_confirmed: bool) -> list[ApplyResult]:
@@ -120,7 +193,7 @@ def _report(
 ) -> None:
     messages = [*read_errors, *(message for item in outcomes for message in _error_lines(item))]
     counts = {name: sum(item.result == name for item in outcomes) for name in ("created", "updated", "unchanged")}
-    counts |= {name: sum(item.result == name for item in outcomes) for name in ("pruned", "refused")}
+    counts |= {name: sum(item.result == name for item in outcomes) for name in ("completed", "pruned", "refused")}
     counts["refused"] += len(read_errors)
     counts["not_tried"] = total - sum(item.document is not None for item in outcomes)
     result = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
@@ -135,14 +208,17 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
     for item in outcomes:
         if item.result == "refused":
             continue
-        word = f"would be {item.result}" if is_dry_run and item.result != "unchanged" else item.result
+        word = f"would be {item.result}" if is_dry_run and item.result in RESULT_COLORS else item.result
         colored = click.style(word, fg=RESULT_COLORS[item.result]) if item.result in RESULT_COLORS else word
         later = "" if item.effective else " (not effective yet: a run may still start in the next few seconds)"
+        later += f" ({COMPLETED})" if item.result == "completed" else ""
         yield f"{colored} {sanitize(str(item.team))}/{sanitize(str(item.name))}{later}"
         if is_dry_run:
             yield from format_diff(item.changes)
     parts = [
-        f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count or name != "not_tried"
+        f"{count} {COUNT_LABELS.get(name, name)}"
+        for name, count in counts.items()
+        if count or name not in OMITTED_IF_ZERO
     ]
     yield ("dry run, nothing changed: " if is_dry_run else "") + ", ".join(parts)
 

@@ -40,6 +40,8 @@ SERVER_FIELDS = frozenset(
     }
 )
 """Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""
+PROGRESS_FIELDS = ("runs_used", "finished")
+"""Fields that describe the work that a job has done. They apply only to a new job."""
 STATES = ("active", "paused")
 SECRET_FIELDS = ("target", "notify")
 """Job fields that can contain a signing_secret."""
@@ -56,6 +58,7 @@ class DesiredJob:
     schedule: ScheduleSpec
     state: str | None
     pause_reason: str | None
+    renamed_from: str | None
     masked: tuple[str, ...]
     """Fields whose signing_secret is masked in the manifest, meaning that the existing secret is kept."""
 
@@ -103,17 +106,21 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         message = "this is a Kubernetes manifest; use `horae k8s import` to convert CronJobs"
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
     request = with_durations({name: value for name, value in body.items() if name not in SERVER_FIELDS})
-    state, reason = request.pop("state", None), request.pop("pause_reason", None)
+    state, reason, renamed_from = (request.pop(name, None) for name in ("state", "pause_reason", "renamed_from"))
+    for name in PROGRESS_FIELDS:
+        if not request.get(name):
+            request.pop(name, None)  # Release 0.4.0 rejects them.
     if state == "quarantined":
         # Only the cluster sets this state. An exported job that was also paused must not be recreated active.
         state = "paused" if body.get("paused_at") else None
     if team is not None:
         request.setdefault("team", team)
     masked = [part for part in SECRET_FIELDS if has_masked_secret(request.get(part))]
-    unmasked = request | {part: _without_secret(request[part]) for part in masked}
-    errors = _state_errors(state, reason)
+    errors = _manifest_errors(state, pause_reason=reason, renamed_from=renamed_from)
     try:
-        job = admit(build(JobRequest, unmasked), job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True)
+        job = admit(
+            build(JobRequest, without_masks(request)), job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True
+        )
     except Invalid as rejected:
         raise Invalid(errors=[*rejected.errors, *errors]) from None
     if errors:
@@ -127,6 +134,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         schedule=spec_of(job),
         state=state,
         pause_reason=reason,
+        renamed_from=renamed_from,
         masked=tuple(masked),
     )
 
@@ -136,16 +144,22 @@ def has_masked_secret(part: Any) -> bool:
     return isinstance(part, dict) and part.get("signing_secret") == SECRET_MASK
 
 
-def _without_secret(part: Json) -> dict[str, Any]:
-    return {name: value for name, value in part.items() if name != "signing_secret"}
+def without_masks(request: Json) -> dict[str, Any]:
+    """Return a request without the signing secrets that are placeholders."""
+    masked = [part for part in SECRET_FIELDS if has_masked_secret(request.get(part))]
+    return {**request} | {
+        part: {name: value for name, value in request[part].items() if name != "signing_secret"} for part in masked
+    }
 
 
-def _state_errors(state: Any, reason: Any) -> list[FieldError]:
+def _manifest_errors(state: Any, **texts: Any) -> list[FieldError]:
+    """Return the errors in the fields that only manifests have."""
     errors = []
     if state is not None and state not in STATES:
         errors.append(FieldError(path="state", message=f"must be one of {', '.join(STATES)}"))
-    if reason is not None and not isinstance(reason, str):
-        errors.append(FieldError(path="pause_reason", message="must be a string"))
+    for path, text in texts.items():
+        if text is not None and not isinstance(text, str):
+            errors.append(FieldError(path=path, message="must be a string"))
     return errors
 
 
@@ -153,6 +167,8 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
     """Return the changes from `current`, the job as the API returns it, or None if it does not exist."""
     if current is None:
         given = {name: desired.definition[name] for name in desired.request if name in desired.definition}
+        given |= {name: desired.request[name] for name in PROGRESS_FIELDS if name in desired.request}
+        given.pop("source", None)
         found = list(_differences("", {}, given))
     else:
         old = {name: current[name] for name in desired.definition if name in current}

@@ -3,19 +3,32 @@
 from __future__ import annotations
 
 import datetime
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from horae.cli.apply.diff import Change, DesiredJob, build_patch, diff_job, job_key, read_desired
+from horae.cli.apply.diff import (
+    PLACEHOLDER_ID,
+    PROGRESS_FIELDS,
+    Change,
+    DesiredJob,
+    build_patch,
+    diff_job,
+    job_key,
+    read_desired,
+    without_masks,
+)
+from horae.cli.apply.file_set import ANONYMOUS, FileSet, is_from_files
 from horae.cli.support.api import for_each
 from horae.cli.support.manifests import Document
-from horae.cli.support.output import PROGRESS_MIN_ITEMS, progress
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress
 from httpapi.client.client import Client, NoQuorum, Refused
 from node.base.clock import SystemClock
+from node.cron.schedule import compile_schedule
 from node.interface.errors import FieldError, Invalid
 
-Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
+Result = Literal["created", "updated", "unchanged", "completed", "pruned", "refused"]
 
 CONCURRENT_REQUESTS = 8
 """Enough concurrent requests to share Raft commits without overloading a node."""
@@ -44,82 +57,193 @@ class ApplyResult:
     effective: bool = True
 
 
-async def apply_documents(
-    client: Client, documents: Sequence[Document], results: dict[int, ApplyResult], *, team: str | None, dry_run: bool
-) -> None:
-    """Create or update the documents' jobs concurrently, and record each result under its document's index.
+@dataclass(kw_only=True)
+class Applier:
+    """One pass over the documents. With `adopts`, the files become the source of the existing jobs that they define."""
 
-    A rejected document does not affect the others. Raises ClientError if the cluster is unavailable.
-    """
-    now_ms = SystemClock().wall_ms()
-    keys = [job_key(document.body, team) for document in documents]
-    first = dict(zip(reversed(keys), reversed(documents), strict=True))
+    documents: Sequence[Document]
+    files: FileSet
+    team: str | None
+    adopts: bool
+    dry_run: bool
+    results: dict[int, ApplyResult] = field(default_factory=dict)
+    """The results so far, by the index of their document."""
+    former_sources: Counter[str | None] = field(default_factory=Counter)
+    """The number of adopted jobs by the name of their former source."""
+    _new_jobs: Counter[str] = field(default_factory=Counter)
 
-    async def apply(number: int) -> None:
-        document, key = documents[number], keys[number]
-        try:
-            if key is not None and first[key] is not document:
-                message = f"duplicate job, already defined in {first[key].at('')}"
-                raise Invalid(errors=[FieldError(path="name", message=message)])
-            results[number] = await _apply(client, document, team=team, now_ms=now_ms, dry_run=dry_run)
-        except NoQuorum:
-            raise
-        except (Invalid, Refused) as rejected:
-            owner, name = key or (None, None)
-            errors = errors_of(rejected)
-            results[number] = ApplyResult(document=document, team=owner, name=name, result="refused", errors=errors)
-        advance()
+    async def run(self, client: Client) -> None:
+        """Create or update the jobs concurrently. A rejected document does not affect the others.
 
-    with progress("applying", len(documents), min_total=PROGRESS_MIN_ITEMS) as advance:
-        await for_each(range(len(documents)), apply, at_once=CONCURRENT_REQUESTS)
+        Raises ClientError if the cluster is unavailable.
+        """
+        documents = self.documents
+        keys = [job_key(document.body, self.team) for document in documents]
+        old_keys = [former_key(document.body, self.team) for document in documents]
+        first = dict(zip(reversed([*keys, *old_keys]), reversed([*documents, *documents]), strict=True))
 
+        async def apply(number: int) -> None:
+            document, key, old_key = documents[number], keys[number], old_keys[number]
+            try:
+                if key is not None and first[key] is not document:
+                    raise _invalid("name", f"duplicate job, already defined in {first[key].at('')}")
+                if old_key is not None and first[old_key] is not document:
+                    message = f"is also used in {first[old_key].at('')}; apply the rename alone, then remove this field"
+                    raise _invalid("renamed_from", message)
+                self.results[number] = await self._apply(client, document)
+            except NoQuorum:
+                raise
+            except (Invalid, Refused) as rejected:
+                team, name = key or (None, None)
+                errors = errors_of(rejected)
+                self.results[number] = ApplyResult(
+                    document=document, team=team, name=name, result="refused", errors=errors
+                )
+            advance()
 
-async def _apply(client: Client, document: Document, *, team: str | None, now_ms: int, dry_run: bool) -> ApplyResult:
-    owner, name = read_desired(document.body, team=team, now_ms=0).key
-    for _ in range(TRIES_MAX):
-        current = await _find_by_name(client, owner, name)
-        # An existing job may have times in the past; a new one must not.
-        desired = read_desired(document.body, team=team, now_ms=now_ms if current is None else 0)
-        _check_source(desired, current)
-        changes = diff_job(desired, current)
-        result: Result
-        try:
-            if current is None:
-                after, result = {} if dry_run else await _create(client, desired), "created"
-            elif dry_run:
-                after, result = current, "updated" if changes else "unchanged"
-            else:
-                after = await update_job(client, desired, current)
-                result = "unchanged" if after["version"] == current["version"] else "updated"
-        except Refused as rejected:
-            if _is_conflict(rejected, is_new=current is None):
-                continue
-            raise
-        return ApplyResult(
-            document=document,
-            team=owner,
-            name=name,
-            result=result,
-            job_id=after.get("job_id"),
-            version=after.get("version"),
-            changes=changes,
-            effective=after.get("effective", True),
+        label = "validating" if self.dry_run else "applying"
+        with progress(label, len(documents), min_total=PROGRESS_MIN_ITEMS) as advance:
+            await for_each(range(len(documents)), apply, at_once=CONCURRENT_REQUESTS)
+
+    async def _apply(self, client: Client, document: Document) -> ApplyResult:
+        given = read_desired(document.body, team=self.team, now_ms=0)  # The server checks for times in the past.
+        team, name = given.key
+        for _ in range(TRIES_MAX):
+            current = await _find(client, given)
+            desired = self._with_source(given, document.file, current)
+            try:
+                result, desired, after = await self._save(client, desired, current)
+            except Refused as rejected:
+                if _is_conflict(rejected, is_new=current is None):
+                    continue
+                raise
+            source, former = desired.definition["source"], current and (current["source"] or {}).get("name")
+            if current is not None and is_from_files(source) and source["name"] != former:
+                self.former_sources[former or None] += 1
+            return ApplyResult(
+                document=document,
+                team=team,
+                name=name,
+                result=result,
+                job_id=after.get("job_id"),
+                version=after.get("version"),
+                changes=() if result == "completed" else diff_job(desired, current),
+                effective=after.get("effective", True),
+            )
+        raise _invalid("", "the job keeps being modified concurrently; try again")
+
+    async def _save(self, client: Client, desired: DesiredJob, current: Json | None) -> tuple[Result, DesiredJob, Json]:
+        """Create or update a job. Return the result, the manifest that was used, and the job."""
+        if current is not None and self.dry_run:
+            changes = diff_job(desired, current)
+            if changes or desired.has_secret:
+                await validate_job(client, desired, current)
+            return "updated" if changes else "unchanged", desired, current
+        if current is not None:
+            after = await update_job(client, desired, current)
+            return "unchanged" if after["version"] == current["version"] else "updated", desired, after
+        remaining = await validate_new_job(client, desired, self._new_jobs if self.dry_run else None)
+        if remaining is None:
+            return "completed", desired, {}
+        return "created", remaining, {} if self.dry_run else await create_job(client, remaining)
+
+    def _with_source(self, desired: DesiredJob, file: str, current: Json | None) -> DesiredJob:
+        """Return the manifest with the source that its job should have. Raises Invalid."""
+        given, own = desired.definition["source"], self.files.source_of(file)
+        stored = None if current is None else current["source"]
+        if given and not is_from_files(given):  # An import wrote the manifest.
+            if current is not None and given["name"] != (stored or {}).get("name"):
+                message = f"is taken by a job that does not come from {given['name']}"
+                raise _invalid("name", f"{message}; change the name, or remove `source`")
+            return desired
+        if stored and self.files.is_part_of(stored, file):
+            message = f"was applied as {stored['keys'][0]}; pass -f for the whole directory that --source names"
+            raise _invalid("name", message)
+        if current is None:
+            # A pipe has no identity, but the cluster remembers a completed job only if it had a source.
+            is_anonymous = own["name"] == ANONYMOUS and desired.definition["after_completion"] == "keep"
+            is_kept = given and not self.adopts and given["name"] != own["name"]
+            source = given if is_kept or is_anonymous else own
+        elif stored is None or is_from_files(stored):
+            source = own if self.adopts or (stored and self.files.includes(stored, file)) else None
+        else:
+            source = None
+        request = {name: value for name, value in desired.request.items() if name != "source"}
+        return replace(
+            desired,
+            request=request | ({"source": source} if source else {}),
+            definition=desired.definition | {"source": source},
         )
-    raise Invalid(errors=[FieldError(path="", message="the job keeps being modified concurrently; try again")])
 
 
-async def _find_by_name(client: Client, team: str, name: str) -> Mapping[str, Any] | None:
-    async for job in client.all_jobs(team=team, name=name):
-        if (job["team"], job["name"]) == (team, name):
-            return job
-    return None
+def former_key(body: Any, team: str | None) -> tuple[str, str] | None:
+    """Return the (team, name) that a document's `renamed_from` identifies, or None."""
+    return job_key(body | {"name": body.get("renamed_from")}, team) if isinstance(body, dict) else None
 
 
-async def _create(client: Client, desired: DesiredJob) -> Mapping[str, Any]:
+async def _find(client: Client, desired: DesiredJob) -> Json | None:
+    """Return the job that a manifest defines, under its name or its former one. Raises Invalid if both exist."""
+    team, name = desired.key
+    found = [
+        job
+        for wanted in dict.fromkeys(filter(None, (name, desired.renamed_from)))
+        async for job in client.all_jobs(team=team, name=wanted)
+        if (job["team"], job["name"]) == (team, wanted)
+    ]
+    if len(found) > 1:
+        message = f"both {desired.renamed_from} and {name} exist; delete one of these jobs, or remove this field"
+        raise _invalid("renamed_from", message)
+    return found[0] if found else None
+
+
+async def validate_job(client: Client, desired: DesiredJob, current: Json | None) -> Json:
+    """Have the server check a new job, or the change of `current`, and return its response. Raises Invalid, Refused."""
+    request = without_masks(desired.request if current is None else _for_update(desired.request))
+    if current is not None and desired.masked:
+        build_patch(desired, current)
+    try:
+        return await client.validate_job(request, job_id=None if current is None else current["job_id"])
+    except Refused as rejected:
+        if rejected.status not in (404, 405):
+            raise
+    if current is None:  # A node of release 0.4.0 has no such operation.
+        read_desired(request, team=None, now_ms=SystemClock().wall_ms())
+    return {}
+
+
+async def validate_new_job(client: Client, desired: DesiredJob, planned: Counter[str] | None) -> DesiredJob | None:
+    """Return a new job without the work that a deleted job of its name has done, or None if no work is left.
+
+    In a dry run, `planned` counts the new jobs of each team. Raises Invalid or Refused.
+    """
+    try:
+        found = await validate_job(client, desired, None)
+    except Refused as rejected:
+        raise _with_finished_hint(rejected) from None
+    if found.get("completed_at"):
+        return None
     if desired.masked:
         message = "is a masked placeholder, but a new job has no stored secret to keep; provide the actual secret"
         raise Invalid(errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in desired.masked])
-    return await create_job(client, desired)
+    if planned is not None and found.get("jobs_left") is not None:
+        team = desired.key[0]
+        planned[team] += 1
+        if planned[team] > found["jobs_left"]:
+            raise _invalid("team", f"team {team} would exceed max_jobs. Delete a job or raise the limit")
+    used = found.get("runs_used")
+    return replace(desired, request=desired.request | {"runs_used": used}) if used else desired
+
+
+def _with_finished_hint(rejected: Refused) -> Invalid | Refused:
+    """Add the remedy for a job that has run elsewhere to an error about a time in the past."""
+    errors = errors_of(rejected)
+    if [error.path for error in errors] not in (["run_at"], ["ends_at"]):
+        return rejected
+    return _invalid(errors[0].path, f"{errors[0].message}. To create the job without running it, set `finished: true`")
+
+
+def _invalid(path: str, message: str) -> Invalid:
+    return Invalid(errors=[FieldError(path=path, message=message)])
 
 
 async def update_job(client: Client, desired: DesiredJob, current: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -131,40 +255,44 @@ async def update_job(client: Client, desired: DesiredJob, current: Mapping[str, 
     if desired.masked:
         after = await client.patch_job(job_id, build_patch(desired, current), version=after["version"])
     elif desired.has_secret or paths - {"state"}:
-        after = await client.update_job(job_id, _without_key(desired.request), version=after["version"])
+        after = await client.update_job(job_id, _for_update(desired.request), version=after["version"])
     if "state" in paths and desired.state == "active":
         after = await client.resume_job(job_id, version=after["version"])
     return after
 
 
 async def create_job(client: Client, desired: DesiredJob) -> Mapping[str, Any]:
-    """Create a job. If it must be paused, a temporary far-future start time keeps it from firing until it is."""
+    """Create a job. If it must be paused, a temporary far-future time keeps it from firing until it is."""
     if desired.state != "paused":
         return await client.create_job(desired.request)
-    is_one_off = "run_at" in desired.request
-    created = await client.create_job(
-        desired.request | ({} if is_one_off else {"starts_at": FAR_FUTURE, "ends_at": None})
-    )
+    is_one_off = desired.definition["run_at"] is not None
+    delay = {"run_at": FAR_FUTURE} if is_one_off else {"starts_at": FAR_FUTURE, "ends_at": None}
+    can_fire = not _is_finished(desired)
+    created = await client.create_job(desired.request | (delay if can_fire else {}))
     paused = await client.pause_job(created["job_id"], reason=desired.pause_reason)
-    if is_one_off:
+    if not can_fire:
         return paused
-    return await client.update_job(created["job_id"], _without_key(desired.request), version=paused["version"])
+    return await client.update_job(created["job_id"], _for_update(desired.request), version=paused["version"])
 
 
-def _check_source(desired: DesiredJob, current: Mapping[str, Any] | None) -> None:
-    """Raise Invalid if a manifest that an import wrote would replace an unrelated job."""
-    source = desired.definition["source"]
-    if source and current and source["name"] != (current.get("source") or {}).get("name"):
-        message = f"is taken by a job that does not come from {source['name']}; change the name, or remove `source`"
-        raise Invalid(errors=[FieldError(path="name", message=message)])
+def _is_finished(desired: DesiredJob) -> bool:
+    """Return whether a job would be created without a tick."""
+    request = desired.request
+    if request.get("max_runs") and request.get("runs_used", 0) >= request["max_runs"]:
+        return True
+    next_ms = compile_schedule(desired.schedule, PLACEHOLDER_ID).next(SystemClock().wall_ms())
+    return "finished" in request and next_ms is None
 
 
-async def jobs_to_prune(
-    client: Client, documents: Sequence[Document], *, team: str | None, labels: Sequence[str]
-) -> list[Mapping[str, Any]]:
-    """Return the jobs of `team` (None for all teams) that have all `labels` and appear in no document."""
-    kept = {job_key(document.body, team) for document in documents}
-    return [job async for job in client.all_jobs(team=team, label=labels) if (job["team"], job["name"]) not in kept]
+async def missing_jobs(client: Client, files: FileSet, defined: set[tuple[str, str] | None]) -> list[Json]:
+    """Return the jobs that belong to the files, and whose (team, name) is not `defined`. Raises ManifestError."""
+    jobs = [
+        job
+        for name in files.names
+        async for job in client.all_jobs(source=name)
+        if (job["team"], job["name"]) not in defined
+    ]
+    return [job for job, is_owned in zip(jobs, files.owned([job["source"] for job in jobs]), strict=True) if is_owned]
 
 
 async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[ApplyResult]:
@@ -202,9 +330,9 @@ def _is_conflict(rejected: Refused, *, is_new: bool) -> bool:
     return rejected.status in (404, VERSION_CONFLICT)
 
 
-def _without_key(request: Mapping[str, Any]) -> dict[str, Any]:
-    """Remove the idempotency key, which only applies to creation."""
-    return {name: value for name, value in request.items() if name != "idempotency_key"}
+def _for_update(request: Mapping[str, Any]) -> dict[str, Any]:
+    """Remove the fields that only apply to a new job."""
+    return {name: value for name, value in request.items() if name not in ("idempotency_key", *PROGRESS_FIELDS)}
 
 
 def errors_of(rejected: Invalid | Refused) -> Sequence[FieldError]:

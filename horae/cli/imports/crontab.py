@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.imports.entry import Scope, file_path
+from horae.cli.imports.entry import Scope
 from horae.cli.imports.options import ImportOptions, import_options
 from horae.cli.support.options import parse_tags
 from horae.cli.support.output import sanitize
@@ -61,7 +61,7 @@ def import_crontab(
     Use - to read standard input. Each job records the host and path of its crontab; --source replaces the host name.
     Importing a crontab again applies its changes and keeps edits to the jobs. Standard input can only add jobs unless
     --source is set. With -o yaml, the command prints manifests for `horae job apply` and changes nothing. If an entry
-    is rejected or has a conflict, the others are still imported and the exit code is 1.
+    is rejected or has a conflict, the exit code is 1, and the others are still imported unless --prune is set.
 
     Nodes need --allow-commands, and --allow-users for the users. If tokens are required, the team needs permission
     (`horae team set --target-types`). Disable the crontab afterwards, or its entries will run twice.
@@ -84,7 +84,10 @@ def import_crontab(
         "notify": notify_url and {"url": notify_url},
     }
     settings = {name: value for name, value in given.items() if value}
-    crontabs = [_read(path, options, user, system) for file in files for path in _files_in(file)]
+    listed = [_files_in(file) for file in files]
+    if options.prune and (empty := [file for file, (read, _) in zip(files, listed, strict=True) if not read]):
+        raise click.UsageError(f"{empty[0]} has no crontabs, so nothing was pruned. Use `horae job delete`.")
+    crontabs = [_read(path, options, user, system) for read, _ in listed for path in read]
     imported = [entry for one in crontabs for entry in convert_crontab(one, settings)]
     if any("tz" not in entry.body for entry in imported if entry.body and not entry.errors):
         local = local_zone()
@@ -94,7 +97,9 @@ def import_crontab(
         )
     sources = [one.source for one in crontabs if one.update_error is None]
     sources += [f"{_source(os.path.abspath(file), options)}/" for file in files if Path(file).is_dir()]  # noqa: PTH100
-    run_import(imported, options, noun="crontab entries", scope=Scope(sources=sources, team=team, run_on=tags))
+    skipped = {_source(os.path.abspath(path), options) for _, paths in listed for path in paths}  # noqa: PTH100
+    scope = Scope(sources=sources, team=team, run_on=tags, unread=sorted(skipped - set(sources)))
+    run_import(imported, options, noun="crontab entries", scope=scope)
 
 
 def local_zone() -> str | None:
@@ -111,10 +116,10 @@ def _source(path: str, options: ImportOptions) -> str:
     return f"crontab:{options.source or socket.gethostname()}:{path}"
 
 
-def _files_in(file: str) -> list[str]:
-    """Return the files of a directory that cron would read, or the file itself."""
+def _files_in(file: str) -> tuple[list[str], list[str]]:
+    """Return the files of a directory that cron would read, or the file itself, and those that cron would skip."""
     if file == STANDARD_INPUT or not Path(file).is_dir():
-        return [file]
+        return [file], []
     try:
         paths = sorted(Path(file).iterdir())
     except OSError as error:
@@ -127,18 +132,22 @@ def _files_in(file: str) -> list[str]:
             files.append(str(path))
         else:
             click.echo(f"skipped {sanitize(str(path))}: cron does not read it; name it to import it", err=True)
-    return files
+    return files, [str(path) for path in paths if str(path) not in files]
 
 
 def _read(file: str, options: ImportOptions, user: str | None, is_system: bool) -> Crontab:
     from horae.cli.imports.crontab_convert import Crontab
-    from horae.cli.support.manifests import ManifestError, read_text
+    from horae.cli.support.manifests import ManifestError, file_path, read_text
 
     try:
         text = read_text(file, errors="replace")  # Old crontabs have comments in Latin-1.
     except ManifestError as error:
         raise click.UsageError(str(error)) from None
     path, update_error = file_path(file), None
+    if options.prune and not text.strip():
+        raise click.UsageError(f"{file} is empty, so nothing was pruned. To prune its jobs, add a comment to it.")
+    if options.prune and path is None and not text.endswith("\n"):
+        raise click.UsageError(f"{file} ends in the middle of a line, so nothing was pruned or changed.")
     if path is None:
         path = STANDARD_INPUT + (user or "")
         if options.source is None:

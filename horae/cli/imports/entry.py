@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
@@ -14,7 +12,9 @@ if TYPE_CHECKING:
 DEFAULT_CLUSTER = "default"
 """The --source of Kubernetes and Dkron jobs that were imported without one."""
 
-Result = Literal["created", "updated", "unchanged", "conflict", "disappeared", "pruned", "refused", "not_tried"]
+Result = Literal[
+    "created", "updated", "unchanged", "completed", "conflict", "disappeared", "pruned", "refused", "not_tried"
+]
 
 
 @dataclass(kw_only=True, eq=False)
@@ -30,7 +30,7 @@ class Imported:
     key: str
     """Identifies the entry within its source, whatever its position. It is stored, so it must not hold a secret.
 
-    It is empty if the entry is unreadable. Nothing is then pruned, because any job could belong to it.
+    It is empty if the entry is unreadable.
     """
     aliases: Sequence[str] = ()
     """Less specific keys, in order, that recognise the entry after a change to its key."""
@@ -53,16 +53,6 @@ class Imported:
         return f"{self.file}:{self.line}"
 
 
-def file_path(file: str) -> str | None:
-    """Return the absolute path of an input, or None for a pipe.
-
-    Links are not resolved, so that a link to the current release keeps its identity.
-    """
-    path = os.path.abspath(file)  # noqa: PTH100
-    is_pipe = file == "-" or path.startswith(("/dev/stdin", "/dev/fd/", "/proc/")) or not Path(file).is_file()
-    return None if is_pipe else path
-
-
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Scope:
     """The jobs that the input replaces, besides those of its entries' sources and teams."""
@@ -72,6 +62,8 @@ class Scope:
     team: str = "default"
     run_on: Mapping[str, str] = field(default_factory=dict)
     """The machine that the input came from. Jobs that were imported with other node tags belong to another input."""
+    unread: Sequence[str] = ()
+    """Sources and absolute paths of the files next to the input that were not read. Their jobs are left alone."""
 
 
 @dataclass(kw_only=True)

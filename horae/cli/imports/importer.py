@@ -2,17 +2,28 @@
 
 from __future__ import annotations
 
+import copy
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
 
 import click
 
 from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
-from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope, file_path
+from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope
 from horae.cli.imports.options import ImportOptions
 from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates, origin_key
 from horae.cli.imports.report import report
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
+from horae.cli.support.manifests import (
+    Document,
+    ManifestError,
+    file_path,
+    files_in_subfolders,
+    manifest_files,
+    read_manifests,
+)
 from horae.cli.support.output import sanitize
 from node.base.clock import SystemClock
 from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
@@ -38,17 +49,36 @@ def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: st
         if options.output == "yaml":
             name_duplicates(outcomes)
         else:
-            _apply(outcomes, options, scope, now_ms)
+            _apply(outcomes, options, scope)
     finally:
         report(outcomes, options)
     if not imported:
         click.echo(f"Nothing to import: no {noun} found.", err=True)
-    if any(item.result in ("refused", "conflict") for item in outcomes):
+    if _has_errors(outcomes):
         raise SystemExit(CommandFailed.exit_code)
 
 
-def run_cluster_import(imported: Sequence[Imported], options: ImportOptions, *, noun: str) -> None:
-    """Import entries that are identified by their name in a cluster, as `run_import` does.
+def read_input(
+    files: Sequence[str], options: ImportOptions, *, is_recursive: bool = False, is_kubernetes: bool = False
+) -> list[Document]:
+    """Read YAML or JSON input. Raises UsageError if it is unreadable, or too incomplete to prune by."""
+    documents, errors = read_manifests(
+        files, is_recursive=is_recursive, is_kubernetes=is_kubernetes, may_be_empty=not options.prune
+    )
+    try:
+        if options.prune and not is_recursive and (below := files_in_subfolders(files)):
+            errors.append(f"{below[0]} is in a subfolder and was not read, so nothing was pruned. Import it as well.")
+    except ManifestError as error:
+        errors.append(str(error))
+    if errors:
+        raise click.UsageError("\n".join(errors))
+    return documents
+
+
+def run_cluster_import(
+    imported: Sequence[Imported], options: ImportOptions, *, noun: str, files: Sequence[str]
+) -> None:
+    """Import the entries of `files` that are identified by their name in a cluster, as `run_import` does.
 
     Without --source, two inputs may come from different clusters, so each can change only its own jobs.
     """
@@ -62,7 +92,16 @@ def run_cluster_import(imported: Sequence[Imported], options: ImportOptions, *, 
                 "that job may come from another cluster. "
                 f"Pass --source {DEFAULT_CLUSTER} to update it, or another --source to add a second one"
             )
-    run_import(imported, options, noun=noun)
+    named = {path for file in files if (path := file_path(file))}
+    unread = {other for path in named for other in _neighbours(path)} - named - {entry.origin for entry in imported}
+    run_import(imported, options, noun=noun, scope=Scope(unread=sorted(unread)))
+
+
+def _neighbours(path: str) -> list[str]:
+    try:
+        return manifest_files(str(Path(path).parent), False)
+    except ManifestError:
+        return []
 
 
 def _validate(imported: Sequence[Imported], scope: Scope, now_ms: int) -> list[Outcome]:
@@ -95,12 +134,24 @@ def _describe(entry: Imported, now_ms: int) -> None:
     entry.ticks = [instant_text(tick_ms) for tick_ms in schedule.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]
 
 
-def _apply(outcomes: list[Outcome], options: ImportOptions, scope: Scope, now_ms: int) -> None:
+def _has_errors(outcomes: Sequence[Outcome]) -> bool:
+    return any(item.result in ("refused", "conflict") for item in outcomes)
+
+
+def _apply(outcomes: list[Outcome], options: ImportOptions, scope: Scope) -> None:
+    def reconcile(items: list[Outcome], options: ImportOptions) -> None:
+        call(options.server, lambda client: Reconciler(client=client, options=options).apply(items, scope))
+
+    if options.prune and not options.dry_run:
+        reconcile(trial := copy.deepcopy(outcomes), replace(options, dry_run=True))
+        if _has_errors(trial):
+            outcomes[:] = [
+                tried if _has_errors([tried]) else item for item, tried in zip(outcomes, trial, strict=False)
+            ]
+            click.echo("Nothing was pruned or changed, because of the errors below.", err=True)
+            return
     try:
-        call(
-            options.server,
-            lambda client: Reconciler(client=client, options=options, now_ms=now_ms).apply(outcomes, scope),
-        )
+        reconcile(outcomes, options)
     except ClusterUnavailable:
         if not options.dry_run:
             raise
@@ -108,12 +159,12 @@ def _apply(outcomes: list[Outcome], options: ImportOptions, scope: Scope, now_ms
         click.echo("The cluster is unavailable, so the entries were not compared with existing jobs.", err=True)
     gone = [item for item in outcomes if item.result == "disappeared"]
     if options.prune and gone and _may_prune(outcomes, gone, options):
-        call(options.server, lambda client: Reconciler(client=client, options=options, now_ms=now_ms).prune(gone))
+        call(options.server, lambda client: Reconciler(client=client, options=options).prune(gone))
 
 
 def _may_prune(outcomes: Sequence[Outcome], gone: Sequence[Outcome], options: ImportOptions) -> bool:
-    if any(item.entry is not None and not item.entry.key for item in outcomes):
-        click.echo("Nothing was pruned: some entries could not be read, and the jobs may belong to them.", err=True)
+    if _has_errors(outcomes):
+        click.echo("Nothing was pruned, because of the errors below.", err=True)
         return False
     if options.yes or options.dry_run:
         return True

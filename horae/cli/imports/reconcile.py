@@ -4,19 +4,30 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
+from horae.cli.apply.command import COMPLETED
 from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
-from horae.cli.apply.execute import CONCURRENT_REQUESTS, VERSION_CONFLICT, create_job, errors_of, format_errors
+from horae.cli.apply.execute import (
+    CONCURRENT_REQUESTS,
+    VERSION_CONFLICT,
+    create_job,
+    errors_of,
+    format_errors,
+    validate_job,
+    validate_new_job,
+)
+from horae.cli.apply.file_set import is_from_files
 from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
 from horae.cli.support.output import Json
 from httpapi.client.client import Client, NoQuorum, Refused
+from httpapi.formats.job_definition import merge as apply_patch
 from node.interface.errors import FieldError, Invalid
-from statemachine.model.job_spec import Notify
+from statemachine.model.job_spec import DEFINITION_FIELDS, Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
 
 SUFFIX_LENGTH = 6
@@ -87,7 +98,7 @@ class Reconciler:
 
     client: Client
     options: ImportOptions
-    now_ms: int
+    _new_jobs: Counter[str] = field(default_factory=Counter)
 
     async def apply(self, outcomes: list[Outcome], scope: Scope) -> None:
         """Create or update the job of each valid entry, and append an outcome for each job that has no entry."""
@@ -110,6 +121,7 @@ class Reconciler:
             if job["team"] in teams
             and (job["source"]["name"] not in shared or _is_from(job, origins))
             and (job["source"]["name"], job["source"]["keys"][0]) not in keys
+            and not (job["source"]["name"] in scope.unread or _is_from(job, scope.unread))
         ]
         await _for_each(valid, self._save)
 
@@ -149,14 +161,14 @@ class Reconciler:
     async def _check_former_import(self, item: Outcome, prefix: str, desired: DesiredJob) -> None:
         """Raise Invalid if release 0.2.0 has imported the entry, which would then run twice."""
         for job in (await self.client.jobs(team=item.team, prefix=prefix, label="source=crontab"))["items"]:
-            if job["source"] is None and _is_same_work(job, desired):
+            if (job["source"] is None or is_from_files(job["source"])) and _is_same_work(job, desired):
                 message = f"an earlier release imported this as {job['name']}; delete that job, then import again"
                 raise Invalid(errors=[FieldError(path="", message=message)])
 
     async def _create(self, item: Outcome) -> None:
         entry, number = item.entry, 0
         assert entry is not None
-        desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=self.now_ms)
+        desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
         if entry.former_name is not None:
             await self._check_former_import(item, entry.former_name, desired)
         while taken := (await self.client.jobs(team=item.team, name=item.name))["items"]:
@@ -165,11 +177,15 @@ class Reconciler:
                 return
             entry.notes.append(_name_note(taken[0], desired))
             item.name, number = _with_suffix(item, number), number + 1
-            desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=self.now_ms)
+            desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
+        remaining = await validate_new_job(self.client, desired, self._new_jobs if self.options.dry_run else None)
+        if remaining is None:
+            entry.notes.append(f"not created again: {COMPLETED}")
+            item.result = "completed"
+            return
         if not self.options.dry_run:
-            item.job = await create_job(self.client, desired)
-        item.changes = [change for change in diff_job(desired, None) if not change.path.startswith("source.")]
-        item.result = "created"
+            item.job = await create_job(self.client, remaining)
+        item.changes, item.result = diff_job(remaining, None), "created"
 
     async def _update(self, item: Outcome) -> None:
         entry, job = item.entry, item.job
@@ -187,6 +203,9 @@ class Reconciler:
         if merged.conflicts:
             item.result = "conflict"
             return
+        if self.options.dry_run and merged.patch:
+            patched = apply_patch({name: job[name] for name in DEFINITION_FIELDS if name in job}, merged.patch)
+            await validate_job(self.client, read_desired(patched, team=None, now_ms=0), job)
         if not self.options.dry_run:
             is_moved = entry.key != job["source"]["keys"][0] or (may_update and source["keys"] != job["source"]["keys"])
             if merged.patch or source["digests"] != job["source"]["digests"] or is_moved:

@@ -240,9 +240,10 @@ def edit(server: str, output: str | None, team: str | None, job: str) -> None:
 def export(server: str, output: str, selection: Selection) -> None:
     """Print jobs as manifests for `horae job apply`.
 
-    Defaults and status are omitted. A paused job has `state: paused`. Literal signing secrets and
-    notification URLs cannot be read back, so they appear as placeholders. Applying a placeholder keeps the job's stored
-    value, but cannot create a job. References such as ${secret:NAME} are exported as they are.
+    Defaults and statistics are omitted. `state: paused`, `runs_used` and `finished` keep a new cluster from running
+    what is paused or done. Literal signing secrets and notification URLs cannot be read back, so they appear as
+    placeholders. Applying a placeholder keeps the job's stored value, but cannot create a job. References such as
+    ${secret:NAME} are exported as they are.
 
     \b
     Examples:
@@ -256,7 +257,7 @@ def export(server: str, output: str, selection: Selection) -> None:
     jobs = call(server, selection.jobs)
     if not jobs:
         raise CommandFailed("No jobs match the selection.")
-    manifests = [manifest_of(job) | _pause(job) | _source(job) for job in jobs]
+    manifests = [manifest_of(job) | _pause(job) | _progress(job) | _source(job) for job in jobs]
     if output == "json":
         show({"items": manifests}, "json", str)
     else:
@@ -279,8 +280,19 @@ def _pause(job: Json) -> dict[str, Any]:
     return {"state": "paused"} | ({"pause_reason": job["pause_reason"]} if job["pause_reason"] else {})
 
 
+def _progress(job: Json) -> dict[str, Any]:
+    """Return the fields that keep a job from repeating its work when the manifest creates it."""
+    if "finished" in job:
+        used, is_finished = job["runs_used"], job["finished"]
+    else:  # Release 0.4.0 reports only statistics. They include manual runs, which errs towards running less.
+        ended = sum(job["stats"]["runs"][state] for state in ("succeeded", "dead", "cancelled"))
+        is_finished = job["next_run_at"] is None and (job["state"] == "active" or bool(job["run_at"] and ended))
+        used = job["max_runs"] and (job["max_runs"] if is_finished else ended)
+    return {name: value for name, value in (("runs_used", used), ("finished", is_finished)) if value}
+
+
 def _source(job: Json) -> dict[str, Any]:
-    """Return the field by which a later import recognises a job that the manifest creates."""
+    """Return the field by which a later import or apply recognises a job that the manifest creates."""
     return {"source": job["source"]} if job.get("source") else {}
 
 

@@ -143,7 +143,8 @@ _STATUS_ROWS = ("state", "paused_at", "paused_by", "pause_reason", "quarantined_
 
 
 def _job_fields(job: Json) -> str:
-    job = {**job, "source": (job.get("source") or {}).get("name")}
+    job = {**job, "source": (job.get("source") or {}).get("name"), "finished": job.get("finished") or None}
+    job["runs_used"] = job.get("runs_used") if job.get("max_runs") else None
     keys = [key for key in dict.fromkeys([*_STATUS_ROWS, *job]) if key not in _OWN_ROWS]
     shown = [(key, _value(key, job[key])) for key in keys if job.get(key) is not None or key == "next_run_at"]
     failures = [("notification_failed", _failure(failure)) for failure in job.get("notification_failures", ())]

@@ -7,6 +7,7 @@ key `on` in a job's `notify` into `true`.
 from __future__ import annotations
 
 import json
+import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -50,38 +51,63 @@ class Document:
 
 
 def read_manifests(
-    places: Sequence[str], *, is_recursive: bool = False, is_kubernetes: bool = False
+    places: Sequence[str], *, is_recursive: bool = False, is_kubernetes: bool = False, may_be_empty: bool = True
 ) -> tuple[list[Document], list[str]]:
     """Read files, directories and standard input. Return the documents and one message per unreadable file.
 
-    With `is_kubernetes`, scalars are read as kubectl reads them, and a List is replaced by its items.
+    With `is_kubernetes`, scalars are read as kubectl reads them, and a List is replaced by its items. Without
+    `may_be_empty`, a file without any value is an error, because a failed command may have written it.
     """
     documents: list[Document] = []
     errors: list[str] = []
     for place in places:
         try:
-            files = list(_files(place, is_recursive))
+            files = manifest_files(place, is_recursive)
         except ManifestError as error:
             errors.append(str(error))
             continue
+        if not files:
+            errors.append(f"{place}: directory has no files ending in {', '.join(EXTENSIONS)}")
         for file in files:
             try:
-                documents += list(_documents(file, read_text(file), is_kubernetes))
+                documents += list(_documents(file, read_text(file), is_kubernetes, may_be_empty))
             except ManifestError as error:
                 errors.append(str(error))
     return documents, errors
 
 
-def _files(place: str, is_recursive: bool) -> Iterator[str]:
-    path = Path(place)
-    if place == STANDARD_INPUT or not path.is_dir():
-        yield place
-        return
-    found = path.rglob("*") if is_recursive else path.glob("*")
-    files = sorted(item for item in found if item.suffix.lower() in EXTENSIONS and not item.name.startswith("."))
-    if not files:
-        raise ManifestError(f"{place}: directory has no files ending in {', '.join(EXTENSIONS)}")
-    yield from map(str, files)
+def manifest_files(place: str, is_recursive: bool) -> list[str]:
+    """Return the manifests in a directory, without hidden ones, or else `place` itself. Raises ManifestError."""
+    if place == STANDARD_INPUT or not Path(place).is_dir():
+        return [place]
+
+    def fail(error: OSError) -> NoReturn:
+        raise ManifestError(f"{error.filename}: {(error.strerror or str(error)).lower()}")
+
+    found = []
+    for folder, subfolders, names in os.walk(place, onerror=fail):
+        subfolders[:] = [name for name in subfolders if is_recursive and not name.startswith(".")]
+        found += [Path(folder, name) for name in names if not name.startswith(".")]
+    return [str(path) for path in sorted(found) if path.suffix.lower() in EXTENSIONS]
+
+
+def files_in_subfolders(places: Sequence[str]) -> list[str]:
+    """Return the manifests in the directories among `places` that only -R would read. Raises ManifestError."""
+    every, read = (
+        {os.path.normpath(file) for place in places for file in manifest_files(place, is_recursive)}
+        for is_recursive in (True, False)
+    )
+    return sorted(every - read)
+
+
+def file_path(file: str) -> str | None:
+    """Return the absolute path of an input, or None for a pipe.
+
+    Links are not resolved, so that a link to the current release keeps its identity.
+    """
+    path = os.path.abspath(file)  # noqa: PTH100
+    is_pipe = file == "-" or path.startswith(("/dev/stdin", "/dev/fd/", "/proc/")) or not Path(file).is_file()
+    return None if is_pipe else path
 
 
 def read_text(file: str, errors: str = "strict") -> str:
@@ -101,10 +127,11 @@ def read_text(file: str, errors: str = "strict") -> str:
         raise ManifestError(f"{file}: file is not valid UTF-8") from None
 
 
-def _documents(file: str, text: str, is_kubernetes: bool) -> Iterator[Document]:
+def _documents(file: str, text: str, is_kubernetes: bool, may_be_empty: bool) -> Iterator[Document]:
     """Yield the file's documents, expanding lists into their items. Raises ManifestError."""
     is_json = file.endswith(".json") or (file == STANDARD_INPUT and text.lstrip()[:1] in ("{", "["))
     loader = _KubernetesLoader if is_kubernetes else _Loader
+    number = 0
     for number, (body, lines) in enumerate(
         _json_bodies(file, text) if is_json else _yaml_bodies(file, text, loader), 1
     ):
@@ -117,6 +144,8 @@ def _documents(file: str, text: str, is_kubernetes: bool) -> Iterator[Document]:
             start = f"{prefix}[{index}]"
             own = {path[len(start) :].lstrip("."): line for path, line in lines.items() if _is_below(path, start)}
             yield Document(file=file, place=f"{number}[{index}]", body=item, lines=own)
+    if not number and not may_be_empty:
+        raise ManifestError(f"{file}: file is empty; to prune its jobs, delete it or write [] in it")
 
 
 def _listed(body: Any, is_kubernetes: bool) -> tuple[list[Any] | None, str]:

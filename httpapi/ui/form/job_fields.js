@@ -23,7 +23,7 @@ const OVERRIDES = {
 
 /** Return the field specs by section, given the OpenAPI document's `components.schemas`. */
 export function jobFields(schemas) {
-  const job = specsOf(schemas.JobRequest, { omitted: ["target", "notify", "source", "idempotency_key"], overrides: OVERRIDES });
+  const job = specsOf(schemas.JobRequest, { omitted: ["target", "notify", "source", "runs_used", "finished", "idempotency_key"], overrides: OVERRIDES });
   const take = (path) => job.splice(job.findIndex((spec) => spec.path === path), 1)[0];
   const targets = schemas.JobRequest.properties.target.anyOf.map((option) => resolve(option, schemas));
   const typeOf = (target) => target.properties.type.enum[0];

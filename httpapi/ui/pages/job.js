@@ -17,7 +17,7 @@ import { count, countdown, duration, refreshCountdowns, scheduleLines, splitScri
 
 const COALESCE_MS = 500;
 const NEXT_RUNS = 5;
-const STATUS_FIELDS = ["stats", "next_run_at", "notification_failures", "health", "last_error"];
+const STATUS_FIELDS = ["stats", "next_run_at", "runs_used", "finished", "notification_failures", "health", "last_error"];
 const STATS_LAG_MS = 2500; // Job statistics lag a second or two behind the runs.
 
 export function showJob(page) {
@@ -159,11 +159,16 @@ function settingsOf(job, open) {
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }
 
-/** Return the facts that most jobs do not have: placement, user, import source, jitter and labels. */
+function sourceOf({ source }) {
+  return source?.name.startsWith("files:") ? `${source.keys[0]} in ${source.name}` : source?.name;
+}
+
+/** Return the facts that most jobs do not have: placement, user, source, run limit, jitter and labels. */
 function optionalFacts(job) {
   const tags = Object.entries(job.run_on).map(([name, value]) => `${name}=${value}`).join(", ");
   const nodes = `${job.all_nodes ? "all nodes" : "one node"}${tags && ` with ${tags}`}`;
-  const facts = [["Runs on", (job.all_nodes || tags) && nodes], ["User", job.target.user], ["Imported from", job.source?.name]];
+  const facts = [["Runs on", (job.all_nodes || tags) && nodes], ["User", job.target.user], ["Source", sourceOf(job)]];
+  facts.push(["Runs used", job.max_runs && `${job.runs_used} of ${job.max_runs}`]);
   facts.push(["Jitter", job.jitter_s && `up to ${seconds(job.jitter_s)}`]);
   const labels = Object.entries(job.labels).map(([name, value]) => `${name}=${value}`);
   const chips = labels.map((label) => element("a", { class: "chip", href: pageUrl("/ui/jobs", { label }), title: label }, label));

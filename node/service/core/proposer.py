@@ -82,6 +82,11 @@ class Proposer:
             raise self._upgrade_required(command)
         return reply
 
+    def check_version(self, command: Command, cluster_version: int) -> None:
+        """Raise UpgradeRequired if the command needs a newer cluster version. A new cluster's version 0 passes."""
+        if 0 < cluster_version < newest_feature(command).version:
+            raise self._upgrade_required(command)
+
     async def _wait_for_version(self, version: int) -> bool:
         """Wait until the cluster has `version`, as a new one soon does. Return False at once if a node is too old."""
         deadline_s = self._clock.monotonic() + VERSION_WAIT_S

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from chaos.fuzz.generate import JOB_FIELDS, generate
+from chaos.fuzz.generate import JOB_FIELDS, PROGRESS_FIELDS, generate
 from chaos.fuzz.runner import run_scenario, run_seed
 from chaos.fuzz.scenario import parse_scenario
 from executor.noop import NoopExecutor
@@ -32,7 +32,7 @@ PAUSED_UPDATE = parse_scenario((SCENARIOS / "schedule_changed_while_paused.txt")
 
 
 def test_every_job_field_has_a_generator() -> None:
-    assert set(JOB_FIELDS) == set(JobRequest.__struct_fields__)
+    assert {*JOB_FIELDS, *PROGRESS_FIELDS} == set(JobRequest.__struct_fields__)
 
 
 def test_a_printed_scenario_parses_to_the_same_steps() -> None:

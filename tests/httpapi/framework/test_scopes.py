@@ -29,6 +29,7 @@ RED_JOB = JOB | {"name": "other", "team": RED}
 # example. Path variables name red's resources.
 CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/jobs", "", RED_JOB, 403),
+    ("POST /v1/jobs:validate", "", RED_JOB, 403),
     ("POST /v1/jobs:batch", "", RED_JOB, 200),
     ("GET /v1/jobs", "", None, 200),
     ("GET /v1/jobs", "team={team}", None, 403),

@@ -249,10 +249,10 @@ class Backend:
 
     # Runs
 
-    def fire(self, job_id: str) -> str:
+    def fire(self, job_id: str, *, is_last: bool = False) -> str:
         """Fire the next tick of an "@every 5s" job, advancing the clock to it. Return the ID of the queued run."""
         due_ms = self._next_tick_ms(job_id)
-        self._fire(job_id, due_ms, due_ms, runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms),))
+        self._fire(job_id, due_ms, due_ms, is_last=is_last, runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms),))
         return run_id_of(job_id, due_ms)
 
     def misfire(self, job_id: str, count: int) -> None:
@@ -367,14 +367,13 @@ class Backend:
         with self.reader.read_view() as view:
             return view.next_run_ms(job_id)
 
-    def _fire(self, job_id: str, first_ms: int, last_ms: int, **ticks: Any) -> None:
+    def _fire(self, job_id: str, first_ms: int, last_ms: int, *, is_last: bool = False, **ticks: Any) -> None:
         self.set_time(max(self.clock.now_ms, last_ms))
         with self.reader.read_view() as view:
             version = view.job(job_id).version
         epoch = self._own_bucket(job_id)
-        item = c.FireItem(
-            job_id=job_id, expected_ms=first_ms, version=version, epoch=epoch, next_ms=last_ms + TICK_MS, **ticks
-        )
+        next_ms = None if is_last else last_ms + TICK_MS
+        item = c.FireItem(job_id=job_id, expected_ms=first_ms, version=version, epoch=epoch, next_ms=next_ms, **ticks)
         self.apply(c.Fire(now_ms=self.clock.now_ms, node=self.name, items=(item,)))
 
     def _own_bucket(self, job_id: str) -> int:

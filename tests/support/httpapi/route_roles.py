@@ -35,6 +35,7 @@ ROUTE_ROLES = {
     "GET /v1/cluster/workers": "viewer",
     "GET /v1/cluster/diagnostics": "viewer",
     "GET /v1/cluster/unrunnable-jobs": "viewer",
+    "POST /v1/jobs:validate": "viewer",
     "POST /v1/jobs/{job_id}:pause": "operator",
     "POST /v1/jobs/{job_id}:resume": "operator",
     "POST /v1/jobs/{job_id}:run": "operator",

@@ -106,7 +106,7 @@ def _set_clock(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
 def _put_job(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
     if "skip" in fields:
         fields["skip"] = _fire_skip(fields["skip"])
-    own_names = ("now_ms", "idempotency_key", "expected_version", "skip")
+    own_names = ("now_ms", "idempotency_key", "expected_version", "skip", "runs_used")
     own = {name: fields.pop(name) for name in own_names if name in fields}
     digest = str(fields.pop("body", "")).encode()
     if "notify" in fields:

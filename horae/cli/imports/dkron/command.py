@@ -39,11 +39,8 @@ def import_jobs(
       horae dkron import backup.json --team ops --one-node
     """
     from horae.cli.imports.dkron.job import Settings, convert_job
-    from horae.cli.imports.importer import run_cluster_import
-    from horae.cli.support.manifests import read_manifests
+    from horae.cli.imports.importer import read_input, run_cluster_import
 
-    documents, read_errors = read_manifests(files)
-    if read_errors:
-        raise click.UsageError("\n".join(read_errors))
     settings = Settings(tz=tz, team=team, cluster=options.cluster, is_one_node=one_node, notifies_owner=notify_owner)
-    run_cluster_import([convert_job(document, settings) for document in documents], options, noun="Dkron jobs")
+    imported = [convert_job(document, settings) for document in read_input(files, options)]
+    run_cluster_import(imported, options, noun="Dkron jobs", files=files)

@@ -58,15 +58,12 @@ def import_manifests(
       horae k8s import cronjob.yaml --dry-run
       kubectl get cronjobs -A -o yaml | horae k8s import - --source prod
     """
-    from horae.cli.imports.importer import run_cluster_import
+    from horae.cli.imports.importer import read_input, run_cluster_import
     from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
-    from horae.cli.support.manifests import read_manifests
 
     if lossy and target != "container":
         raise click.UsageError("--lossy needs --target container. A kubernetes target keeps every field.")
-    documents, read_errors = read_manifests(files, is_recursive=recursive, is_kubernetes=True)
-    if read_errors:
-        raise click.UsageError("\n".join(read_errors))
+    documents = read_input(files, options, is_recursive=recursive, is_kubernetes=True)
     settings = Settings(tz=tz, team=team, namespace=namespace, cluster=options.cluster, target=target, is_lossy=lossy)
     imported = []
     for document in documents:
@@ -75,7 +72,7 @@ def import_manifests(
             click.echo(f"skipped {document.at('')}: {sanitize(_kind(document.body))} is not a CronJob", err=True)
         else:
             imported.append(job)
-    run_cluster_import(imported, options, noun="CronJobs")
+    run_cluster_import(imported, options, noun="CronJobs", files=files)
 
 
 def _kind(body: Any) -> str:

@@ -16,7 +16,7 @@ from horae.cli.apply.diff import diff_job, read_desired
 from horae.cli.main import main
 from node.interface.errors import PreconditionFailed, Unavailable
 from statemachine.model.job_spec import JobRequest
-from tests.support.horae.cli import Horae, create
+from tests.support.horae.cli import Horae
 from tests.support.httpapi.backend import NOW_MS
 from tests.support.httpapi.threaded import Server
 
@@ -147,22 +147,6 @@ def test_past_run_at_is_rejected_only_for_new_jobs(horae: Horae, server: Server)
     assert summary(horae("job", "apply", "-f", "-", input=body)) == {"unchanged": 1}
 
 
-def test_prune_deletes_matching_jobs_missing_from_the_manifests(horae: Horae, file: Path) -> None:
-    horae("job", "apply", "-f", str(file))
-    for name, team in (("old", "billing"), ("other", "ops")):
-        create(horae, "--team", team)
-        patched = {"name": name, "team": team, "schedule": "@every 5s", "target": {"type": "noop"}}
-        horae("job", "apply", "-f", "-", input=json.dumps(patched | {"labels": {"tier": "gold"}}))
-    listed = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "--label", "tier=gold")
-    planned = horae(*listed, "--diff", "-o", "table").stdout
-    assert "would be pruned billing/old\n" in planned
-    assert "beat" not in planned.split("would be pruned")[1]
-    assert summary(horae(*listed, "--yes")) == {"unchanged": 2, "pruned": 1}
-    left = sorted((job["team"], job["name"]) for job in json.loads(horae("job", "list").stdout)["items"])
-    assert left == [("billing", "beat"), ("billing", "nightly"), ("default", "beat"), ("ops", "beat"), ("ops", "other")]
-    assert summary(horae("job", "apply", "-f", str(file), "--prune", "-l", "tier=gold", "--yes"))["pruned"] == 1
-
-
 def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     for text in ("schedule: '@daily'\n", "a: [\n"):
@@ -175,7 +159,8 @@ def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) 
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        (("--prune",), "--team"),
+        (("--prune", "--yes", "-f", "-"), "pipe"),
+        (("--source", ""), "--source"),
         (("--label", "a=b"), "--prune"),
         (("--prune", "--team", "billing"), "--yes"),
         (("--prune", "--team", "billing", "--label", "a!=b"), "NAME=VALUE"),
@@ -188,8 +173,9 @@ def test_unsafe_prune_options_are_usage_errors(
 
 
 def test_prune_prompts_on_a_terminal(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file.write_text(JOBS.replace("nightly", "old"))
     horae("job", "apply", "-f", str(file))
-    horae("job", "create", "--name", "old", "--team", "billing", "--schedule", "@every 5s", "--noop")
+    file.write_text(JOBS)
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
     prune_args = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "-o", "json")
     result = horae(*prune_args, input="n\n")

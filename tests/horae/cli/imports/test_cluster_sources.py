@@ -56,3 +56,18 @@ def test_entry_without_a_name_blocks_pruning(horae: Horae, kind: str, tmp_path: 
     file.write_text(file.read_text().replace('"name": "b"', '"nmae": "b"'))
     assert "Nothing was pruned" in horae(kind, "import", str(file), "--prune", "--yes", exit_code=1).stderr
     assert set(schedules(horae)) == {"a", "b"}
+
+
+def test_incomplete_input_prunes_nothing(horae: Horae, kind: str, tmp_path: Path) -> None:
+    one, other, prune = tmp_path / "one.yaml", tmp_path / "other.yaml", ("--source", "prod", "--prune", "--yes")
+    horae(kind, "import", write(one, kind, a="@daily"), write(other, kind, b="@daily"), *prune)
+    horae(kind, "import", str(one), *prune)
+    (tmp_path / "sub").mkdir()
+    moved = other.rename(tmp_path / "sub" / other.name)
+    assert "subfolder" in horae(kind, "import", str(tmp_path), *prune, exit_code=2).stderr
+    moved.rename(other).write_text("")
+    assert "empty" in horae(kind, "import", str(tmp_path), *prune, exit_code=2).stderr
+    assert set(schedules(horae)) == {"a", "b"}
+    other.unlink()
+    horae(kind, "import", str(tmp_path), *prune)
+    assert set(schedules(horae)) == {"a"}

@@ -218,12 +218,38 @@ def test_disappeared_entry_is_deleted_only_by_prune(cluster: Cluster) -> None:
     assert results(cluster.load("@daily a")) == {"a": "unchanged", "b": "disappeared"}
     assert cluster.load("@daily a", flags="--prune --dry-run")["b"]["result"] == "pruned"
     cluster.horae("crontab", "import", str(cluster.folder / "crontab"), "--tz", "UTC", "--prune", exit_code=2)
-    cluster.load(flags="--prune --yes --team other")
+    cluster.load("# none", flags="--prune --yes --team other")
     assert cluster.commands() == ["a", "b", "c"]
-    cluster.load("@daily a", "@reboot d", flags="--prune --yes", exit_code=1)
+    cluster.load("@daily a", flags="--prune --yes")
     assert cluster.commands() == ["a", "c"]
-    cluster.load(flags="--prune --yes")
+    cluster.load("# none", flags="--prune --yes")
     assert cluster.commands() == ["c"]
+
+
+def test_prune_changes_nothing_after_an_error(cluster: Cluster) -> None:
+    cluster.load("@daily a", "@daily b")
+    cluster.load("@daily a", "@daily new", "@reboot d", flags="--prune --yes", exit_code=1)
+    cluster.horae("team", "set", "default", "--target-types", "http")
+    assert "may not use command" in str(cluster.load("@daily a", "@daily new", flags="--dry-run", exit_code=1))
+    cluster.load("@daily a", "@daily new", flags="--prune --yes", exit_code=1)
+    assert cluster.commands() == ["a", "b"]
+
+
+@pytest.mark.parametrize("text", ["", "\n", "@daily a"])
+def test_empty_or_truncated_pipe_prunes_nothing(cluster: Cluster, text: str) -> None:
+    cluster.load("@daily a", "@daily b", file="-", flags="--source web1")
+    flags = ("--tz", "UTC", "--source", "web1", "--prune", "--yes")
+    cluster.horae("crontab", "import", "-", *flags, input=text, exit_code=2)
+    assert cluster.commands() == ["a", "b"]
+
+
+def test_directory_does_not_prune_the_files_that_it_skips(cluster: Cluster) -> None:
+    cluster.load("@daily a", file="tabs/shop.old")
+    arguments = ("crontab", "import", str(cluster.folder / "tabs"), "--tz", "UTC", "--prune", "--yes")
+    cluster.horae(*arguments, exit_code=2)
+    cluster.load("@daily b", file="tabs/blog")
+    cluster.horae(*arguments)
+    assert cluster.commands() == ["a", "b"]
 
 
 @pytest.mark.parametrize("typo", ["61 1 * * * backup", "0 1 * * backup"])

@@ -91,6 +91,7 @@ def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         job=job,
         expected_version=expected,
         skip=_overdue_skip(model, numbers, job_id, now_ms),
+        runs_used=2 if job.priority == 9 and job.max_runs == 3 else 0,
         **_key(numbers),
     )
 

@@ -424,6 +424,9 @@ class Model:
             self.keys[job.team, command.idempotency_key] = (command.body_digest, job.job_id)
         if before is None:
             self.counts["jobs"] += 1
+            self.history.job_changed(job)
+            if command.runs_used and job.max_runs is not None:
+                self.made[job.job_id], self.budget_ids[job.job_id] = command.runs_used, job.version
             return
         for run in sorted(self.runs_of(job.job_id), key=lambda run: -run.due_ms):
             if job.max_runs is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:

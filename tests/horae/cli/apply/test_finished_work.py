@@ -1,0 +1,116 @@
+"""Applying files does not repeat work that is done, on the same cluster or on a new one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from horae.cli.job.definition import _progress
+from node.base.clock import rfc3339
+from tests.support.horae.cli import Horae, create, shown_job
+from tests.support.httpapi.backend import JOB, NOW_MS, TICK_MS
+from tests.support.httpapi.threaded import Server, serve_in_thread
+
+ONE_OFF = {"schedule": None, "run_at": rfc3339(NOW_MS + TICK_MS)}
+ENDING = {"ends_at": rfc3339(NOW_MS + TICK_MS)}
+
+
+@pytest.fixture
+def new() -> Iterator[Server]:
+    """A second cluster, whose clock is within the misfire grace of the first tick."""
+    with serve_in_thread() as server:
+        server.backend.set_time(NOW_MS + 2 * TICK_MS)
+        yield server
+
+
+def apply(horae: Horae, manifest: Any, *flags: str) -> str:
+    text = manifest if isinstance(manifest, str) else json.dumps(manifest)
+    return str(json.loads(horae("job", "apply", "-f", "-", *flags, input=text).stdout)["items"][0]["result"])
+
+
+def run_ticks(server: Server, count: int, *, is_last: bool = False) -> None:
+    """Run ticks of the only job. With `is_last`, its schedule ends."""
+    backend = server.backend
+    [job] = backend.jobs()
+    for _ in range(count - is_last):
+        backend.finish(backend.fire(job.job_id))
+    if is_last:
+        backend.finish(backend.fire(job.job_id, is_last=True))
+    for _ in range(3):  # The rollup deletes a completed job.
+        backend.set_time(backend.clock.now_ms + 1000)
+
+
+def test_a_new_cluster_runs_only_the_rest_of_max_runs(horae: Horae, server: Server, new: Server) -> None:
+    create(horae, "--max-runs", "3")
+    run_ticks(server, 2)
+    exported = horae("job", "export", "beat").stdout
+    assert (apply(horae, exported), apply(horae, exported, "--server", new.address)) == ("unchanged", "created")
+    run_ticks(new, 1)
+    job = json.loads(horae("job", "show", "beat", "--server", new.address).stdout)
+    assert (job["max_runs"], job["runs_used"], job["finished"]) == (3, 3, True)
+
+
+@pytest.mark.parametrize("command", [("export",), ("show", "-o", "yaml")])
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
+def test_a_finished_job_is_created_without_a_tick(
+    horae: Horae, server: Server, new: Server, fields: Any, is_paused: bool, command: tuple[str, ...]
+) -> None:
+    apply(horae, JOB | fields)
+    run_ticks(server, 1, is_last="max_runs" not in fields)
+    if is_paused:
+        horae("job", "pause", "beat")
+    exported = horae("job", *command, "beat").stdout
+    assert (apply(horae, exported), apply(horae, exported, "--server", new.address)) == ("unchanged", "created")
+    assert apply(horae, JOB | fields, "--server", new.address) == "unchanged"
+    [job] = new.backend.jobs()
+    assert (job.first_due_ms, job.paused_ms is not None) == (None, is_paused)
+
+
+def test_a_paused_one_off_that_is_due_cannot_fire_before_its_pause(horae: Horae, new: Server) -> None:
+    first_ticks, service = [], new.backend.service
+
+    async def pause(original: Any, job_id: str, **options: Any) -> Any:
+        first_ticks.append((await service.jobs.get(job_id))[0].next_run_ms)
+        return await original(job_id, **options)
+
+    new.backend.intercept("jobs.pause", pause)
+    apply(horae, JOB | ONE_OFF | {"state": "paused"}, "--server", new.address)
+    assert first_ticks[0] > NOW_MS + 10**12 and new.backend.jobs()[0].run_at_ms == NOW_MS + TICK_MS
+
+
+def test_finished_does_not_suppress_a_future_tick(horae: Horae) -> None:
+    apply(horae, JOB | ONE_OFF | {"finished": True})
+    assert shown_job(horae, "beat")["next_run_at"] is not None
+
+
+@pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
+def test_a_job_that_deleted_itself_is_not_created_again(horae: Horae, server: Server, fields: Any) -> None:
+    manifest = JOB | fields | {"after_completion": "delete"}
+    apply(horae, manifest)
+    run_ticks(server, 1, is_last="max_runs" not in fields)
+    assert (apply(horae, manifest), apply(horae, manifest, "--diff"), server.backend.jobs()) == (*["completed"] * 2, [])
+    later = rfc3339(NOW_MS + 3_600_000)
+    more = {name: 3 if name == "max_runs" else later for name, value in fields.items() if value}
+    assert apply(horae, manifest | more) == "created"
+    assert shown_job(horae, "beat")["runs_used"] == ("max_runs" in fields)
+
+
+def test_an_ephemeral_dkron_job_is_not_imported_again(horae: Horae, server: Server) -> None:
+    job = {"name": "a", "schedule": "@every 5s", "ephemeral": True, "executor": "http"}
+    text = json.dumps(job | {"executor_config": {"method": "GET", "url": "http://a.example/"}})
+    horae("dkron", "import", "-", "--one-node", input=text)
+    run_ticks(server, 1)
+    assert json.loads(horae("dkron", "import", "-", "--one-node", input=text).stdout)["summary"]["completed"] == 1
+
+
+def test_progress_is_estimated_for_a_node_that_does_not_report_it(horae: Horae, server: Server) -> None:
+    create(horae, "--max-runs", "2")
+    for expected in ({"runs_used": 1}, {"runs_used": 2, "finished": True}):
+        run_ticks(server, 1)
+        job = shown_job(horae, "beat")
+        del job["runs_used"], job["finished"]
+        assert _progress(job) == expected
