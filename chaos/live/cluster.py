@@ -19,7 +19,7 @@ import aiohttp
 
 from chaos.history.events import LeaderObserved, Operation, Sample
 from chaos.live import sink
-from chaos.live.clock import delete_stale_faketime_files, libfaketime
+from chaos.live.clock import delete_stale_faketime_files, faketime_environment, libfaketime, write_offset
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, log_in, open_session
 from chaos.live.network import BridgedNetwork, name_of
@@ -199,15 +199,7 @@ class LiveCluster:
         if not CLOCK_KINDS.keys() & self._plan.nemeses or library is None:
             return {}
         self.set_clock(name, 0.0)
-        return {
-            "LD_PRELOAD": str(library),
-            "FAKETIME_TIMESTAMP_FILE": str(self._clock_file(name)),
-            "FAKETIME_CACHE_DURATION": "1",
-            "DONT_FAKE_MONOTONIC": "1",
-            # With this workaround on, a thread that waits for the GIL spins, and a busy node stalls for seconds.
-            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-            "NO_FAKE_STAT": "1",
-        }
+        return faketime_environment(library, self._clock_file(name))
 
     async def _start_sink(self) -> None:
         host, port = self.sink_url.removeprefix("http://").split(":")
@@ -253,10 +245,7 @@ class LiveCluster:
 
     def set_clock(self, name: str, offset_s: float) -> None:
         """Set the wall clock offset of both processes of a node. It takes effect within a second."""
-        path = self._clock_file(name)
-        fresh = path.with_suffix(".fresh")
-        fresh.write_text(f"{offset_s:+.3f}\n")
-        fresh.replace(path)
+        write_offset(self._clock_file(name), offset_s)
         self.clock_offsets.pop(name, None)
         if offset_s:
             self.clock_offsets[name] = offset_s

@@ -162,6 +162,8 @@ class ClockSkews:
         This node's own renewals take the same path as the others', so the replication delay cancels out.
         """
         offsets_ms = {node: self._samples[node].offsets_ms[-1] for node in live if node in self._samples}
+        if self._node in live:
+            offsets_ms.setdefault(self._node, self._clock.wall_ms() - self._boot_ms())
         if not offsets_ms:
             return {}
         middle_ms = median(offsets_ms.values())

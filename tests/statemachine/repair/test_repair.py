@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode, encode_command
@@ -96,17 +96,13 @@ def check_repair_hours_later(driver: Driver, now_ms: int) -> None:
         live = [session for session in view.sessions() if session.live]
     for hours in range(1, 4):
         at_ms = now_ms + hours * HOUR_MS
-        for number in range(25):  # a sole session needs many renewals to move the clock
-            renewals = [
-                c.RenewSession(
-                    now_ms=at_ms,
-                    node=item.node,
-                    incarnation=item.incarnation,
-                    renewal=item.renewal + 25 * hours + number,
-                )
-                for item in live
-            ]
-            driver.apply(*renewals)
+        # A larger step would not count as time that has passed.
+        steps = [c.SetClock(now_ms=step_ms) for step_ms in range(at_ms - HOUR_MS, at_ms + 1, CLOCK_SKEW_MAX_MS)]
+        renewals = [
+            c.RenewSession(now_ms=at_ms, node=item.node, incarnation=item.incarnation, renewal=item.renewal + hours)
+            for item in live
+        ]
+        driver.apply(*steps, *renewals)
         with driver.read_view() as view:
             clock_ms = view.clock_ms() or 0
         due = {(item.table, item.key): is_overdue(driver, item, clock_ms) for item in items_of(driver, at_ms)}

@@ -536,6 +536,7 @@ def initial_commands(now_ms: int) -> list[c.Command]:
     moves = tuple(c.BucketMove(bucket=bucket_of(job_id), expected_epoch=0, node="n1") for job_id in JOBS)
     return [
         *(c.OpenSession(now_ms=now_ms, node=node, incarnation=1, **capacity) for node in NODES[:2]),
+        c.SetClock(now_ms=now_ms),
         c.AssignBuckets(now_ms=now_ms, moves=moves),
     ]
 
@@ -550,7 +551,10 @@ def commands(model: Model, values: list[int], now_ms: int) -> tuple[list[c.Comma
     now_ms += (0, 10, 100, 500, SECOND, 3 * SECOND, SECOND, 30 * SECOND)[numbers.below(8)]
     node = numbers.pick(NODES)
     wrong_ms = numbers.pick((-HOUR, -20 * SECOND, -2 * SECOND, 2 * SECOND, 20 * SECOND, HOUR)) * numbers.rarely()
-    return [command(model, numbers, now_ms + wrong_ms) for _ in range(1 + numbers.below(3))], node, now_ms
+    sent = [command(model, numbers, now_ms + wrong_ms) for _ in range(1 + numbers.below(3))]
+    # The leader advances the clock of an idle cluster, unless it is late.
+    times_ms = () if numbers.rarely() else range(model.clock_ms + 8 * SECOND, now_ms, 8 * SECOND)
+    return [*(c.SetClock(now_ms=at_ms, synced=NODES[:2]) for at_ms in times_ms), *sent], node, now_ms
 
 
 def random_history(seed: int) -> list[list[int]]:

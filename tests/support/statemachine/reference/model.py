@@ -75,7 +75,7 @@ class Model:
         self.counts: Counter[str] = Counter()
         self.history = ModelHistory()
         self.outbox: dict[int, tuple[int, int]] = {}
-        self.clock_before_ms = 0
+        self.clock_ms = 0
         self.proposer_ms = 0
         self.events: list[tuple[str, Any]] = []
         self.calendars: dict[str, Calendar] = {}
@@ -83,7 +83,7 @@ class Model:
 
     def apply(self, commands: Sequence[c.Command], node: str = "n1") -> tuple[list[c.Reply], list[tuple[str, Any]]]:
         """Apply one proposal, and return its replies and events."""
-        self.events, self.proposer_ms, self.clock_before_ms = [], 0, self.clock_ms
+        self.events, self.proposer_ms = [], 0
         self.history.begin_apply()
         self.proposer = node
         self.redefined.clear()
@@ -103,52 +103,32 @@ class Model:
     # Time
 
     def observe_clock(self, node: str, wall_ms: int) -> None:
+        """Advance the cluster clock, as specified under "Time" in statemachine/DESIGN.md."""
         self.proposer_ms = max(self.proposer_ms, wall_ms)
         session = self.sessions.get(node)
-        near = session is not None and abs(session.wall_ms - self.clock_before_ms) <= 15 * SECOND
-        if session is not None and session.live and near:
-            self.sessions[node] = replace(session, wall_ms=max(session.wall_ms, wall_ms))
+        if session is not None and session.live and session.off_at_ms is None and not self.is_clock_skewed(wall_ms):
+            self.clock_ms = max(self.clock_ms, wall_ms)
 
-    @property
-    def clock_ms(self) -> int:
-        """The cluster clock, as specified under "Time" in statemachine/DESIGN.md."""
-        live = [session for session in self.sessions.values() if session.live]
-        if not live:
-            return self.clock_before_ms
-        needed = 6 if live[0].alone == live[0].renewal else 60
-        if len(live) == 1 and len(self.sessions) > 1 and live[0].alone < needed:
-            far = abs(live[0].wall_ms - self.clock_before_ms) > 4 * SECOND
-            return self.clock_before_ms if far else live[0].wall_ms
-        walls = sorted(session.wall_ms for session in live)
-        groups = [[other for other in walls if 0 <= other - wall <= 15 * SECOND] for wall in walls]
-        agreeing = {wall for group in groups if len(group) * 2 > len(walls) for wall in group}
-        nearest = min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
-        walls = [wall for wall in walls if wall in agreeing] or [nearest]
-        while len(walls) > 2:
-            walls = walls[1:-1]
-        before_ms = self.clock_before_ms
-        median = min(walls, key=lambda wall_ms: abs(wall_ms - before_ms))
-        stale = [item for item in live if item.suspect or abs((item.off_at_ms or before_ms) - before_ms) > 2 * SECOND]
-        votes = sum(item not in stale and abs(item.wall_ms - median) <= 15 * SECOND for item in live)
-        if stale and self.off_at_ms(median) and votes * 2 <= len(live):
-            median = self.off_at_ms(nearest) or nearest
-        lagging = [item for item in live if item.wall_ms < before_ms and item.off_at_ms is None]
-        is_lone = len([item for item in live if item.wall_ms >= median - 4 * SECOND]) == 1
-        return before_ms if median > before_ms + 4 * SECOND and is_lone and lagging else median
+    def set_clock(self, command: c.SetClock) -> c.Reply:
+        if not self.clock_ms:
+            self.events.append(("*", ev.ClockSet()))
+        self.clock_ms = self.proposer_ms = max(self.clock_ms, command.now_ms)
+        for node in self.sessions.keys() & command.synced:
+            self.sessions[node] = replace(self.sessions[node], off_at_ms=None)
+        return c.PlainReply()
 
     @property
     def now_ms(self) -> int:
         return self.proposer_ms if 0 <= self.proposer_ms - self.clock_ms <= 15 * SECOND else self.clock_ms
 
     def off_at_ms(self, wall_ms: int) -> int | None:
-        before_ms = self.clock_before_ms
-        return before_ms if before_ms and abs(wall_ms - before_ms) > 15 * SECOND else None
+        return self.clock_ms if self.clock_ms and self.is_clock_skewed(wall_ms) else None
 
     def is_clock_skewed(self, wall_ms: int) -> bool:
         return abs(wall_ms - self.clock_ms) > 15 * SECOND
 
     def takes_claims(self, session: Session) -> bool:
-        return session.live and not (session.draining or session.suspect or self.is_clock_skewed(session.wall_ms))
+        return session.live and not (session.draining or session.suspect or session.off_at_ms)
 
     def supersede(self, run: Run) -> None:
         job = self.jobs.get(run.job_id)
