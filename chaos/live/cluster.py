@@ -18,7 +18,7 @@ from typing import Any
 import aiohttp
 
 from chaos.history.events import LeaderObserved, Operation, Sample
-from chaos.live import sink
+from chaos.live import sink, slow_syncs
 from chaos.live.clock import delete_stale_faketime_files, faketime_environment, libfaketime, write_offset
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, log_in, open_session
@@ -108,6 +108,9 @@ class LiveCluster:
         """Return a node's own copy of `secret_file`."""
         return self.root / f"{name}.secret"
 
+    def sync_delay_file(self, name: str) -> Path:
+        return self.root / f"{name}.sync-delay"
+
     def token_file_of(self, worker: str) -> Path:
         return self.root / f"{worker}.token"
 
@@ -179,6 +182,9 @@ class LiveCluster:
         listener = replace(place, raft=f"0.0.0.0:{RAFT_PORT}") if self._plan.isolated else place
         command = [*self._plan.program, *listener.serve_arguments(peers, self.secret_file_of(name)), *NODE_FLAGS]
         environment, enter = self._environment(name), self._namespace_setter(name)
+        if "slow-disks" in self._plan.nemeses:
+            command = [*slow_syncs.WRAPPER, *command]
+            environment = {**environment, slow_syncs.DELAY_FILE_VARIABLE: str(self.sync_delay_file(name))}
         node = LiveNode(place, command, first_flags=["--bootstrap"], environment=environment, enter=enter, now=self.now)
         self.nodes[name] = node
         self.replicas[name] = Replica(name, place.data_dir)

@@ -17,7 +17,7 @@ Role = Literal["leader", "any", "minority", "all"]
 Part = Literal["both", "node", "log"]
 
 WORKER_KINDS = ("kill-worker", "pause-worker", "partition-worker", "kill-gateway", "revoke-token")
-WITHOUT_NAMESPACES = ("kill", "pause", *(kind for kind in WORKER_KINDS if kind != "partition-worker"))
+WITHOUT_NAMESPACES = ("kill", "pause", "slow-disks", *(kind for kind in WORKER_KINDS if kind != "partition-worker"))
 WORKERS = 2
 
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
@@ -66,6 +66,7 @@ KINDS = {
     "flap": Kind(CUTS_S),
     "reset": Kind(CUTS_S),
     "disk-full": Kind(CUTS_S),
+    "slow-disks": Kind(CUTS_S, serial=True),
     "clock": Kind(CUTS_S),
     "clock-step": Kind(STEP_DURATIONS_S, exclusive=True),
     "restart": Kind(AT_ONCE),
@@ -100,7 +101,7 @@ class LivePlan:
     nemeses: tuple[str, ...] = tuple(KINDS)
     workers: int = WORKERS
     isolated: bool = True
-    """Use network namespaces. Without them, only kills and pauses are available."""
+    """Use network namespaces. Without them, only kills, pauses and slow disks are available."""
     hostile: bool = False
     """Run the hostile-tenant workload instead of the ordinary one."""
     upgrade_to: Path | None = None
@@ -132,12 +133,13 @@ class PlannedFault:
     role: Role
     part: Part
     amount: float
-    """The offset in seconds for CLOCK_KINDS; the period for `flap` and `transfer`."""
+    """The offset in seconds for CLOCK_KINDS; the period for `flap` and `transfer`; a sync's delay for `slow-disks`."""
     variant: bool
     """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
     drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
     `corrupt`: truncate the data file instead of flipping bits. `pause-cluster`: kill nodes during the pause.
-    `kill-worker`: use SIGTERM. `partition-worker`: cut only the link to its member.
+    `kill-worker`: use SIGTERM. `partition-worker`: cut only the link to its member. `slow-disks`: slow every member,
+    whatever the role.
     """
 
 

@@ -42,6 +42,8 @@ NETWORK_FAULTS_S = (1.0, 4.0, 10.0)
 LAGS_S = (0.1, 0.4, 1.0)
 """Added delays: above the heartbeat interval, near the election timeout, and above the check-quorum limit."""
 BYTES_PER_S = (2_000.0, 20_000.0, 200_000.0)
+SLOW_COMMITS_S = (0.4, 0.7, 1.4, 3.0)
+"""Added commit durations. A commit is two syncs."""
 
 SMALL_OFFSET_S_MAX = 3.0
 JUMPS_S = tuple(sign * by_s for sign in (1, -1) for by_s in (0.2, 1.0, 3.0, 10.0, 60.0, 3600.0, 365 * 24 * 3600.0))
@@ -423,6 +425,17 @@ def slow_disk(faults: FaultInjector) -> str:
     return f"{node.name} +{slow_s}s for {seconds}s"
 
 
+def slow_disks(faults: FaultInjector) -> str:
+    """Delay the disk commits of all members."""
+    slow_s, seconds = faults.rng.choice(SLOW_COMMITS_S), faults.rng.choice([5.0, 15.0])
+    for name in faults.world.members:
+        if (raft := faults.nodes[name].raft) is not None:
+            raft.slow_s = slow_s
+            faults.world.loop.call_later(seconds, _restore_disk_speed, raft, context=NO_PROCESS)
+    faults.world.trace_event("slow disks", slow_s)
+    return f"+{slow_s}s for {seconds}s"
+
+
 def _restore_disk_speed(raft: RaftProcess) -> None:
     raft.slow_s = 0.0
 
@@ -677,6 +690,7 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "one-way": one_way,
     "reset": reset,
     "slow-disk": slow_disk,
+    "slow-disks": slow_disks,
     "clock": clock,
     "freeze": freeze,
     "strobe": strobe,

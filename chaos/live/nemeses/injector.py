@@ -29,6 +29,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "flap": partitions.flap,
     "reset": partitions.reset,
     "disk-full": storage.disk_full,
+    "slow-disks": storage.slow_disks,
     "clock": processes.clock,
     "clock-step": processes.clock_step,
     "restart": processes.restart,

@@ -25,6 +25,7 @@ from chaos.live.nemeses.base import (
 )
 from chaos.live.node import LiveNode
 from chaos.live.plan import PlannedFault
+from chaos.live.slow_syncs import set_delay
 from node.launcher.process import run_horae
 
 INTERRUPT_S_MAX = 1.5
@@ -115,6 +116,19 @@ async def disk_full(cluster: LiveCluster, planned: PlannedFault, rng: random.Ran
     finally:
         for node in victims:
             cluster.disks[node.name].free()
+
+
+@asynccontextmanager
+async def slow_disks(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Delay every sync of the victims, or of all members if the fault's `variant` is set."""
+    victims = list(cluster.nodes.values()) if planned.variant else victims_of(cluster, planned, rng)
+    for node in victims:
+        set_delay(cluster.sync_delay_file(node.name), planned.amount)
+    try:
+        yield f"{names_of(victims)} +{planned.amount:g} s per sync for {planned.lasts_s:.1f} s"
+    finally:
+        for node in victims:
+            set_delay(cluster.sync_delay_file(node.name), 0.0)
 
 
 @asynccontextmanager

@@ -15,6 +15,7 @@ import click
 from bench.harness.machine import commit_of_build
 from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
+from chaos.live import slow_syncs
 from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
 from chaos.live.plan import CLOCK_KINDS, KINDS, WITHOUT_NAMESPACES, WORKER_KINDS, WORKERS, LivePlan
@@ -137,6 +138,9 @@ def _available(kinds: tuple[str, ...], missing: list[str], upgrade_to: Path | No
     if CLOCK_KINDS.keys() & possible and libfaketime() is None:
         click.echo("libfaketime not found; skipping clock faults")
         possible = tuple(kind for kind in possible if kind not in CLOCK_KINDS)
+    if "slow-disks" in possible and not slow_syncs.is_supported():
+        click.echo("seccomp listeners unavailable; skipping slow disk faults")
+        possible = tuple(kind for kind in possible if kind != "slow-disks")
     if "upgrade" in possible and upgrade_to is None:
         click.echo("--upgrade-to not given; skipping upgrade faults")
         possible = tuple(kind for kind in possible if kind != "upgrade")

@@ -46,6 +46,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
         (("wipe", "wipe-chain"), ("wiped",)),
         (("damage",), ("damaged", "start failed", "wiped")),
         (("disk",), ("disk error", "crash")),
+        (("slow-disk", "slow-disks"), ("slow disks",)),
         (("echo", "transfer"), ("echo", "transfer")),
         (("target", "slow-targets"), ("crash",)),
         (("old-socket",), ("old socket",)),
