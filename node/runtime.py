@@ -28,7 +28,7 @@ from node.session.clock_skew import ClockSkews, ReportedClock
 from node.session.divergence import watch_replica
 from node.session.key_check import KeyCheck
 from node.session.lease_client import SessionClient
-from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
+from node.session.quorum_probe import QuorumProbe
 from node.telemetry.metrics import LoopLag, Metrics
 from node.worker.assignment import MemberCallbacks
 from node.worker.orphans import Reaper
@@ -212,7 +212,7 @@ class Runtime:
                     supervise("notification", self._notifier.run),
                     supervise("retention", self._retention.run),
                     supervise("keys", self._reencryption.run),
-                    supervise("keys", lambda: self._key_check.run(lambda: self.probe.stale_s < QUORUM_LOST_S)),
+                    supervise("keys", lambda: self._key_check.run(lambda: self.probe.is_current)),
                     supervise("gateway", self.gateway.run),
                     self.probe.run(),
                     self.loop_lag.run(),
@@ -255,10 +255,8 @@ class Runtime:
             return f"the disk of this node is nearly full ({free_mib:.0f} MiB free)"
         if status.waiting_reason:
             return status.waiting_reason + _connection_errors(status)
-        if self.probe.stale_s > QUORUM_LOST_S:
-            return (self.probe.refusal or "this node cannot reach a majority of the cluster") + _connection_errors(
-                status
-            )
+        if not self.probe.is_current:
+            return self.probe.failure + _connection_errors(status)
         if not self.worker.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:
@@ -329,7 +327,7 @@ class Runtime:
     def _on_renewed(self, event: SessionRenewed) -> None:
         with self._reader.read_view() as view:
             session, clock_ms, version = view.session(event.node), view.clock_ms(), view.cluster_version()
-        if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
+        if self.probe.is_current:  # Otherwise this is an old renewal, replayed while catching up.
             if event.reading is not None:
                 self._skews.observe(event.node, event.reading)
             elif version < 5:

@@ -132,6 +132,10 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     skew_s: Annotated[float | None, doc("Seconds by which the node's clock is ahead of the other nodes'.")]
     draining: Annotated[bool, doc("True if the node accepts no new claims or buckets.")]
     disk_low: Annotated[bool, doc("True if the node's disk is nearly full.")]
+    slow_commit_s: Annotated[
+        float | None,
+        doc("Seconds that a commit (two syncs) takes if the node's disk is slow or stuck, otherwise null."),
+    ]
     digest_matches: Annotated[
         bool | None, doc("True if the node's state digest equals the responding node's. Null if not compared yet.")
     ]

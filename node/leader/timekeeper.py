@@ -17,7 +17,7 @@ from node.base.config import NodeConfig
 from node.base.proposals import commit
 from node.base.tasks import Wakeup
 from node.session.clock_skew import NEAR_MS, TRUSTED_MS, ClockSkews
-from node.session.quorum_probe import QUORUM_LOST_S, QuorumProbe
+from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.model.clock import is_clock_skewed, median_ms
@@ -148,7 +148,7 @@ class TimekeeperLoop:
         """Follow a step of the cluster's time, before any claim that the log holds after it."""
         with self._reader.read_view() as view:
             clock_ms, timekeeping = view.clock_ms(), view.timekeeping()
-        is_current = self._probe.stale_s < QUORUM_LOST_S
+        is_current = self._probe.is_current
         self._skews.observe_cluster_clock(clock_ms if is_current else None, timekeeping)
         if timekeeping is not None and is_current:
             _log_change(self._logged or replace(timekeeping, jump=None), timekeeping)

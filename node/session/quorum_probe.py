@@ -38,6 +38,21 @@ class QuorumProbe:
         """Upper bound on the age of a local read in seconds. Infinite until the first request succeeds."""
         return max(self._clock.monotonic() - self._requested_s, 0.0)
 
+    @property
+    def is_current(self) -> bool:
+        """True if a probe has succeeded recently enough, given the speed of the disks."""
+        return self.stale_s < QUORUM_LOST_S + self._log.status.disk_delay_s
+
+    @property
+    def slow_disks(self) -> str:
+        """A description of the slow disks that can make a probe fail, or ""."""
+        return self._log.status.describe_slow_disks()
+
+    @property
+    def failure(self) -> str:
+        """The reason why probes fail."""
+        return self.refusal or self.slow_disks or "this node cannot reach a majority of the cluster"
+
     async def barrier(self, timeout_s: float) -> int:
         """Wait until this node has applied the read index, and return it. Raises LogError."""
         requested_s = self._clock.monotonic()
@@ -62,5 +77,10 @@ class QuorumProbe:
                 self.refusal = str(error) if isinstance(error, LogOverloaded) else None
                 if requested_s >= self._warned_s + WARN_EVERY_S:
                     self._warned_s = requested_s
-                    logger.warning("%s", self.refusal or f"cannot reach a majority of the cluster: {error}")
+                    logger.warning("%s", self.refusal or self._describe(error))
             await asyncio.sleep(max(requested_s + self._every_s - self._clock.monotonic(), 0.0))
+
+    def _describe(self, error: LogError) -> str:
+        if self.slow_disks:
+            return f"reads time out: {self.slow_disks}"
+        return f"cannot reach a majority of the cluster: {error}"

@@ -361,13 +361,15 @@ def _raft(status: LogStatus) -> Iterable[Metric]:
     peers = {peer: float(status.peer_errors.get(peer, "") is None) for peer in status.members if peer != status.node}
     text = "1 if this node has a Raft connection to the member."
     yield _labelled(GaugeMetricFamily, "horae_peer_reachable", text, "peer", peers)
+    text = "Duration of a disk commit on each node whose disk is slow or stuck."
+    yield _labelled(GaugeMetricFamily, "horae_disk_slow_commit_seconds", text, "node", status.slow_disks)
     yield from _gauges(
         ("horae_raft_quorum", "1 if this node can reach a majority of the members.", int(status.quorum)),
         ("horae_raft_term", "Current Raft term.", status.term),
         ("horae_raft_leader", "1 if this node is the Raft leader.", int(status.role is Role.LEADER)),
         ("horae_raft_commit_index", "Index of the last Raft entry known to be committed.", status.commit_index),
         ("horae_raft_applied_index", "Index of the last Raft entry applied on this node.", status.applied_index),
-        ("horae_raft_commit_seconds", "Duration of the last disk commit.", status.commit_seconds),
+        ("horae_raft_commit_seconds", "Duration of the last or current disk commit.", status.commit_seconds),
         ("horae_raft_proposals_pending", "Proposals from this node awaiting a result.", status.proposals_pending),
         ("horae_raft_first_index", "Index of the oldest entry in this node's Raft log.", status.first_index),
         ("horae_raft_log_bytes", "Disk space used by this node's Raft log.", status.log_bytes),

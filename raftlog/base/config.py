@@ -15,7 +15,7 @@ class RaftConfig:
     """Timeouts in seconds and size limits in bytes. A node calls `validate()` before it starts."""
 
     heartbeat_s: float = 0.1
-    """Maximum interval between messages from the leader."""
+    """Interval between heartbeats. It doubles while the log is idle."""
     election_min_s: float = 0.6
     """The election timeout is drawn at random between this and `election_max_s`."""
     election_max_s: float = 1.2
@@ -35,8 +35,6 @@ class RaftConfig:
     """Upper limit of the apply budget, which grows to match the duration of the last commit. With a fixed budget, a
     node with a slow disk spends most of its time committing and never catches up.
     """
-    commit_wait_max_s: float = 8.0
-    """A leader steps down when one commit has lasted this long, even if no member is known to have a faster disk."""
     tick_wait_max_s: float = 0.25
     """Maximum interval between two ticks."""
 

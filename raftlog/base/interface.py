@@ -23,6 +23,13 @@ EVERY_NODE = "*"
 """The event topic that every node receives. Any other topic is a node ID."""
 REASON_LENGTH_MAX = 300
 """Maximum characters in `Damage.reason`."""
+STUCK_COMMIT_S = 8.0
+"""Duration of one commit from which a disk counts as stuck. Its node stops leading, and requests do not wait for it."""
+COMMITS_PER_PROPOSAL = 6
+"""Commits that a proposal may wait for: two appends and the apply, each behind a commit in progress."""
+DISK_DELAY_MAX_S = 18.0
+"""Upper limit of `LogStatus.disk_delay_s`. It keeps an API write within the 30 s that a client waits."""
+SLOW_DISK_REMEDY = "move the data directory to a faster disk, or move other write-heavy workloads off it"
 
 
 class Role(StrEnum):
@@ -210,6 +217,24 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """False until a node with a new database has caught up and may vote."""
     damaged_peers: Mapping[str, Damage] = {}
     """The connected nodes that are rebuilding a damaged database."""
+
+    @property
+    def disk_delay_s(self) -> float:
+        """The time that slow disks may add to a proposal or a read. Every timeout of the `Log` grows by this much."""
+        if not self.slow_disks:
+            return 0.0
+        latencies = {node: seconds for node, seconds in self.slow_disks.items() if seconds < STUCK_COMMIT_S}
+        available = sorted(latencies.get(member, 0.0) for member in self.members if member not in self.disconnected)
+        quorum = available[: len(self.members) // 2 + 1]
+        slowest_s = max(latencies.get(self.node, 0.0), latencies.get(self.leader or "", 0.0), *quorum)
+        return min(COMMITS_PER_PROPOSAL * slowest_s, DISK_DELAY_MAX_S)
+
+    def describe_slow_disks(self) -> str:
+        """Name the slow disks if they can explain a timeout on this node. Otherwise return ""."""
+        if self.node not in self.slow_disks and not (self.slow_disks and (self.quorum or not self.disconnected)):
+            return ""
+        disks = ", ".join(f"{seconds:.1f} s on {node}" for node, seconds in sorted(self.slow_disks.items()))
+        return f"slow disk commits take {disks}"
 
 
 EventListener = Callable[[int, Sequence[bytes]], None]

@@ -7,10 +7,13 @@ of the adapter, which is PySyncObj's part of the algorithm. Defect names in quot
 
 from __future__ import annotations
 
+from math import inf
+from typing import Final
+
 from msgspec.structs import replace
 
 from raftlog.base.errors import LogFatalError, LogHalted, MessageRejected
-from raftlog.base.interface import Role
+from raftlog.base.interface import STUCK_COMMIT_S, Role
 from raftlog.base.messages import (
     AppendEntries,
     AppendResponse,
@@ -32,6 +35,9 @@ from raftlog.consensus.outbox import Outgoing
 from raftlog.consensus.replication import Progress, ResponseBuffer
 from raftlog.storage.entry_codec import REGULAR, Entry
 
+IDLE_AFTER_S: Final = 1.0
+"""Time without a new entry after which the log is idle."""
+
 
 class Core(ConfChanges):
     """The consensus state of one node. Every call must be made inside its `LibraryContext`."""
@@ -42,6 +48,7 @@ class Core(ConfChanges):
         self._take_envelopes = dependencies.take_envelopes
         self._responses = ResponseBuffer()
         self._request_seq = 0
+        self._active_index, self._idle_at = 0, inf
         self.last_applied = applied_index
         if applied_index:
             self._joining.applied(self._journal.entry(applied_index)[2], applied_index)
@@ -167,7 +174,7 @@ class Core(ConfChanges):
 
     def tick_during_commit(self, waited_s: float) -> None:
         """As leader, send heartbeats, or step down without a quorum or after waiting too long for the disk."""
-        if self.is_leader() and (waited_s >= self._config.commit_wait_max_s or not self.has_quorum()):
+        if self.is_leader() and (waited_s >= STUCK_COMMIT_S or not self.has_quorum()):
             self._step_down()
         if self.is_leader() and self._clock() > self.heartbeat_deadline:
             self._broadcast_append()
@@ -179,6 +186,8 @@ class Core(ConfChanges):
         """Send append_entries to followers that lack entries or the commit index, or must confirm a pending read."""
         if not self.is_leader():
             return
+        if read_seq > self._append_seq and self._clock() >= self._idle_at:
+            self._broadcast_append()  # The read's confirmation replaces the next heartbeat.
         for peer, follower in self._progress.items():
             behind = self._may_send_entries(peer, follower) or follower.sent_commit_index < self.commit_index
             if (behind or follower.sent_seq < read_seq) and self.is_connected(peer):
@@ -299,10 +308,17 @@ class Core(ConfChanges):
 
     def _broadcast_append(self) -> None:
         """Send a heartbeat, with any missing entries, to every connected peer."""
-        self.heartbeat_deadline = self._clock() + self._config.heartbeat_s
+        self._schedule_heartbeat()
         for peer, follower in self._progress.items():
             if self.is_connected(peer):
                 self._send_append(peer, follower)
+
+    def _schedule_heartbeat(self) -> None:
+        """Set the time of the next heartbeat. They are most of an idle node's work, so an idle leader sends fewer."""
+        now = self._clock()
+        if self._journal.last_index != self._active_index:
+            self._active_index, self._idle_at = self._journal.last_index, now + IDLE_AFTER_S
+        self.heartbeat_deadline = now + self._config.heartbeat_s * (2 if now >= self._idle_at else 1)
 
     def _send_append(self, peer: str, follower: Progress) -> None:
         """Send one append_entries, then more while the follower lacks entries and is below its in-flight limit."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from math import inf
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.interface import Applier, Role
+from raftlog.base.interface import STUCK_COMMIT_S, Applier, Role
 from raftlog.base.members import majority_of
 from raftlog.base.messages import PreVoteRequest, PreVoteResponse, TimeoutNow, Vote, VoteRequest
 from raftlog.consensus import guards
@@ -248,7 +248,7 @@ class Elections(SyncObjAdapter):
         if (vote := (self.current_term, self._journal.voted_for)) != self._durable_vote:
             self._durable_vote = vote
             self._candidacy_ends_at = now + self._config.election_max_s  # The requests leave now.
-            self.election_deadline += 2 * min(commit_s, self._config.commit_wait_max_s)
+            self.election_deadline += 2 * min(commit_s, STUCK_COMMIT_S)
         elif commit_s > self._config.heartbeat_s and self._postponed_to < self.election_deadline < now:
             self.election_deadline = self._postponed_to = now + self._config.election_min_s * self._random.random()
 

@@ -24,8 +24,28 @@ logger = logging.getLogger(__name__)
 
 HELLO_TIMEOUT_S: Final = 10.0
 TIMER_RESOLUTION_S: Final = 0.001
+EXTENSION_S: Final = 0.5
+"""The step by which a timeout is extended while disks are slow."""
 READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
+
+
+class _Timeout:
+    """A timer that calls `expire` after `timeout_s`, plus the delay that slow disks explain at that time."""
+
+    def __init__(self, client: LogClient, timeout_s: float, expire: Callable[[], None]) -> None:
+        self._client = client
+        self._expire = expire
+        self._handle = asyncio.get_running_loop().call_later(timeout_s, self._check, 0.0)
+
+    def cancel(self) -> None:
+        self._handle.cancel()
+
+    def _check(self, extended_s: float) -> None:
+        if extended_s < self._client.status.disk_delay_s:
+            self._handle = asyncio.get_running_loop().call_later(EXTENSION_S, self._check, extended_s + EXTENSION_S)
+        else:
+            self._expire()
 
 
 class LogClient(asyncio.Protocol):
@@ -102,7 +122,7 @@ class LogClient(asyncio.Protocol):
         """See `Log.propose_many`. The commands share one task and one timer."""
         pending = [self._enqueue(command, lane, flow) for command in commands]
         self._schedule_pump()
-        timer = self._loop.call_later(timeout_s, self._on_timeout, pending, timeout_s)
+        timer = _Timeout(self, timeout_s, lambda: self._on_timeout(pending, timeout_s))
         results: list[bytes | LogError] = []
         try:
             for waiting in pending:
@@ -137,10 +157,15 @@ class LogClient(asyncio.Protocol):
         self._check_open()
         future = self._shared_read()
         try:
-            async with asyncio.timeout(timeout_s):
-                return await asyncio.shield(future)
+            async with asyncio.timeout(None) as limit:
+                timer = _Timeout(self, timeout_s, lambda: limit.reschedule(0))
+                try:
+                    return await asyncio.shield(future)
+                finally:
+                    timer.cancel()
         except TimeoutError:
-            raise NoQuorum(f"no quorum confirmed the read index within {timeout_s:g} s") from None
+            reason = self.status.describe_slow_disks() or f"no quorum confirmed the read index within {timeout_s:g} s"
+            raise NoQuorum(reason) from None
 
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
         """See `Log.transfer_leadership`. Returns as soon as this node learns of the new leader."""
@@ -164,6 +189,7 @@ class LogClient(asyncio.Protocol):
         response = self._loop.create_future()
         self._member_responses.append(response)
         self._send(protocol.MEMBER, node, address or "")
+        timeout_s += self.status.disk_delay_s
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await response
@@ -235,13 +261,16 @@ class LogClient(asyncio.Protocol):
             self._linger_timer = self._loop.call_later(max(at_s - self._loop.time(), TIMER_RESOLUTION_S), self._pump)
 
     def _on_timeout(self, pending: Sequence[PendingCommand], timeout_s: float) -> None:
+        disks = self.status.describe_slow_disks()
+        note = f" ({disks})" if disks else ""
         for waiting in pending:
             if waiting.slot.done():
                 continue
             if waiting.batch is None:
-                waiting.slot.set_exception(LogOverloaded(f"the command timed out after {timeout_s:g} s in the queue"))
+                reason = f"the command timed out after {timeout_s:g} s in the queue{note}"
+                waiting.slot.set_exception(LogOverloaded(reason))
             else:
-                waiting.slot.set_exception(OutcomeUnknown(f"the command had no result within {timeout_s:g} s"))
+                waiting.slot.set_exception(OutcomeUnknown(f"the command had no result within {timeout_s:g} s{note}"))
             self._abandon(waiting)
 
     def _abandon(self, waiting: PendingCommand) -> None:

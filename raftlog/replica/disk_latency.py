@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection
 from math import inf
 from typing import Final
 
+from raftlog.base.interface import SLOW_DISK_REMEDY
 from raftlog.base.messages import LatencyReport
 from raftlog.consensus.outbox import Outbox
 
@@ -31,7 +32,6 @@ GAP_S_MAX: Final = 0.3
 """Longest interval between two steps that counts toward a commit. In a longer one, the whole process was paused."""
 REPORT_FACTOR: Final = 1.25
 """Factor by which the latency must change to be reported again."""
-REMEDY: Final = "move the data directory to a faster disk, or move other write-heavy workloads off this one"
 
 
 class DiskLatency:
@@ -131,4 +131,4 @@ class DiskLatency:
             self._has_warned, self._warned_at = True, now
             is_stuck = self.waited_s >= latency_s
             symptom = "a commit has been waiting for its syncs for" if is_stuck else "the two syncs of a commit take"
-            logger.warning("the disk of %s is slow: %s %.2f s; %s", self._node, symptom, latency_s, REMEDY)
+            logger.warning("the disk of %s is slow: %s %.2f s; %s", self._node, symptom, latency_s, SLOW_DISK_REMEDY)

@@ -62,10 +62,26 @@ def describe_lost_quorum(view: Json) -> str:
     reached = [item["node"] for item in members if item["reachable"]]
     age = "it has no data" if view["stale_s"] is None else f"its data is up to {math.ceil(view['stale_s'])} s old"
     counts = f"{len(reached)} of {len(members)} members ({', '.join(reached) or 'none'})"
-    return sanitize(f"No quorum: node {view['node']} reaches {counts}, and {age}")
+    disks = [slow for item in members if (slow := describe_slow_disk(item))]
+    return ". ".join([sanitize(f"No quorum: node {view['node']} reaches {counts}, and {age}"), *disks])
 
 
+STUCK_COMMIT_S = 8.0
+SLOW_DISK_REMEDY = "Move the data directory to a faster disk, or move other write-heavy workloads off it."
 _YES_NO = {True: "yes", False: "no", None: "unknown"}
+
+
+def describe_slow_disk(node: Json) -> str:
+    """Describe a node's slow or stuck disk in one line, or return "" if it is not slow."""
+    if not (seconds := node.get("slow_commit_s")):
+        return ""
+    if seconds >= STUCK_COMMIT_S:
+        return sanitize(f"The disk of {node['node']} is stalling: a commit has waited {seconds:.0f} s for its syncs")
+    return sanitize(f"The disk of {node['node']} is slow: the two syncs of a commit take {seconds:.2f} s")
+
+
+def _disk(node: Json) -> str:
+    return ", ".join(["low"] * node["disk_low"] + ["slow"] * bool(node.get("slow_commit_s"))) or "ok"
 
 
 def _supported_versions(node: Json) -> str | None:
@@ -127,7 +143,7 @@ def _cluster(view: Json) -> str:
             *(_YES_NO[item["live"]], _YES_NO[item["reachable"]]),
             *(item["http"], item["raft"], item["buckets"]),
             *(item["running"], item["slots"], item["applied_index"], item["skew_s"]),
-            *("low" if item["disk_low"] else "ok", item["version"], _supported_versions(item)),
+            *(_disk(item), item["version"], _supported_versions(item)),
         )
         for item in view["nodes"]
     ]
@@ -136,6 +152,7 @@ def _cluster(view: Json) -> str:
         for item in view["nodes"]
         if item["connection_error"]
     ]
+    errors += [f"{slow}. {SLOW_DISK_REMEDY}" for item in view["nodes"] if (slow := describe_slow_disk(item))]
     errors += [sanitize(held) for item in view["nodes"] if (held := describe_held_runs(item))]
     return "\n\n".join(filter(None, (head, table(columns, rows), describe_alarms(view["alarms"]), "\n".join(errors))))
 

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
 from horae.cli.cluster.nodes import describe_held_runs
 from horae.cli.cluster.pause import describe_pause
-from horae.cli.cluster.status import describe_lost_quorum
+from horae.cli.cluster.status import SLOW_DISK_REMEDY, STUCK_COMMIT_S, describe_lost_quorum, describe_slow_disk
 from horae.cli.support.output import Json, cell
 
 Result = Literal["ok", "skipped", "warning", "error"]
@@ -99,14 +99,23 @@ def _cluster_ids(facts: Facts) -> set[str]:
     return {status["cluster_id"] for status in facts.statuses.values()} - {""}
 
 
+def _disk_remedy(status: Json) -> str:
+    """Return the remedy for a node without a quorum if it is connected to one and a disk is slow, otherwise ""."""
+    members = [node for node in status["nodes"] if node["role"] in ("leader", "follower")]
+    is_connected = sum(bool(node["reachable"]) for node in members) > len(members) // 2
+    return SLOW_DISK_REMEDY if is_connected and any(map(describe_slow_disk, members)) else ""
+
+
 def check_quorum(facts: Facts) -> Iterator[Note]:
     if not facts.has_quorum:
         remedy = f"Start or reconnect the missing members. If they are lost for good, see {RUNBOOKS}/recover.md."
-        yield Note("error", describe_lost_quorum(facts.status), remedy)
+        yield Note("error", describe_lost_quorum(facts.status), _disk_remedy(facts.status) or remedy)
         return
     for status in facts.statuses.values():
         if not status["quorum"]:
-            yield Note("error", describe_lost_quorum(status), "Restore that node's connections.")
+            yield Note(
+                "error", describe_lost_quorum(status), _disk_remedy(status) or "Restore that node's connections."
+            )
     if len(ids := _cluster_ids(facts)) > 1:
         yield Note("error", f"The nodes belong to different clusters: {', '.join(sorted(ids))}", TWO_CLUSTERS)
     members = [node for node in facts.status["nodes"] if node["role"] in ("leader", "follower")]
@@ -198,6 +207,11 @@ def check_disk(facts: Facts) -> Iterator[Note]:
     low = {node["node"] for status in facts.statuses.values() for node in status["nodes"] if node["disk_low"]}
     for node in sorted(low):
         yield Note("error", f"The disk of {node} is nearly full, and the node rejects writes", remedy)
+    views = [node for status in facts.statuses.values() for node in status["nodes"] if node.get("slow_commit_s")]
+    slowest = {node["node"]: node for node in sorted(views, key=lambda node: (node["node"], node["slow_commit_s"]))}
+    for slow in slowest.values():
+        is_stuck = slow["slow_commit_s"] >= STUCK_COMMIT_S
+        yield Note("error" if is_stuck else "warning", describe_slow_disk(slow), SLOW_DISK_REMEDY)
     for node, free_bytes in free.items():
         if free_bytes < DISK_WARNING_BYTES and node not in low:
             yield Note("warning", f"{node} has only {free_bytes // MIB} MiB free", remedy)

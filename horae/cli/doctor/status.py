@@ -160,6 +160,7 @@ def _cluster(cluster: Json) -> Iterator[str]:
         problems = {
             "is down": node["live"] is False,
             "is low on disk space": node["disk_low"],
+            "has a slow disk": node.get("slow_commit_s"),
             "is draining": node["draining"],
         }
         yield from (f"node {node['node']} {problem}" for problem, applies in problems.items() if applies)

@@ -71,6 +71,7 @@ function render({ cluster, workers }) {
   ];
   return [
     cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, `This node cannot reach a quorum. Writes will fail, and the data ${age}. Start the missing nodes.`),
+    ...cluster.nodes.filter((node) => node.slow_commit_s).map((node) => element("p", { class: "notice failure" }, `The disk of ${node.node} is slow: a commit takes ${node.slow_commit_s.toFixed(2)} s. Move the data directory to a faster disk, or move other write-heavy workloads off it.`)),
     ...cluster.alarms.map((alarm) => element("p", { class: "notice failure", role: "alert" }, `Corruption alarm: node ${alarm.node} ${alarm.rebuilt ? "has rebuilt" : "is rebuilding"} its damaged database. Check its disk and memory, then run `, element("code", {}, `horae cluster alarm clear ${alarm.node}`), ".")),
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
@@ -107,7 +108,7 @@ function nodeRow(node, cluster, maxIndex) {
   return row(COLUMNS, [
     [element("strong", {}, node.node), node.node === cluster.node ? element("span", { class: "soft" }, "this node") : null],
     [node.node === cluster.leader ? element("strong", {}, "leader") : node.role],
-    [sessionBadge(node), node.reachable === false && node.live !== false ? element("span", { class: "text-bad", title: node.connection_error }, "unreachable") : null, node.disk_low ? element("span", { class: "text-bad" }, "low disk space") : null],
+    [sessionBadge(node), node.reachable === false && node.live !== false ? element("span", { class: "text-bad", title: node.connection_error }, "unreachable") : null, node.disk_low ? element("span", { class: "text-bad" }, "low disk space") : null, node.slow_commit_s ? element("span", { class: "text-bad" }, "slow disk") : null],
     [meter(node.buckets, share), String(node.buckets)],
     `${node.running} / ${node.slots}`,
     behind === null ? "–" : behind.toLocaleString("en-GB"),

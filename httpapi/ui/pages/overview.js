@@ -111,6 +111,7 @@ function clusterTile({ quorum, pause, alarms, nodes, clock_jump: jump }) {
     [alarms.length, count(alarms.length, "alarm"), "bad"],
     [live < nodes.length, "Degraded", "warn"],
     [nodes.some((node) => node.disk_low), "Disk low", "warn"],
+    [nodes.some((node) => node.slow_commit_s), "Disk slow", "warn"],
     [true, "Healthy", null],
   ].find(([applies]) => applies);
   return tile("Cluster", status, `${live}/${nodes.length} nodes up`, "/ui/cluster", tone);

@@ -79,7 +79,9 @@ class Cluster(BaseService):
         with await self._reads.open(consistency) as (view, read):
             status = self._log.status
             quorum = status.quorum or consistency == "linearizable"
-            nodes = self._node_views(status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S)
+            nodes = self._node_views(
+                status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S + status.disk_delay_s
+            )
             stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
             cluster_version = view.cluster_version()
             by_key = view.secrets_by_key()
@@ -362,6 +364,7 @@ class Cluster(BaseService):
                 applied_index=session.applied_index or None,
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,
+                slow_commit_s=status.slow_disks.get(node),
                 skew_s=skews_s.get(node),
                 digest_matches=checks[node].matches if node in checks else None,
                 digest_index=checks[node].report.index if node in checks else None,

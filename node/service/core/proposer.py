@@ -71,7 +71,7 @@ class Proposer:
                 timeout_s = deadline_s - self._clock.monotonic()
                 reply = decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
         except log_errors.LogError as error:
-            raise _translated(error) from error
+            raise _translated(error, self._log.status.describe_slow_disks()) from error
         if reply.code == "internal_error":
             raise HoraeError("The request caused an internal error and was rolled back. See the node's log.")
         if reply.code == "token_required":
@@ -179,8 +179,12 @@ def _with_caller(command: Command) -> Command:
     )
 
 
-def _translated(error: log_errors.LogError) -> HoraeError:
+def _translated(error: log_errors.LogError, slow_disks: str) -> HoraeError:
     match error:
+        case log_errors.OutcomeUnknown() if slow_disks:
+            return OutcomeUnknown(
+                f"The request timed out and may still be applied: {slow_disks}. Retry it to find out."
+            )
         case log_errors.OutcomeUnknown():
             return OutcomeUnknown()
         case log_errors.CommandTooLarge():

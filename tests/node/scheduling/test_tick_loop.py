@@ -19,6 +19,7 @@ from statemachine.protocol.commands import PlainReply, Release
 from statemachine.queries.read_view import TimerDue
 from tests.support.node.fixtures import CONFIG
 from tests.support.node.ticker import BEGIN_MS, State, ticker
+from tests.support.raftlog.sample_status import STATUS
 
 
 class NoBackfills:
@@ -65,6 +66,8 @@ class ManualClock:
 
 class ScriptedLog:
     """A fake log that returns or raises the next of `responses` for each proposal."""
+
+    status = STATUS
 
     def __init__(self, *responses: PlainReply | NoQuorum) -> None:
         self.responses = list(responses)

@@ -11,10 +11,13 @@ from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogClosed, LogError, LogOverloaded, NoQuorum
 from raftlog.ipc.service import CLIENT_SILENCE_S
 from tests.support.node.worker import Clock
+from tests.support.raftlog.sample_status import STATUS
 
 
 class Log:
     """A fake log whose read barriers take one second."""
+
+    status = STATUS
 
     def __init__(self, clock: Clock, *errors: LogError | None) -> None:
         self.clock = clock

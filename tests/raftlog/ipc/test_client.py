@@ -68,6 +68,33 @@ async def test_disk_pressure_rejects_only_the_client_lane(client: LogClient, pro
     assert await outcome(work[0]) is DiskFull
 
 
+async def set_slow_disks(client: LogClient, process: FakeRaftProcess, slow_disks: dict[str, float]) -> None:
+    notified = asyncio.Event()
+    client.on_status(lambda status: notified.set())
+    process.send(protocol.STATUS, to_builtins(replace(STATUS, slow_disks=slow_disks)))
+    await notified.wait()
+
+
+async def test_timeouts_wait_for_a_slow_disk_until_it_is_stuck(client: LogClient, process: FakeRaftProcess) -> None:
+    await set_slow_disks(client, process, {STATUS.node: 3.0})
+    waiting = [*proposals(client, b"a", timeout_s=0.001), asyncio.create_task(client.read_index(timeout_s=0.001))]
+    assert not (await asyncio.wait(waiting, timeout=0.05))[0]
+    await set_slow_disks(client, process, {STATUS.node: 9.0})
+    for task, error in zip(waiting, (OutcomeUnknown, NoQuorum), strict=True):
+        with pytest.raises(error, match=f"9.0 s on {STATUS.node}"):
+            await task
+
+
+@pytest.mark.parametrize(
+    ("slow", "disconnected", "delay_s"),
+    [("n1", "", 6), ("n2", "", 6), ("n3", "", 0), ("n3 n4", "", 0), ("n3 n4 n5", "", 6), ("n3 n4", "n5", 6)],
+)
+def test_only_the_disks_that_a_proposal_waits_for_delay_it(slow: str, disconnected: str, delay_s: float) -> None:
+    status = replace(STATUS, node="n1", leader="n2", members=("n1", "n2", "n3", "n4", "n5"))
+    status = replace(status, slow_disks=dict.fromkeys(slow.split(), 1.0), disconnected=tuple(disconnected.split()))
+    assert status.disk_delay_s == delay_s
+
+
 async def test_concurrent_commands_share_one_proposal(client: LogClient, process: FakeRaftProcess) -> None:
     tasks = proposals(client, b"a", b"b", b"c")
     assert await process.receive() == [protocol.PROPOSE, 1, 0, [b"a", b"b", b"c"]]

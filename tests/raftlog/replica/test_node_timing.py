@@ -165,3 +165,21 @@ def _apply_everything(core: Core) -> None:
     while core.last_applied < core.commit_index:
         core._apply(core._journal.entry(core.last_applied + 1))
         core.last_applied += 1
+
+
+def test_idle_leader_halves_its_heartbeat_rate_until_it_appends(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, 3)
+    bench.connect_all()
+    leader = bench.elect("n1")
+
+    def heartbeat_interval_s() -> float:
+        bench.now += 0.25
+        bench.settle()
+        return leader.next_deadline() - bench.now
+
+    bench.run(2.0)
+    assert heartbeat_interval_s() == pytest.approx(0.2, abs=0.01)
+    bench.propose("n1", 1)
+    bench.settle()
+    assert heartbeat_interval_s() == pytest.approx(0.1, abs=0.01)
+    bench.close()
