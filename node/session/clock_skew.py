@@ -16,7 +16,7 @@ from statistics import median
 from node.base.clock import Clock
 from statemachine.model.clock import is_clock_skewed, median_ms, nearest_ms
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
-from statemachine.model.timekeeping import ClockReading, Timekeeping
+from statemachine.model.timekeeping import ClockJump, ClockReading, Timekeeping
 
 TRUSTED_MS = 2_000
 """Maximum skew at which the local wall clock is still used, so a wrong clock starts a run at most this early. Larger
@@ -78,6 +78,7 @@ class ClockSkews:
         """The epoch of the cluster's time, or None while the leader does not keep it."""
         self._kept_ms: int | None = None
         """The leader's time as an offset from the boot clock, or None until it is known."""
+        self._jump: ClockJump | None = None
         self._leader_samples_ms: deque[int] = deque(maxlen=SAMPLES_MAX)
         self.leads = False
         """True while this node decides the time."""
@@ -148,7 +149,7 @@ class ClockSkews:
             self._kept_ms = self._kept_ms + timekeeping.step_ms if is_next and self._kept_ms is not None else None
             self._leader_samples_ms.clear()
         if timekeeping is not None:
-            self._epoch = timekeeping.epoch
+            self._epoch, self._jump = timekeeping.epoch, timekeeping.jump
         self._set_cluster_clock(clock_ms)
         self._log_change()
 
@@ -201,6 +202,8 @@ class ClockSkews:
         Return the local time if the two are far apart, because the replicated clock stands still during an outage. If
         the local clock is the wrong one, the state machine gives this node no claims.
         """
+        if self._jump is not None:  # This clock has probably jumped too, and API requests and workers rely on it.
+            own_ms = nearest_ms((own_ms, own_ms - self._jump.offset_ms), self._jump.since_ms)
         if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_SKEW_MAX_MS + DELAY_MAX_MS:
             return own_ms
         return max(boot_ms + self._agreed_ms, own_ms - UNCONFIRMED_MAX_MS)

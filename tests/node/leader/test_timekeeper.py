@@ -172,6 +172,19 @@ def test_leader_that_restarts_at_the_jump_takes_the_time_of_the_others(cluster: 
     cluster.run(10, off_ms=0)
 
 
+@pytest.mark.parametrize("off_ms", [HOUR, 0], ids=["jumped", "corrected"])
+def test_member_that_starts_during_the_alarm_has_the_time_before_it_hears_the_leader(
+    cluster: Cluster, off_ms: int
+) -> None:
+    cluster.set_clocks(HOUR)
+    cluster.run(30)
+    cluster.set_clocks(off_ms, "n2")
+    cluster.start("n2")
+    with cluster.driver.read_view() as view:
+        cluster.skews["n2"].observe_cluster_clock(None, view.timekeeping())
+    cluster.assert_time(0)
+
+
 def test_second_jump_starts_the_wait_again(cluster: Cluster) -> None:
     for by_ms in (HOUR, YEAR):
         cluster.set_clocks(by_ms)
