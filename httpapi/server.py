@@ -17,6 +17,7 @@ from typing import Any, cast
 from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 
+from executor.base.keepalive import enable_keepalive
 from httpapi.formats.decode import shorten
 from httpapi.formats.problem import ExpectationFailed, Unexpected, problem_response
 from httpapi.framework.parsing import has_undecoded_body
@@ -66,7 +67,7 @@ class Listener:
         listening.setblocking(False)
         listening.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-        listening.listen(BACKLOG)
+        enable_keepalive(listening).listen(BACKLOG)
         self._retry: asyncio.TimerHandle | None = None
         self._resume()
 

@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager, suppress
 
 from aiohappyeyeballs import AddrInfoType, start_connection
 
+from executor.base.keepalive import keepalive_socket
 from executor.base.text import one_line
 from executor.http.connection import RequestFailed
 from executor.http.egress import AddressBlocked, EgressRules, literal_address
@@ -101,7 +102,9 @@ class Dialer:
     async def _connect_to_proxy(self, proxy: Proxy) -> socket.socket:
         async with connecting("the proxy"):
             addresses = await self._addresses.resolve(proxy.host, proxy.port)
-            return await start_connection(addresses, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S)
+            return await start_connection(
+                addresses, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S, socket_factory=keepalive_socket
+            )
 
     async def _tunnel(self, proxy: Proxy, host: str, port: int) -> socket.socket:
         where = authority(host, port)

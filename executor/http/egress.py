@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
+from executor.base.keepalive import keepalive_socket
 from executor.http.proxy import Proxy
 
 LINK_LOCAL = (ipaddress.IPv4Network("169.254.0.0/16"), ipaddress.IPv6Network("fe80::/10"))
@@ -120,11 +121,10 @@ class EgressRules:
 
     def guarded_socket(self, address_info: tuple[Any, ...]) -> socket.socket:
         """Create the socket for a result of `getaddrinfo`. Raises AddressBlocked before anything is sent."""
-        family, kind, protocol, _, address = address_info
-        reason = _cached_block_reason(self, address[0])
+        reason = _cached_block_reason(self, address_info[4][0])
         if reason is not None:
             raise AddressBlocked(reason)
-        return socket.socket(family, kind, protocol)
+        return keepalive_socket(address_info)
 
 
 _cached_block_reason = lru_cache(maxsize=VERDICTS_CACHED_MAX)(EgressRules.block_reason)

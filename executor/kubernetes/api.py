@@ -18,6 +18,7 @@ from kubernetes_asyncio.client.rest import RESTClientObject
 from kubernetes_asyncio.config import load_incluster_config, load_kube_config
 
 from executor.base.interface import Unavailable
+from executor.base.keepalive import keepalive_socket
 from executor.base.text import one_line
 
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=35, sock_connect=5)
@@ -131,7 +132,10 @@ class KubernetesApi:
             else:
                 async with asyncio.timeout(CREDENTIALS_TIMEOUT_S):
                     await load_kube_config(str(self._kubeconfig), client_configuration=config, persist_config=False)
-            return config, RESTClientObject(config)
+            client = RESTClientObject(config)
+            connector: Any = client.pool_manager.connector
+            connector._socket_factory = keepalive_socket  # The library has no setting for it.
+            return config, client
         except Exception as error:  # The library passes on the errors of YAML, files, TLS and exec plugins.
             # A YAML error quotes the file, which may hold a token.
             reason = "invalid YAML" if type(error).__module__.startswith("yaml") else str(error) or "timed out"

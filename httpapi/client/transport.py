@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import msgspec
 
+from executor.base.keepalive import keepalive_socket
 from httpapi.client.errors import BadAddress, BadHeader, ClientError, NoQuorum, Refused, Unreachable
 from httpapi.formats.problem import CONTENT_TYPE, SAFE_METHODS
 
@@ -88,7 +89,7 @@ class Transport:
         trace = aiohttp.TraceConfig()
         trace.on_request_headers_sent.append(_count_send)
         self._session = aiohttp.ClientSession(
-            connector=None if self._tls is None else aiohttp.TCPConnector(ssl=self._tls),
+            connector=aiohttp.TCPConnector(ssl=self._tls or True, socket_factory=keepalive_socket),
             timeout=self._timeout,
             headers=self._headers,
             trace_configs=[trace],

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from executor.base.keepalive import keepalive_socket
 from httpapi.formats.websocket import WebSocketChannel
 from node.base.config import is_loopback
 from node.base.worker_protocol import CONNECT_PATH, GATEWAY_FRAME_BYTES_MAX, Channel, ChannelClosed, JoinRejected
@@ -23,7 +24,7 @@ class WorkerConnector:
     def __init__(self, token: str, *, tls: ssl.SSLContext | None, insecure: bool = False) -> None:
         self._tls = tls
         self._insecure = insecure
-        connector = aiohttp.TCPConnector(limit=0, ssl=tls or True)
+        connector = aiohttp.TCPConnector(limit=0, ssl=tls or True, socket_factory=keepalive_socket)
         self._session = aiohttp.ClientSession(
             connector=connector, timeout=aiohttp.ClientTimeout(), headers={"Authorization": f"Bearer {token}"}
         )

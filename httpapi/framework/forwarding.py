@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
+from executor.base.keepalive import keepalive_socket
 from httpapi.formats.problem import PeerResponseLost, PeerUnreachable
 from node.interface.access import CALLER
 from node.interface.errors import NotFound
@@ -113,7 +114,7 @@ class Peers:
         return f"{'http' if self._tls is None else 'https'}://{address}{path}"
 
     def _session(self, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientSession:
-        connector = None if self._tls is None else aiohttp.TCPConnector(ssl=self._tls)
+        connector = aiohttp.TCPConnector(ssl=self._tls or True, socket_factory=keepalive_socket)
         return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False)
 
     def _forwarding_headers(self) -> dict[str, str]:

@@ -8,6 +8,8 @@ import socket
 import threading
 from typing import NamedTuple
 
+TCP_KEEPALIVE_S = 30
+
 
 class Address(NamedTuple):
     host: str
@@ -39,9 +41,13 @@ def stream_socket(family: int) -> socket.socket:
 
 
 def prepare(sock: socket.socket) -> None:
-    """Set non-blocking mode and disable Nagle's algorithm."""
+    """Set non-blocking mode, disable Nagle's algorithm and enable TCP keepalive."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    # The kernel's probes keep a NAT's flow alive even while the process is too stalled to send its own pings.
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TCP_KEEPALIVE_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, TCP_KEEPALIVE_S)
 
 
 def parse_address(text: str) -> Address:
