@@ -136,7 +136,7 @@ class Runtime:
             metrics=metrics,
             session_client=session_client,
             secrets=TargetSecrets(reader, SecretCipher(config.keys)),
-            callbacks=MemberCallbacks(config.api_url, config.keys),
+            callbacks=MemberCallbacks(config, lambda: log.status.members),
             tracer=tracer,
         )
         self.gateway = Gateway(

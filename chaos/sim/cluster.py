@@ -10,6 +10,7 @@ from collections.abc import Coroutine, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
@@ -207,10 +208,11 @@ class SimulatedCluster:
         return sum(file.path in self.nodes[name].machine.archive.ever_stored for name in self.world.members)
 
     def _on_accepted(self, call: Assignment) -> None:
-        """Start a target that completes the attempt later, even if the calling node crashes."""
+        """Start a target that completes the attempt later, through the nodes that the request names."""
         rng = self.world.rng("target", call.run_id, call.fence_token)
         name = f"target {len(self.targets)}"
-        target = Requests(name, tuple(self.nodes), self.call_node, self.loop.time, rng)
+        named = tuple(str(urlsplit(url).hostname) for url in call.api_urls)
+        target = Requests(name, named, self.call_node, self.loop.time, rng)
         self.targets.append(target)
         beats = call.target.get("heartbeat_s") is not None
         work = finish_attempt(target, call.run_id, call.fence_token, call.timeout_s, beats=beats)

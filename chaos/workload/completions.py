@@ -1,4 +1,4 @@
-"""Asynchronous targets, which respond with 202 and complete the attempt later through any node.
+"""Asynchronous targets, which respond with 202 and complete the attempt later through a node that the request named.
 
 Each attempt is a separate client. Most report success once. Others report failure, stay silent, report after the
 timeout, report twice, or report before the 202 is sent.

@@ -54,10 +54,10 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     timeout_s: float
     started_ms: int
     """Start time by the node's clock, in Unix milliseconds."""
-    callback_url: str | None = None
-    """The run's URL on this node. An asynchronous target appends `:complete` or `:heartbeat` to it."""
+    api_urls: tuple[str, ...] = ()
+    """The base URLs at which an asynchronous target can report, in order of preference."""
     completion_token: str | None = None
-    """The bearer token for `callback_url`."""
+    """The bearer token for those reports."""
     traceparent: str | None = None
     """The attempt's W3C Trace Context header, if tracing is enabled."""
     is_last_attempt: bool = False

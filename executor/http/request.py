@@ -80,8 +80,9 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         )
         if traceparent := assignment.traceparent or self.traceparent:
             lines += f"traceparent: {traceparent}\r\n"
-        if assignment.callback_url is not None and not self.is_other_host:
-            lines += f"Horae-Callback-Url: {assignment.callback_url}\r\n"
+        if (urls := assignment.api_urls) and not self.is_other_host:
+            path = f"/v1/runs/{assignment.run_id}"
+            lines += f"Horae-Callback-Url: {urls[0]}{path}\r\nHorae-Callback-Urls: {f'{path} '.join(urls)}{path}\r\n"
         if assignment.completion_token is not None and not self.is_other_host:
             lines += f"Horae-Completion-Token: {assignment.completion_token}\r\n"
         if self.signing_key is not None:
@@ -114,7 +115,7 @@ class HttpCall:
     follow_redirects: bool
     signing_key: bytes | None = field(repr=False)
     is_other_host: bool = False
-    """True after a redirect to another host, which must not get the callback URL or the completion token."""
+    """True after a redirect to another host, which must not get the callback URLs or the completion token."""
 
     def prepare(self) -> PreparedCall:
         headers = self.headers.copy()

@@ -74,6 +74,20 @@ class Client:
         """
         self._transport = Transport(parse_addresses(addresses), timeout_s=timeout_s, token=token, tls=tls)
 
+    @classmethod
+    def for_callback(
+        cls, headers: Mapping[str, str], *, timeout_s: float = TIMEOUT_S, tls: ssl.SSLContext | None = None
+    ) -> Client:
+        """Return a client for `complete_run` and `heartbeat_run`, given the headers of Horae's request to a target.
+
+        It uses the attempt's completion token, and tries every node that the request names. Raises BadAddress if the
+        headers name none.
+        """
+        values = {name.lower(): value for name, value in headers.items()}
+        urls = values.get("horae-callback-urls") or values.get("horae-callback-url", "")
+        addresses = ",".join(url.rpartition("/v1/runs/")[0] for url in urls.split())
+        return cls(addresses, timeout_s=timeout_s, token=values.get("horae-completion-token"), tls=tls)
+
     async def __aenter__(self) -> Client:
         await self._transport.open()
         return self

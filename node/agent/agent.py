@@ -15,7 +15,7 @@ from node.agent.session import RemoteLog, WorkerSessionClient
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import run_with_cleanup, supervise
-from node.base.worker_protocol import Drain, GatewayMessage, TakeBack, Update, Welcome
+from node.base.worker_protocol import Drain, GatewayMessage, Members, TakeBack, Update, Welcome
 from node.telemetry.metrics import AttemptMetrics
 from node.worker.orphans import Reaper
 from node.worker.timers import ClaimKey
@@ -140,7 +140,10 @@ class Agent:
             case Update():
                 self._on_update(message)
             case Welcome():
-                self._claims.on_connected(self._config.callback_url or message.api_url)
+                own_url = self._config.callback_url
+                self._claims.on_connected(own_url or message.api_url, is_shared=bool(own_url) or message.is_shared)
+            case Members():
+                self._claims.other_members = message.addresses
             case TakeBack():
                 self.worker.on_withdraw_requested(ClaimKey(message.run_id, message.token))
             case Drain():

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from node.base.worker_protocol import Assigned, Update
+from node.worker.assignment import with_other_members
 from node.worker.target_secrets import ResolvedTarget, SecretMissing, resolve_target
 from statemachine.model.records import Backfill, ClusterPause, Job, Run, Scheduling, Session, Team
 
@@ -17,7 +18,9 @@ class Claims:
     """The claims of one worker. Implements WorkerSource, WorkerView, SecretResolver and Callbacks."""
 
     def __init__(self) -> None:
-        self.api_url = ""
+        self._api_url, self._is_shared_url = "", False
+        self.other_members: Sequence[str] = ()
+        """The API addresses (HOST:PORT) of the members to which the worker is not connected."""
         self.incarnation = 0
         """The latest session for which all claims have arrived."""
         self._version = 0
@@ -30,9 +33,9 @@ class Claims:
         self._backfills: dict[str, Backfill] = {}
         self._secrets: dict[tuple[str, str], str | SecretMissing] = {}
 
-    def on_connected(self, api_url: str) -> None:
+    def on_connected(self, api_url: str, *, is_shared: bool = False) -> None:
         """Expect all claims again. Those that do not arrive have ended."""
-        self.api_url = api_url
+        self._api_url, self._is_shared_url = api_url, is_shared
         self._unconfirmed = set(self._claims)
 
     def apply(self, update: Update) -> Sequence[str]:
@@ -132,6 +135,9 @@ class Claims:
         return {}
 
     # Credentials
+
+    def api_urls(self, view: object) -> tuple[str, ...]:
+        return with_other_members(self._api_url, () if self._is_shared_url else self.other_members)
 
     def completion_token(self, run_id: str, fence_token: int) -> str | None:
         claim = self._claims.get(run_id)

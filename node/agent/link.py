@@ -286,6 +286,7 @@ class Link:
     def _handle(self, message: GatewayMessage) -> None:
         if isinstance(message, Members):
             self._learned = [address for address in map(self._address_of, message.addresses) if address is not None]
+            self._deliver(message)
         elif isinstance(message, Pending):
             self._expect_progress(again=self._awaits_urgent())
         elif isinstance(message, Response):

@@ -118,6 +118,8 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     wall_ms: int
     api_url: str
     """Base URL at which targets reach the API."""
+    is_shared: bool = False
+    """True if the operator chose `api_url` for targets, so that they must not be given the addresses in `Members`."""
 
 
 class Rejected(Message, frozen=True, kw_only=True, tag="rejected"):

@@ -71,6 +71,7 @@ class Gateway:
         self._clock = clock
         self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
         self._requests = Requests(config=config, log=log, reader=reader, clock=clock, has_lease=has_lease)
+        self._callbacks = MemberCallbacks(config, lambda: log.status.members)
         self._connections: dict[str, Connection] = {}
         self._members = Members(addresses=())
         self._changed_jobs: set[str] = set()
@@ -94,8 +95,7 @@ class Gateway:
                     await channel.send(encode_frame(admitted))
                     await channel.receive()  # The worker closes first, so that it reads the reason.
                     return
-                wall_ms, api_url = self._clock.wall_ms(), self._config.api_url
-                await channel.send(encode_frame(Welcome(member=self._config.node, wall_ms=wall_ms, api_url=api_url)))
+                await channel.send(encode_frame(self._welcome()))
                 first = await channel.receive()
             await self._serve(self._connection(channel, node, admitted), first)
         except (ChannelClosed, TimeoutError, LogError):
@@ -134,17 +134,21 @@ class Gateway:
             return Rejected(reason=f"node-id: {hello.node} is in use with another token; choose another")
         return token
 
+    def _welcome(self) -> Welcome:
+        config = self._config
+        is_shared = config.callback_url is not None
+        return Welcome(member=config.node, wall_ms=self._clock.wall_ms(), api_url=config.api_url, is_shared=is_shared)
+
     def _valid_token(self, view: ReadView, token_id: str) -> Token | None:
         token = view.token(token_id)
         return token if token is not None and token.admits_workers(self._clock.wall_ms()) else None
 
     def _connection(self, channel: Channel, node: str, token: Token) -> Connection:
-        callbacks = MemberCallbacks(self._config.api_url, self._config.keys)
         return Connection(
             channel,
             node=node,
             token_id=token.token_id,
-            feed=ClaimFeed(node, token, secrets=self._secrets, callbacks=callbacks),
+            feed=ClaimFeed(node, token, secrets=self._secrets, callbacks=self._callbacks),
             logs=LogReceiver(node, token.token_id, logs=self._logs, reader=self._reader),
             requests=self._requests,
             reader=self._reader,
@@ -240,10 +244,7 @@ class Gateway:
                 connection.post(members)
 
     def _other_members(self, view: ReadView) -> Members:
-        others = (
-            [] if self._config.public_url else [one for one in self._log.status.members if one != self._config.node]
-        )
-        return Members(addresses=tuple(session.http for session in map(view.session, others) if session is not None))
+        return Members(addresses=self._callbacks.other_addresses(view))
 
     def _disconnect_all(self, connections: Sequence[Connection]) -> None:
         for connection in connections:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -13,7 +13,7 @@ from executor.base.interface import Assignment, Executor, PreparingExecutor, Rem
 from executor.base.secret_refs import needs_expansion
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
-from node.base.keyring import KeyStore
+from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.plans import spec_of
 from node.worker.timers import ClaimKey
@@ -57,8 +57,8 @@ class ClaimedAttempt:
     claim: RunClaimed
     definition: Definition
     args: bytes
-    api_url: str
-    """Base URL at which targets reach the API."""
+    api_urls: tuple[str, ...] = ()
+    """Base URLs at which targets reach the API, as of the time when the claim became due."""
     completion_token: str | None = None
     """Credential for asynchronous completion."""
     weight: int = 1
@@ -108,7 +108,7 @@ class ClaimedAttempt:
             args=self.args,
             timeout_s=min(job.timeout_s, left_s),
             started_ms=started_ms,
-            callback_url=f"{self.api_url}/v1/runs/{self.claim.run_id}",
+            api_urls=self.api_urls,
             completion_token=self.completion_token,
             traceparent=traceparent,
             is_last_attempt=self.claim.attempt >= self.claim.attempts_max,
@@ -120,10 +120,9 @@ class ClaimedAttempt:
 
 
 class Callbacks(Protocol):
-    """The address and the credential with which a target completes an attempt asynchronously."""
+    """The addresses and the credential with which a target completes an attempt asynchronously."""
 
-    @property
-    def api_url(self) -> str: ...
+    def api_urls(self, view: WorkerView) -> tuple[str, ...]: ...
 
     def completion_token(self, run_id: str, fence_token: int) -> str | None: ...
 
@@ -132,12 +131,28 @@ class Callbacks(Protocol):
 class MemberCallbacks:
     """The `Callbacks` of a member, which signs completion tokens with the cluster secret."""
 
-    api_url: str
-    keys: KeyStore
+    config: NodeConfig
+    members: Callable[[], Iterable[str]]
+    """Returns the ids of the cluster's members."""
+
+    def other_addresses(self, view: WorkerView) -> tuple[str, ...]:
+        """Return the API addresses (HOST:PORT) of the other members, live ones first, or none behind a proxy."""
+        others = () if self.config.public_url else (one for one in self.members() if one != self.config.node)
+        sessions = sorted(filter(None, map(view.session, others)), key=lambda session: not session.live)
+        return tuple(session.http for session in sessions)
+
+    def api_urls(self, view: WorkerView) -> tuple[str, ...]:
+        return with_other_members(self.config.api_url, () if self.config.callback_url else self.other_addresses(view))
 
     def completion_token(self, run_id: str, fence_token: int) -> str | None:
-        keyring = self.keys.keyring
+        keyring = self.config.keys.keyring
         return None if keyring is None else completion_token(keyring.cluster_secret.primary, run_id, fence_token)
+
+
+def with_other_members(api_url: str, addresses: Iterable[str]) -> tuple[str, ...]:
+    """Return one member's base URL, followed by those of the members at `addresses`, which use the same scheme."""
+    scheme = api_url.partition("://")[0]
+    return api_url, *(f"{scheme}://{address}" for address in addresses)
 
 
 class AttemptBuilder:
@@ -188,7 +203,6 @@ class AttemptBuilder:
             claim=claim,
             definition=definition,
             args=args,
-            api_url=self._callbacks.api_url,
             completion_token=self._completion_token(definition, claim),
             drift_fraction=self._drift_fraction,
         )
@@ -198,7 +212,7 @@ class AttemptBuilder:
         job = view.job_version(claim.job_id, claim.job_version) or view.job(claim.job_id)
         assert job is not None, "a job's record outlives its runs"
         definition = Definition(job=job, target={"type": kind})
-        return ClaimedAttempt(claim=claim, definition=definition, args=job.args, api_url=self._callbacks.api_url)
+        return ClaimedAttempt(claim=claim, definition=definition, args=job.args)
 
     def _completion_token(self, definition: Definition, claim: RunClaimed) -> str | None:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""

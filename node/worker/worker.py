@@ -117,6 +117,7 @@ class Worker:
         self._session_client = session_client
         self._keeper = SessionKeeper(config.cluster, is_member=bool(config.raft))
         self._timers = ReleaseTimers()
+        self._callbacks = callbacks
         self._builder = AttemptBuilder(callbacks, executors=executors, drift_fraction=config.cluster.drift_fraction)
         self._to_prefetch: deque[RunClaimed] = deque()
         self._in_burst: set[str] = set()
@@ -384,6 +385,7 @@ class Worker:
             if view.scheduling().pause is not None:  # the event is only a hint
                 self._withdraw(claims, None)
                 return
+            api_urls = self._callbacks.api_urls(view)
             for claim in claims:
                 try:
                     attempt = self._builder.build(view, claim)
@@ -396,6 +398,7 @@ class Worker:
                     lost.append(claim)
                     continue
                 attempt.weight, attempt.arrived_due = weights[claim.team], attempt.key in self._timers.arrived_due
+                attempt.api_urls = api_urls
                 attempts.append(attempt)
         self._withdraw(lost, SkipReason.SUPERSEDED)
         self.attempts.take(attempts)

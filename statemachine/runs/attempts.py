@@ -316,6 +316,8 @@ def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
     detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
+    if ctx.version >= 5 and (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:
+        detail += f"; node {run.node} is down, so check that the target tries every URL in Horae-Callback-Urls"
     attempt = _detached_attempt(ctx, run, AttemptOutcome.TIMED_OUT, detail)
     end_attempt(ctx, run, attempt, retry_at_ms=min(ctx.now_ms + lease.backoff_ms, TIME_MS_MAX))
     return OK

@@ -122,9 +122,9 @@ async def test_documented_async_completion_completes_the_attempt(tmp_path: Path)
             await run("horae job run later", tmp_path, url)
             await sink.wait_count(1, 20)
             [request] = sink.requests
-            callback = f"{url}/v1/runs/{request.run_id}"
+            callback = f"http://127.0.0.1:1/v1/runs/{request.run_id} {request.headers['Horae-Callback-Urls']}"
             script = script_of(page, tmp_path)
-            output = await run(script, tmp_path, url, HORAE_CALLBACK_URL=callback, HORAE_COMPLETION_TOKEN="x")
+            output = await run(script, tmp_path, url, HORAE_CALLBACK_URLS=callback, HORAE_COMPLETION_TOKEN="x")
             assert '"succeeded"' in output
     finally:
         await sink.close()

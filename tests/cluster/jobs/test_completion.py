@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from bench.harness.api import Api, Json
+from horae import Client
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink
@@ -45,9 +46,17 @@ async def test_async_run_completes_after_the_calling_node_is_killed(
     async def report(call: str, node: str, **body: Any) -> tuple[int, Json]:
         return await api.once("POST", f"/v1/runs/{run_id}:{call}", node=node, json=body)
 
-    assert (await report("heartbeat", others[0], fence_token=1, progress="half"))[0] == 200
+    [request] = sink.requests
+    assert request.callback_url == f"{cluster.urls[sender]}/v1/runs/{run_id}"
+    assert sorted(request.headers["Horae-Callback-Urls"].split()) == sorted(
+        f"{url}/v1/runs/{run_id}" for url in cluster.urls.values()
+    )
+    async with Client.for_callback(request.headers) as target:
+        await target.heartbeat_run(run_id, fence_token=request.token, progress="half")
     assert (await report("complete", others[1], fence_token=0, outcome="failed"))[0] == 409
     assert (await show(others[1]))["progress"] == "half"
+    async with Client.for_callback(request.headers) as target:
+        await target.complete_run(run_id, fence_token=request.token, outcome="succeeded", output="312 rows\n")
     for node in others:
         status, run = await report("complete", node, fence_token=1, outcome="succeeded", output="312 rows\n")
         assert (status, run["state"]) == (200, "succeeded")

@@ -105,6 +105,8 @@ async def test_target_completes_asynchronously_after_its_worker_is_killed(sink: 
             await until("the target holds the lease", is_leased, 60)
             await cluster.kill("w1")
             [request] = sink.requests
+            named = {url.partition("/v1/")[0] for url in request.headers["Horae-Callback-Urls"].split()}
+            assert named == set(cluster.urls.values())
             async with Api({"run": request.callback_url}, token=request.completion_token) as callback:
                 report = {"fence_token": request.token}
                 await callback.call("POST", ":heartbeat", json=report)

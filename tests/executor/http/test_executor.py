@@ -50,13 +50,14 @@ async def test_traceparent_replaces_the_jobs_own_header(http: HttpExecutor) -> N
     ]
 
 
-async def test_request_carries_the_callback_url(http: HttpExecutor) -> None:
+async def test_request_carries_the_callback_urls(http: HttpExecutor) -> None:
     recorder = Recorder()
-    callback_url = "https://horae.example/v1/runs/0193f2aa-01JD"
+    api_urls, path = ("https://a.example/horae", "https://[::1]:8101"), f"/v1/runs/{assignment('').run_id}"
     async with serving(recorder.record) as url:
-        await run(http, replace(assignment(url), callback_url=callback_url, completion_token="hrc_1_x"))
+        await run(http, replace(assignment(url), api_urls=api_urls, completion_token="hrc_1_x"))
     [(request, _)] = recorder.requests
-    assert request.headers["Horae-Callback-Url"] == callback_url
+    assert request.headers["Horae-Callback-Url"] == api_urls[0] + path
+    assert request.headers["Horae-Callback-Urls"].split(" ") == [url + path for url in api_urls]
     assert request.headers["Horae-Completion-Token"] == "hrc_1_x"
 
 

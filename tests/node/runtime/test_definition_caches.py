@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 from msgspec.structs import replace
 
-from node.base.keyring import KeyStore
+from node.base.config import NodeConfig
 from node.policy.plans import PlanCache
 from node.worker import assignment
 from statemachine.dispatch.dispatcher import claim_event
@@ -23,7 +23,10 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
-    works, plans = assignment.AttemptBuilder(assignment.MemberCallbacks("", KeyStore())), PlanCache()
+    works, plans = (
+        assignment.AttemptBuilder(assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)),
+        PlanCache(),
+    )
     tracemalloc.start()
     try:
         with idle.read_view() as view:

@@ -194,7 +194,7 @@ def test_lease_gets_the_remaining_timeout() -> None:
         updated_ms=0,
     )
     definition = Definition(job=job, target=target)
-    work = ClaimedAttempt(claim=claim("r"), definition=definition, args=b"null", api_url="")
+    work = ClaimedAttempt(claim=claim("r"), definition=definition, args=b"null")
     accepted = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
     report = report_of(work, accepted, started_ms=1000, finished_ms=3500, log_bytes=4, random=lambda: 0.5)
     assert isinstance(report, Detach)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
 
 from aiohttp import web
 
@@ -24,6 +24,7 @@ class RecordedRequest:
     due_at: str
     idempotency_key: str
     callback_url: str
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     completion_token: str
     arrived_s: float
 
@@ -75,6 +76,7 @@ class Sink:
             idempotency_key=headers["Idempotency-Key"],
             callback_url=headers.get("Horae-Callback-Url", ""),
             completion_token=headers.get("Horae-Completion-Token", ""),
+            headers=dict(headers),
             arrived_s=time.time(),
         )
         self.requests.append(request)

@@ -142,5 +142,5 @@ def claimed(run_id: str, target: Target | None = None, *, priority: int = 5, ses
     kind = str((target or HttpTarget(url="http://a/")).__struct_config__.tag)
     one = claim(run_id, priority=priority, session=session)
     return ClaimedAttempt(
-        claim=one, definition=Definition(job=job, target={"type": kind}), args=b"null", api_url="http://n1"
+        claim=one, definition=Definition(job=job, target={"type": kind}), args=b"null", api_urls=("http://n1",)
     )
