@@ -36,6 +36,7 @@ from statemachine.dedupe import (
 )
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.dispatch.fan_out import fan_out
+from statemachine.dispatch.reroute import finish_unsent
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.notifications import report_notification
 from statemachine.history.retention import prune_runs
@@ -105,6 +106,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Release: release,
     c.Start: start,
     c.Finish: finish,
+    c.FinishUnsent: finish_unsent,
     c.Withdraw: withdraw,
     c.Abandon: abandon,
     c.Detach: detach,

@@ -16,6 +16,9 @@ from chaos.history.events import (
     Finished,
     History,
     Redriven,
+    Released,
+    SessionEnded,
+    SessionOpened,
     Started,
     TargetCall,
     TargetCallEnd,
@@ -28,6 +31,11 @@ from statemachine.model.records import RunState
 
 LOSSES_MAX = 10
 """The documented number of lost attempts after which a run ends dead."""
+NODES_TRIED_MAX = 5
+"""The documented number of nodes that try to reach a target before the attempt counts as failed."""
+LEAVING_S = 15.0
+"""Time before the end of a session during which its node may be draining."""
+CLOCK_SKEW_S = 15.0
 TIMEOUT_SLACK_S = 1.0
 """Tolerance for timeouts measured at the target, which sees a call only after the caller's timer has started."""
 
@@ -41,6 +49,12 @@ class _Claim:
     call_end: TargetCallEnd | None = None
     report: Finished | Completed | Detached | Withdrawn | None = None
     start_committed: bool = False
+    is_retried: bool = False
+    """True if the run was released again after a backoff."""
+
+    @property
+    def is_unsent(self) -> bool:
+        return isinstance(self.report, Finished) and self.report.is_unsent
 
     @property
     def is_lost(self) -> bool:
@@ -64,6 +78,7 @@ class _Cycle:
 def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
     """Check that a run is dead only after 1 + `max_retries` calls failed or timed out at the target.
 
+    An attempt that sent nothing counts only if no other node could have tried.
     A run may die earlier if it lost ten attempts, lost an `at_most_once` attempt whose start was committed, or exceeded
     the job's `run_timeout_s`.
     """
@@ -79,6 +94,7 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
         budget = 1 + min(map(requested_retries, definitions))
         timeout_s = min(definition.timeout_s for definition in definitions)
         failures = sum(not claim.is_lost and _has_failed(history, claim, timeout_s) for claim in cycle.claims)
+        failures += sum(other is None for _, other in _unsent_claims(history, cycle))
         if failures < budget and not _may_end_lost(cycle):
             calls = sum(claim.call is not None for claim in cycle.claims)
             message = (
@@ -86,6 +102,60 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
                 f"its target was called {calls} times"
             )
             yield Violation("at-least-once", message)
+
+
+def unsent_attempts_move_on(history: History) -> Iterator[Violation]:
+    """Check that no run dies of a node without egress while another could run it, and that such a node sent nothing."""
+    runs = latest_state(history).runs
+    for cycle in _cycles(history):
+        run = runs.get(cycle.run_id)
+        for claim, other in _unsent_claims(history, cycle):
+            where = f"run {cycle.run_id}: {claim.claimed.node} could not reach the target"
+            is_fatal = run is not None and run.state is RunState.DEAD and run.token == claim.claimed.token
+            if claim.call is not None:
+                yield Violation("at-least-once", f"{where}, but the target received its call")
+            elif is_fatal and other is not None and run is not None and run.reason != "run_timeout":
+                yield Violation("at-least-once", f"{where}, and the run died although {other} could have run it")
+
+
+def unsent_attempts(history: History) -> int:
+    """Count the attempts that could not reach their target."""
+    return sum(isinstance(entry, Finished) and entry.is_unsent for entry in history.truth)
+
+
+def _unsent_claims(history: History, cycle: _Cycle) -> Iterator[tuple[_Claim, str | None]]:
+    """Yield each claim that sent nothing, with a node that had to get the run next, or None if there was none."""
+    tried: list[str] = []
+    for claim in cycle.claims:
+        if claim.is_unsent:
+            tried.append(claim.claimed.node)
+            others = (node for node in _able_nodes(history, cycle, claim) if node not in tried)
+            yield claim, next(others, None) if len(tried) < NODES_TRIED_MAX else None
+        if claim.is_retried:
+            tried = []
+
+
+def _able_nodes(history: History, cycle: _Cycle, claim: _Claim) -> Iterator[str]:
+    """Yield the nodes that matched the job and stayed up when the claim was reported, unless it was too late."""
+    report = claim.report
+    assert isinstance(report, Finished)
+    at_s = report.at_s or claim.claimed.at_s
+    waited_s = (history.wall_ms(at_s) - claim.claimed.release_ms) / 1000 + CLOCK_SKEW_S
+    limits_s = [limit_s for one in cycle.definitions for limit_s in (one.start_deadline_s, one.run_timeout_s)]
+    if any(limit_s is not None and limit_s <= waited_s for limit_s in limits_s):
+        return
+    sessions: dict[str, int] = {}
+    ended: set[tuple[str, int]] = set()
+    for entry in history.truth:
+        if isinstance(entry, SessionOpened) and entry.index < report.index and entry.slots != 0:
+            sessions[entry.node] = entry.incarnation
+        elif isinstance(entry, SessionEnded) and entry.at_s < at_s + LEAVING_S:
+            ended.add((entry.node, entry.incarnation))
+    for node, incarnation in sessions.items():
+        if (node, incarnation) not in ended and all(
+            one.run_on.items() <= history.tags.get(node, {}).items() for one in cycle.definitions
+        ):
+            yield node
 
 
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
@@ -128,6 +198,8 @@ def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
 
     An attempt that got a 202 response always may; `attempts.py` checks its result.
     """
+    if claim.is_unsent:
+        return False
     if _timed_out_while_paused(history, claim):
         return True
     if claim.call is None:
@@ -172,6 +244,9 @@ def _cycles(history: History) -> Iterator[_Cycle]:
             case Finished() | Completed() | Detached() | Withdrawn() if entry.token in claims[entry.run_id]:
                 if entry.code == "ok":
                     claims[entry.run_id][entry.token].report = entry
+            case Released(run_id=run_id) if run_id in cycles and cycles[run_id].claims:
+                last = cycles[run_id].claims[-1]
+                last.is_retried |= isinstance(last.report, Finished | Completed | Detached) and not last.is_lost
             case Redriven(run_id=run_id) if run_id in cycles:
                 yield cycles[run_id]
                 cycles[run_id] = _Cycle(run_id=run_id, definitions=cycles[run_id].definitions)

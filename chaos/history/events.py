@@ -265,6 +265,8 @@ class Finished:
     outcome: str
     code: str
     at_s: float | None = None
+    is_unsent: bool = False
+    """True if the node reported that it could not reach the target."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

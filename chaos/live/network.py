@@ -1,7 +1,7 @@
 """One network namespace per node, joined by a bridge (iproute2) and partitioned with iptables.
 
-Names include the harness's process ID, so concurrent runs do not collide. Only links between nodes are cut: an isolated
-node still reaches its targets and clients, which is the case that leases must handle.
+Names include the harness's process ID, so concurrent runs do not collide. A partition cuts only links between nodes: an
+isolated node still reaches its targets and clients, which is the case that leases must handle.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class Cut:
     target: str
     at: Literal["source", "target"] = "source"
     how: Literal["drop", "reset"] = "drop"
+    only_new: bool = False
+    """True to block only the first packet of a connection, so that open ones keep working."""
 
 
 def both_ways(left: Iterable[str], right: Iterable[str]) -> list[Cut]:
@@ -63,14 +65,15 @@ def ring_cuts(order: Sequence[str]) -> list[Cut]:
 
 def rules_of(cuts: Iterable[Cut], addresses: dict[str, str]) -> Iterator[tuple[str, list[str]]]:
     """Yield (namespace owner, arguments for `iptables -A` or `-D`), one per namespace, chain and action."""
-    groups: dict[tuple[str, str, str], list[str]] = {}
+    groups: dict[tuple[str, str, str, bool], list[str]] = {}
     for cut in sorted(cuts):
         place, chain, far = (
             (cut.source, "OUTPUT", cut.target) if cut.at == "source" else (cut.target, "INPUT", cut.source)
         )
-        groups.setdefault((place, chain, cut.how), []).append(addresses[far])
-    for (place, chain, how), far_ends in groups.items():
-        end = ["-j", "DROP"] if how == "drop" else ["-p", "tcp", "-j", "REJECT", "--reject-with", "tcp-reset"]
+        groups.setdefault((place, chain, cut.how, cut.only_new), []).append(addresses[far])
+    for (place, chain, how, only_new), far_ends in groups.items():
+        match = ["-p", "tcp", "--syn"] if only_new else [] if how == "drop" else ["-p", "tcp"]
+        end = [*match, "-j", "DROP"] if how == "drop" else [*match, "-j", "REJECT", "--reject-with", "tcp-reset"]
         yield place, [chain, "-d" if chain == "OUTPUT" else "-s", ",".join(far_ends), *end]
 
 

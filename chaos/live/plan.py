@@ -65,6 +65,7 @@ KINDS = {
     "majority-ring": Kind(CUTS_S),
     "flap": Kind(CUTS_S),
     "reset": Kind(CUTS_S),
+    "no-egress": Kind(CUTS_S, exclusive=True),
     "disk-full": Kind(CUTS_S),
     "slow-disks": Kind(CUTS_S, serial=True),
     "clock": Kind(CUTS_S),

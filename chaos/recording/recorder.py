@@ -216,6 +216,7 @@ def _of_command(
                 token=command.token,
                 outcome=outcome,
                 code=reply.code,
+                is_unsent=isinstance(command, c.FinishUnsent),
             )
         ]
     if isinstance(command, c.Start) and reply.code == "ok":

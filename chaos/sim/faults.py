@@ -21,6 +21,7 @@ from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
 from chaos.sim.hosts.worker import SimulatedWorker
+from executor.http.dialer import CONNECT_TIMEOUT_S
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Finish
@@ -61,6 +62,7 @@ DRIFT_S = 8
 CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
 
 TARGET_SLOWDOWN = 100.0
+NO_EGRESS_S = (1.0, 10.0, 30.0)
 ZOMBIE_RATE = 0.5
 """Probability that a run's second or later claim is followed by a report under the previous fencing token."""
 
@@ -586,6 +588,16 @@ def _restore_target_speed(node: SimulatedNode) -> None:
     node.target_faults.slowdown = 1.0
 
 
+def no_egress(faults: FaultInjector) -> str:
+    """Make a member's or a worker's connections to targets fail, at once or after the connect timeout."""
+    host = faults.rng.choice([*(faults.nodes[name] for name in faults.world.members), *faults.workers.values()])
+    seconds, delay_s = faults.rng.choice(NO_EGRESS_S), faults.rng.choice((0.001, CONNECT_TIMEOUT_S))
+    faults.world.trace_event("no egress", host.name)
+    host.target_faults.connect_fails_after_s = delay_s
+    faults.later(seconds, setattr, host.target_faults, "connect_fails_after_s", None)
+    return f"{host.name} for {seconds}s"
+
+
 def target(faults: FaultInjector) -> str:
     """Kill a node during its next target call."""
     node, edge = faults.pick_node(), faults.rng.choice(TARGET_CRASH_POINTS)
@@ -714,5 +726,6 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "learner": learner,
     "worker": worker,
     "clock-step": clock_step,
+    "no-egress": no_egress,
 }
 """Faults by command-line name. Seeds draw from it by position, so a change alters what existing seeds do."""

@@ -87,13 +87,15 @@ class Outcome:
     """A one-line explanation. Never contains a secret or a traceback."""
     retry_after_s: float | None = None
     """The delay that the target requested before a retry. The retry policy caps it."""
+    is_unsent: bool = False
+    """True if this node could not reach the target, so that the attempt certainly had no effect."""
     finished_ms: int | None = field(default=None, compare=False)
     """When a DurableExecutor's attempt ended: its `started_ms` plus the elapsed time. None means now."""
 
     @classmethod
-    def failure(cls, detail: str) -> Outcome:
+    def failure(cls, detail: str, *, is_unsent: bool = False) -> Outcome:
         """Return a failure without a status. `detail` is reduced to one printable line."""
-        return cls(kind=OutcomeKind.FAILED, detail=one_line(detail))
+        return cls(kind=OutcomeKind.FAILED, detail=one_line(detail), is_unsent=is_unsent)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

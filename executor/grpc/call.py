@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -55,14 +56,25 @@ async def call(assignment: Assignment, output: OutputSink, dialer: Dialer, conve
         try:
             response = await _send(assignment, channel, messages)
         except TimeoutError:
-            return Outcome(kind=OutcomeKind.TIMED_OUT, detail=f"no response within {assignment.timeout_s:g} s")
+            detail = f"no response within {assignment.timeout_s:g} s"
+            return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail, is_unsent=_never_connected(channel, tunnel))
         except _Failed as error:
-            return Outcome.failure(tunnel.error or str(error))
+            return Outcome.failure(tunnel.error or str(error), is_unsent=_never_connected(channel, tunnel))
         except grpc.aio.AioRpcError as error:
+            is_unsent = _never_connected(channel, tunnel)
             if tunnel.error is not None:
-                return Outcome.failure(tunnel.error)
-            return await _failed(error, output)
+                return Outcome.failure(tunnel.error, is_unsent=is_unsent)
+            return replace(await _failed(error, output), is_unsent=is_unsent)
         return await _succeeded(messages, response, output)
+
+
+def _never_connected(channel: grpc.aio.Channel, tunnel: Tunnel) -> bool:
+    """Return whether the channel's only connection never became ready. One that breaks later leaves the channel idle.
+
+    The status cannot tell, because a server may send UNAVAILABLE, with any text, after it has done the work.
+    """
+    states = (grpc.ChannelConnectivity.CONNECTING, grpc.ChannelConnectivity.TRANSIENT_FAILURE)
+    return tunnel.dials <= 1 and channel.get_state() in states
 
 
 async def _send(assignment: Assignment, channel: grpc.aio.Channel, messages: _Messages) -> bytes:

@@ -32,6 +32,8 @@ class Tunnel:
         self._name = f"horae-grpc-{secrets.token_hex(16)}"
         self._received_bytes = 0
         self.address = f"unix-abstract:{self._name}"
+        self.dials = 0
+        """The connections that gRPC has asked for, including those that failed."""
         self.error: str | None = None
         """The error that prevented or closed the connection. gRPC sees only a closed connection."""
 
@@ -56,10 +58,12 @@ class Tunnel:
                     if _PEER_CREDENTIALS.unpack(credentials)[0] == os.getpid():  # any process can connect
                         await self._forward(local)
         except OSError as error:
+            self.dials += 1
             self.error = f"cannot connect: {error.strerror}"
             self._listener.close()
 
     async def _forward(self, local: socket.socket) -> None:
+        self.dials += 1
         try:
             remote = await self._connect()
         except RequestFailed as error:

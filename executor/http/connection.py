@@ -34,17 +34,23 @@ class RequestFailed(Exception):
     """A request got no complete response. The message is one line for the job's owner and contains no secret."""
 
 
+class ConnectFailed(RequestFailed):
+    """No connection could be opened, so no byte of the request was sent."""
+
+
 class Response:
     """A response, filled in as it arrives. The body goes to `output`.
 
     If `skips_body` returns True for the status and headers, the body is not read and the connection is closed.
     """
 
-    __slots__ = ("output", "raw_headers", "raw_reason", "skips_body", "status")
+    __slots__ = ("is_requested", "output", "raw_headers", "raw_reason", "skips_body", "status")
 
     def __init__(self, output: OutputSink | None, skips_body: Callable[[Response], bool] | None = None) -> None:
         self.output = output
         self.skips_body = skips_body
+        self.is_requested = False
+        """False as long as no byte of the request can have been sent."""
         self.status = 0
         """0 until the headers of the final response have arrived."""
         self.raw_reason = b""
@@ -104,7 +110,7 @@ class Connection(asyncio.Protocol):
         """Send a request. `done` completes with `response`, or raises RequestFailed. Close if it is cancelled."""
         if done.cancelled():
             return
-        self._response = response
+        self._response, response.is_requested = response, True
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
         self._framing_bytes = self._body_bytes = 0

@@ -18,7 +18,7 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 
 from executor.base.keepalive import keepalive_socket
 from executor.base.text import one_line
-from executor.http.connection import RequestFailed
+from executor.http.connection import ConnectFailed
 from executor.http.egress import AddressBlocked, EgressRules, literal_address
 from executor.http.proxy import Proxy
 from executor.http.resolver import AddressCache, Resolver, system_resolver
@@ -35,7 +35,7 @@ OPTIONAL_LOOKUP_S = 1.0
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([0-9]{3})([ -~]*)")
 
 
-class _TunnelFailed(RequestFailed):
+class _TunnelFailed(ConnectFailed):
     """The proxy could not reach an address. It may reach another one."""
 
 
@@ -47,7 +47,7 @@ class Dialer:
         self._addresses = AddressCache(resolver or system_resolver)
 
     async def connect(self, host: str, port: int) -> socket.socket:
-        """Return a non-blocking socket that is connected to the host, directly or by a tunnel. Raises RequestFailed."""
+        """Return a non-blocking socket that is connected to the host, directly or by a tunnel. Raises ConnectFailed."""
         if (proxy := self._rules.proxy_for(host)) is None:
             addresses = await self._resolve(host, port)
             async with connecting(f"{host}:{port}"):
@@ -69,7 +69,7 @@ class Dialer:
         return proxy if proxy is not None and (proxy.resolves_names or literal_address(host)) else None
 
     async def connect_for_forwarding(self, proxy: Proxy, host: str, port: int) -> socket.socket:
-        """Check the destination, and return a socket that is connected to the proxy. Raises RequestFailed."""
+        """Check the destination, and return a socket that is connected to the proxy. Raises ConnectFailed."""
         await self._destinations(proxy, host, port)
         return await self._connect_to_proxy(proxy)
 
@@ -80,10 +80,10 @@ class Dialer:
         try:
             return await self._addresses.resolve(host, port)
         except OSError as error:
-            raise RequestFailed(f"cannot resolve {host}: {_os_reason(error)}") from None
+            raise ConnectFailed(f"cannot resolve {host}: {_os_reason(error)}") from None
 
     async def _destinations(self, proxy: Proxy, host: str, port: int) -> list[str]:
-        """Return the addresses, or the name, that the proxy may be asked for. Raises RequestFailed if there is none."""
+        """Return the addresses, or the name, that the proxy may be asked for. Raises ConnectFailed if there is none."""
         found: Sequence[AddrInfoType] = ()
         if not proxy.resolves_names:
             found = await self._resolve(host, port)
@@ -96,7 +96,7 @@ class Dialer:
         reasons = {str(info[4][0]): self._rules.block_reason(str(info[4][0])) for info in sorted(found, key=_family)}
         allowed = [address for address, reason in reasons.items() if reason is None]
         if len(allowed) < len(reasons) and (proxy.resolves_names or not allowed):
-            raise RequestFailed(f"cannot connect to {host}:{port}: {next(filter(None, reasons.values()))}")
+            raise ConnectFailed(f"cannot connect to {host}:{port}: {next(filter(None, reasons.values()))}")
         return [host] if proxy.resolves_names else allowed[:TUNNEL_ADDRESSES_MAX]
 
     async def _connect_to_proxy(self, proxy: Proxy) -> socket.socket:
@@ -127,18 +127,18 @@ def authority(host: str, port: int) -> str:
 
 @asynccontextmanager
 async def connecting(where: str) -> AsyncIterator[None]:
-    """Limit a step of connecting to CONNECT_TIMEOUT_S, and convert its OSError to RequestFailed."""
+    """Limit a step of connecting to CONNECT_TIMEOUT_S, and convert its OSError to ConnectFailed."""
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             yield
     except ssl.SSLCertVerificationError as error:
-        raise RequestFailed(f"the TLS certificate of {where} is not trusted: {error.verify_message}") from None
+        raise ConnectFailed(f"the TLS certificate of {where} is not trusted: {error.verify_message}") from None
     except ssl.SSLError as error:
-        raise RequestFailed(f"the TLS handshake with {where} failed: {error.reason or error}") from None
+        raise ConnectFailed(f"the TLS handshake with {where} failed: {error.reason or error}") from None
     except TimeoutError:
-        raise RequestFailed(f"cannot connect to {where}: the connection timed out") from None
+        raise ConnectFailed(f"cannot connect to {where}: the connection timed out") from None
     except OSError as error:
-        raise RequestFailed(f"cannot connect to {where}: {_os_reason(error)}") from None
+        raise ConnectFailed(f"cannot connect to {where}: {_os_reason(error)}") from None
 
 
 async def _read_head(connected: socket.socket) -> bytes:
@@ -150,14 +150,14 @@ async def _read_head(connected: socket.socket) -> bytes:
         except BlockingIOError:
             byte = await loop.sock_recv(connected, 1)
         if not byte or len(head) >= PROXY_HEAD_BYTES_MAX:
-            raise RequestFailed("the proxy sent no valid response to CONNECT; check --proxy")
+            raise ConnectFailed("the proxy sent no valid response to CONNECT; check --proxy")
         head += byte
     return head
 
 
 def _check_tunnel(head: bytes, where: str, proxy: Proxy) -> None:
     if (line := _STATUS_LINE.match(head)) is None:
-        raise RequestFailed("the proxy sent no valid response to CONNECT; check --proxy")
+        raise ConnectFailed("the proxy sent no valid response to CONNECT; check --proxy")
     status = int(line[1])
     if 200 <= status < 300:
         return
@@ -166,7 +166,7 @@ def _check_tunnel(head: bytes, where: str, proxy: Proxy) -> None:
         message += "; check the user and password in --proxy"
     elif status == 403 and not proxy.resolves_names:
         message += "; allow this address and port in the proxy, or see --proxy-resolves-names"
-    raise (_TunnelFailed if status >= 500 else RequestFailed)(message)
+    raise (_TunnelFailed if status >= 500 else ConnectFailed)(message)
 
 
 def _family(address: AddrInfoType) -> int:

@@ -19,7 +19,7 @@ from executor.http.auth.aws import AwsIdentities
 from executor.http.auth.credential import Credential
 from executor.http.auth.oauth2 import TokenCache
 from executor.http.client import HttpClient, Pool
-from executor.http.connection import Connection, Response
+from executor.http.connection import ConnectFailed, Connection, Response
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
@@ -237,13 +237,23 @@ class _Attempt:
     def interrupted(self, error: Exception) -> Outcome:
         if self._is_accepted():  # losing the rest of the body must not cause a retry
             return self._outcome(OutcomeKind.ACCEPTED, None)
-        return self._outcome(OutcomeKind.FAILED, describe_error(error))
+        return self._outcome(
+            OutcomeKind.FAILED, describe_error(error), is_unsent=isinstance(error, ConnectFailed) and self._is_unsent()
+        )
 
     def timed_out(self) -> Outcome:
         part = "the response was not complete" if self.response.status or self._status else "no response"
+        if self._is_unsent():
+            part = "no connection"
         if self.credential is None and _needs_credential(self._assignment.target):
             part = "no OAuth2 token" if self._assignment.target.get("oauth2") else "no AWS credentials"
-        return self._outcome(OutcomeKind.TIMED_OUT, f"{part} within {self._assignment.timeout_s:g} s")
+        return self._outcome(
+            OutcomeKind.TIMED_OUT, f"{part} within {self._assignment.timeout_s:g} s", is_unsent=self._is_unsent()
+        )
+
+    def _is_unsent(self) -> bool:
+        """Return whether the target has received nothing. After a redirect, it has received the first request."""
+        return self._status is None and not self.response.is_requested
 
     def _check_credential(self, credential: Credential) -> str | None:
         return None if self._prepared.is_other_host else credential.check_response(self.response)
@@ -252,10 +262,12 @@ class _Attempt:
         response = self.response
         return response.status == ACCEPTED and ACCEPTED in self._prepared.success and is_accepted(response.headers)
 
-    def _outcome(self, kind: OutcomeKind, detail: str | None) -> Outcome:
+    def _outcome(self, kind: OutcomeKind, detail: str | None, *, is_unsent: bool = False) -> Outcome:
         status = self.response.status
         wait_s = retry_after_s(status, self.response.headers)
-        return Outcome(kind=kind, status=status or self._status, detail=detail, retry_after_s=wait_s)
+        return Outcome(
+            kind=kind, status=status or self._status, detail=detail, retry_after_s=wait_s, is_unsent=is_unsent
+        )
 
 
 def _needs_credential(target: Mapping[str, Any]) -> bool:

@@ -154,7 +154,7 @@ class JobAttempt:
         if self._now() < self._deadline_s:
             return None
         detail = status.with_cause("the Job did not finish within the timeout", self._failure, self._obstacle)
-        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail)
+        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail, is_unsent=not self._may_exist)
 
     def _start_failure(self) -> Outcome | None:
         obstacle, since_s = self._obstacle, self._start_error_since_s

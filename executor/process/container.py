@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,7 @@ RECONNECT_TRIES = 20
 """Tries to reconnect to a restarting Docker Engine. With its live-restore option, the container keeps running."""
 _RUNTIME_NOISE = ("unable to start container process: ", "OCI runtime create failed: ")
 """Prefixes that the engine puts before the reason why a program cannot start."""
+_DIAL_ERROR = re.compile(r"dial tcp|TLS handshake timeout|while waiting for connection|context deadline exceeded")
 
 
 class ContainerRunner:
@@ -61,7 +63,7 @@ class ContainerRunner:
             code = await self._run_container(plan, image_id, output, progress)
             return _outcome_of(plan, code, await self._engine.state(plan.name))
         except (CannotRun, DockerError, DockerUnavailable, OSError) as error:
-            return _failure(plan, str(error))
+            return _failure(plan, str(error), is_unsent=not progress.may_be_running and _is_connection_error(error))
         finally:
             progress.has_exited = True
             with contextlib.suppress(DockerError, DockerUnavailable):  # it is then removed as an orphan
@@ -148,9 +150,16 @@ def _outcome_of(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> Out
     return Outcome(kind=OutcomeKind.FAILED, status=code, detail=detail)
 
 
-def _failure(plan: ContainerPlan, message: str) -> Outcome:
+def _is_connection_error(error: Exception) -> bool:
+    """Return whether the node could not reach the engine, or the engine could not reach the registry."""
+    return isinstance(error, DockerUnavailable) or (
+        isinstance(error, DockerError) and bool(_DIAL_ERROR.search(str(error)))
+    )
+
+
+def _failure(plan: ContainerPlan, message: str, *, is_unsent: bool = False) -> Outcome:
     """Return a failed outcome for an engine error, with the job's environment values masked."""
     for noise in _RUNTIME_NOISE:
         message = message.rpartition(noise)[2]
     text = mask_values(message.removesuffix(": unknown"), plan.given)
-    return Outcome.failure(text)
+    return Outcome.failure(text, is_unsent=is_unsent)

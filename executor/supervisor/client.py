@@ -61,7 +61,7 @@ class SupervisedExecutor:
             connection = self._supervisor()
             connection.send(Start(assignment, CURRENT_TEAM.get()))
         except Unavailable as error:
-            return Outcome.failure(str(error))
+            return Outcome.failure(str(error), is_unsent=True)
         except ValueError as error:
             return Outcome.failure(f"invalid target: {error}")
         self._remember(key_of(assignment), connection)

@@ -230,6 +230,7 @@ def cluster(view: ClusterView) -> Json:
         workers=_fill(responses.WorkerTotalsResponse, view.workers),
         nodes=msgspec.to_builtins(view.nodes),
         clock_jump=view.clock_jump and clock_jump(view.clock_jump),
+        unreachable=msgspec.to_builtins(view.unreachable),
     )
 
 

@@ -22,6 +22,7 @@ from node.interface.responses import (
     ResumePreviewJobResponse,
     SecretResponse,
     Team,
+    UnreachableResponse,
     UpdatedAt,
     Version,
 )
@@ -644,6 +645,9 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     pause: Annotated[ClusterPauseResponse | None, doc("The current pause, or null if the cluster is running.")]
     keys: Annotated[KeyUseResponse | None, doc("The encryption keys that stored secrets need. Null for a team token.")]
     alarms: Annotated[list[AlarmResponse], doc("The corruption alarms that have not been cleared.")]
+    unreachable: Annotated[
+        list[UnreachableResponse], doc("Nodes that cannot reach a target. A team token sees those of its own targets.")
+    ]
     database: Annotated[DatabaseResponse | None, doc("The responding node's database. Null for a team token.")]
     archive: Annotated[ArchiveResponse | None, doc("The history archive. Null for a team token.")]
     backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]

@@ -19,7 +19,7 @@ Scope = Callable[[Scheduler, Arguments], Awaitable[None]]
 
 TEAM_FIELDS = frozenset((
     "cluster_id", "node", "leader", "term", "applied_index", "quorum", "stale_s", "requires_tokens", "cluster_version",
-    "tzdata", "pause", "alarms", "nodes", "workers", "clock_jump",
+    "tzdata", "pause", "alarms", "nodes", "workers", "clock_jump", "unreachable",
 ))  # fmt: skip
 TEAM_NODE_FIELDS = frozenset((
     "node", "http", "raft", "role", "live", "reachable", "buckets", "running", "claims", "slots", "kind_slots", "tags",
@@ -139,6 +139,7 @@ def visible_status(view: ClusterView) -> dict[str, Any]:
         body["alarms"] = [alarm | {"reason": None} for alarm in body["alarms"]]
     if team is None:
         return body
+    body["unreachable"] = [item for item in body["unreachable"] if item["team"] == team]
     return _only(TEAM_FIELDS, body) | {"nodes": [_only(TEAM_NODE_FIELDS, node) for node in body["nodes"]]}
 
 

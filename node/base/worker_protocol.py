@@ -18,6 +18,7 @@ from typing import Annotated, Any, Protocol
 import msgspec
 from msgspec import Meta
 
+from statemachine.model.cluster_version import VERSION_FIRST
 from statemachine.model.records import Backfill, Job, Run
 from statemachine.protocol.commands import Count, Down, NodeId, RunId, Slots, TimeMs
 
@@ -175,6 +176,7 @@ class Update(Message, frozen=True, kw_only=True, tag="update"):
     incarnation: int
     """The worker's latest session, or 0."""
     live: bool
+    cluster_version: int = VERSION_FIRST
 
 
 class Drain(Message, frozen=True, kw_only=True, tag="drain"):

@@ -16,7 +16,14 @@ from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Run, Secret
+from statemachine.store.ready_queue import target_name
 
+_VERBS = {
+    AttemptOutcome.TIMED_OUT: "timed out",
+    AttemptOutcome.FAILED: "failed",
+    AttemptOutcome.UNREACHABLE: "could not reach the target",
+}
+_EGRESS_REMEDY = "Check that node's DNS, routes, firewall, proxy and egress rules."
 _GRANT_COMMAND = re.compile(r"; an admin can grant \w+ with `(horae team set [^`]+)`")
 _DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(
     (re.compile(pattern), code, remedy)  # type: ignore[misc]
@@ -41,6 +48,9 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a dead run. The last finding has the command that redrives it."""
     code, _, detail = (run.reason or "").partition(": ")
     found = [] if not run.attempts else [attempt_finding(evidence, run, run.attempts[-1])]
+    if others := msgspec.structs.replace(run, attempts=run.attempts[:-1]).unreachable_attempts:
+        nodes = ", ".join(sorted({attempt.node for attempt in others}))
+        found[0] = replace(found[0], message=f"{found[0].message} Before that, {nodes} could not reach the target.")
     if code == "run_timeout":
         # The run timeout also cuts the last attempt short, so a higher attempt timeout would not help.
         found = [replace(one, remedy=None, commands=()) if one.code == "timeout" else one for one in found]
@@ -88,7 +98,7 @@ def _doubled(seconds: float) -> str:
 def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
     """Explain an attempt that did not succeed."""
     detail = attempt.detail or ("no details" if attempt.status is None else f"status {attempt.status}")
-    verb = {AttemptOutcome.TIMED_OUT: "timed out", AttemptOutcome.FAILED: "failed"}.get(attempt.outcome)
+    verb = _VERBS.get(attempt.outcome)
     when = "" if attempt.finished_ms is None else f" at {instant(attempt.finished_ms)}"
     what = f"Attempt {attempt.attempt} {verb or f'was {attempt.outcome}'} on node {attempt.node}{when}"
     code, remedy, commands = _diagnose(evidence, run, attempt)
@@ -109,6 +119,8 @@ def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCo
     job = evidence.view.job_version(run.job_id, run.job_version) or evidence.job
     if attempt.outcome is AttemptOutcome.LOST:
         return "node_lost", "Check whether the attempt did its work, because its result is unknown.", []
+    if attempt.outcome is AttemptOutcome.UNREACHABLE:
+        return "target_unreachable", _EGRESS_REMEDY, []
     if attempt.outcome is AttemptOutcome.CANCELLED:
         return "cancelled", None, []
     if attempt.outcome is AttemptOutcome.TIMED_OUT:
@@ -134,6 +146,18 @@ def _http_remedy(status: int) -> str:
     if status == 429 or status >= 500:
         return "The target reported a problem of its own; fix it there."
     return "Check the job's URL, method, body and success codes."
+
+
+def unreachable_nodes(evidence: Evidence) -> Iterator[Finding]:
+    """Name the nodes that the job's runs avoid, because they cannot reach its target."""
+    name = target_name(evidence.job)
+    if entries := [one for one in evidence.view.unreachable(evidence.job.team, evidence.now_ms) if one.target == name]:
+        last, more = entries[0], f" Nor did {len(entries) - 1} more." if entries[1:] else ""
+        message = (
+            f"Node {last.node} did not reach {name} at {instant(last.last_ms)}, but {last.reached_by} did: "
+            f"{last.error}.{more} Runs go to other nodes."
+        )
+        yield Finding(code="target_unreachable", severity="warning", message=message, remedy=_EGRESS_REMEDY)
 
 
 def missing_requirements(evidence: Evidence) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, worst
-from node.explain.failures import missing_requirements
+from node.explain.failures import missing_requirements, unreachable_nodes
 from node.explain.interruptions import current_interruptions
 from node.explain.runs import explain_run, is_waiting
 from node.explain.ticks import not_started, overdue, why_no_next_tick
@@ -70,6 +70,7 @@ def explain_job(evidence: Evidence, runs: Iterable[Run], error: JobError | None)
         findings += overdue(evidence, evidence.next_tick_ms or evidence.now_ms)
     health = evidence.view.job_health(evidence.job)
     severity = worst(findings, _SEVERITY_OF_HEALTH.get(health, "ok"))
+    findings += unreachable_nodes(evidence)  # It does not affect the severity: the job still runs.
     problems = (pair for pair in explained.values() if pair[1].severity in ("warning", "error"))
     run, found = next(problems, (None, None))
     if stopped:
@@ -84,7 +85,11 @@ def explain_job(evidence: Evidence, runs: Iterable[Run], error: JobError | None)
     elif severity in ("warning", "error"):
         headline = "The job cannot run." if unmet else "The job is behind its schedule."
     else:
-        headline, severity = "Nothing is wrong.", "ok"
+        is_avoiding = any(one.code == "target_unreachable" for one in findings)
+        headline, severity = (
+            "The job runs, but not every node reaches its target." if is_avoiding else "Nothing is wrong.",
+            "ok",
+        )
     return Explanation(
         summary=" ".join([headline, *_last_and_next(evidence, is_stopped=bool(stopped))]),
         severity=severity,

@@ -86,7 +86,7 @@ def _other_delays(evidence: Evidence, run: Run, ready_ms: int, until_ms: int) ->
         how = ", to catch up on missed ticks" if run.catch_up else ""
         message = f"The run was created only at {instant(run.created_ms)}, {duration(run.created_ms - ready_ms)} late"
         yield Finding(code="fired_late", severity="warning", message=f"{message}{how}.")
-    if run.redelivered and not any(attempt.outcome == "lost" for attempt in run.attempts):
+    if run.redelivered and not any(attempt.outcome in ("lost", "unreachable") for attempt in run.attempts):
         message = "The node that held the run was lost before it started, so the run was assigned again."
         yield _check_cluster(Finding(code="node_lost", severity="warning", message=message))
     if run.attempt == 1 and run.claimed_ms and run.started_ms and until_ms - max(run.claimed_ms, ready_ms) >= LATE_MS:

@@ -103,7 +103,13 @@ class ClaimFeed:
         if complete:
             self._status = status
         return Update(
-            assigned=assigned, removed=removed, paused=status[2], complete=complete, incarnation=incarnation, live=live
+            assigned=assigned,
+            removed=removed,
+            paused=status[2],
+            complete=complete,
+            incarnation=incarnation,
+            live=live,
+            cluster_version=view.cluster_version(),
         )
 
     def _own(self, session: Session | None) -> WorkerSession | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.interface.responses import KeyUseResponse, NodeResponse
+from node.interface.responses import KeyUseResponse, NodeResponse, UnreachableResponse
 from statemachine.model.records import Alarm, BackupStatus, ClusterPause, DiskUsage
 from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerTotals
@@ -47,3 +47,4 @@ class ClusterView:
     keys: KeyUseResponse
     alarms: Sequence[Alarm]
     clock_jump: ClockJump | None
+    unreachable: Sequence[UnreachableResponse] = ()

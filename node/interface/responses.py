@@ -159,6 +159,19 @@ class ResumePreviewJobResponse(ResponseBody, frozen=True, kw_only=True):
     waiting_runs: Annotated[int, doc("Existing runs that would start, including retries and interrupted runs.")]
 
 
+class UnreachableResponse(ResponseBody, frozen=True, kw_only=True):
+    """A member or worker that cannot reach a target that another node reaches. The target's runs avoid it."""
+
+    node: Annotated[str, doc("ID of the member or worker.")]
+    team: Annotated[str, doc("Team whose jobs have the target.")]
+    target: Annotated[str, doc("The target that failed last, such as `host example.com`.")]
+    targets: Annotated[int, doc("Number of the team's targets that the node cannot reach.")]
+    reached_by: Annotated[str, doc("ID of a node that reached the target.")]
+    error: Annotated[str, doc("The last error.")]
+    since_at: Annotated[Instant, doc("Time of the first failure.")]
+    last_at: Annotated[Instant, doc("Time of the last failure.")]
+
+
 class UnrunnableJobResponse(ResponseBody, frozen=True, kw_only=True):
     """A job that no live node can run."""
 

@@ -13,7 +13,7 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.buffered_log import BufferedLog
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import Detach, Finish
+from statemachine.protocol.commands import Detach, Finish, FinishUnsent
 from statemachine.protocol.events import RunClaimed
 
 INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
@@ -62,11 +62,12 @@ def report_of(
     finished_ms: int,
     log_bytes: int | None,
     random: Callable[[], float],
+    may_reroute: bool = False,
 ) -> Finish | Detach:
     """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish.
 
     A Detach has the remaining timeout, and the backoff to apply if the target never reports. A Finish proposes a retry
-    time; the state machine decides whether to retry.
+    time; the state machine decides whether to retry. `may_reroute` selects FinishUnsent.
     """
     job = attempt.definition.job
     if outcome.kind is OutcomeKind.ACCEPTED:
@@ -83,7 +84,7 @@ def report_of(
             log_bytes=log_bytes,
         )
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
-    return Finish(
+    return (FinishUnsent if may_reroute else Finish)(
         now_ms=finished_ms,
         run_id=attempt.claim.run_id,
         token=attempt.claim.token,

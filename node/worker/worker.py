@@ -501,10 +501,15 @@ class Worker:
                 finished_ms=finished_ms,
                 log_bytes=log.close(),
                 random=self._random,
+                may_reroute=outcome.is_unsent and self._cluster_version() >= 5,
             )
             on_response = self._on_response if attempt.remote is None else partial(self._on_remote_result, attempt)
             self._reporter.report(report, on_response, claim.team)
         self._wakeup.wake()
+
+    def _cluster_version(self) -> int:
+        with self._source.read_view() as view:
+            return view.cluster_version()
 
     def _may_hold_result(self, attempt: ClaimedAttempt, started_ms: int, finished_ms: int) -> bool:
         """Return whether a success can be reported later without changing the outcome of this run or the next."""

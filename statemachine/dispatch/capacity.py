@@ -6,7 +6,7 @@ also limited per target kind (`kind_slots`). The headroom rule applies to every 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Protocol
 
 from statemachine.dispatch.worker_ring import WorkerRing
@@ -17,6 +17,8 @@ from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.sessions import NodeState, WorkerState
 from statemachine.store.usage import TeamUse, claims_in
+
+_NONE: Set[str] = frozenset()
 
 
 def takes_claims(ctx: ApplyContext, node_state: NodeState) -> bool:
@@ -70,18 +72,20 @@ class Capacity:
                 held += counts[ahead][self._code] if self._kind in limits else sum(counts[ahead])
         return held
 
-    def choose(self, run: Run, team: Claimant, owner: str | None, *, ahead: bool) -> NodeState | None:
-        """Return the session for a run, or None if none admits it.
+    def choose(
+        self, run: Run, team: Claimant, owner: str | None, without: Set[str] = _NONE, *, ahead: bool
+    ) -> NodeState | None:
+        """Return the session for a run, or None if none admits it. `without` has node ids and pool ids to leave out.
 
         Prefer the bucket owner unless it is busy, then the least busy node. A retry avoids the previous attempt's node.
         """
         last = _last_node(run)
-        if owner != last and owner in self._nodes:
+        if owner != last and owner in self._nodes and owner not in without:
             node_state = self._nodes[owner]
             if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(node_state, team, ahead):
                 return node_state
         for _, _, node in self._ranked(last, ahead):
-            if self._admits(self._nodes[node], team, ahead):
+            if node not in without and self._admits(self._nodes[node], team, ahead):
                 return self._nodes[node]
         return None
 
@@ -140,12 +144,14 @@ class CapacityWithWorkers(Capacity):
     def admit(self, team: Claimant, *, ahead: bool) -> bool:
         return super().admit(team, ahead=ahead) or self._next_worker(team, None, ahead) is not None
 
-    def choose(self, run: Run, team: Claimant, owner: str | None, *, ahead: bool) -> NodeState | None:
+    def choose(
+        self, run: Run, team: Claimant, owner: str | None, without: Set[str] = _NONE, *, ahead: bool
+    ) -> NodeState | None:
         last = _last_node(run)
-        worker = self._next_worker(team, last, ahead)
+        worker = self._next_worker(team, last, ahead, without)
         if worker is not None and worker.session.node != last and spare_fraction(worker, self._kind) > 0:
             return worker
-        found = filter(None, (super().choose(run, team, owner, ahead=ahead), worker))
+        found = filter(None, (super().choose(run, team, owner, without, ahead=ahead), worker))
         return min(found, key=lambda node: (node.session.node == last, -self._spare(node, ahead)), default=None)
 
     def note_claim(self, team: Claimant, node_state: NodeState) -> None:
@@ -153,10 +159,12 @@ class CapacityWithWorkers(Capacity):
         if ring is not None and isinstance(node_state, WorkerState):
             ring.advance(node_state)
 
-    def _next_worker(self, team: Claimant, avoid: str | None, ahead: bool) -> WorkerState | None:
+    def _next_worker(
+        self, team: Claimant, avoid: str | None, ahead: bool, without: Set[str] = _NONE
+    ) -> WorkerState | None:
         """Return the next worker that admits the team. It is the node `avoid` only if no other does."""
         ring, found = self._ring(team.name), None
-        for worker in () if ring is None else ring.candidates(ahead=ahead):
+        for worker in () if ring is None else ring.candidates(ahead=ahead, without=without):
             if self._admits(worker, team, ahead) and not self._would_block(worker, team):
                 found = worker
                 if worker.session.node != avoid:

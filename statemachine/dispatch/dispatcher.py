@@ -9,12 +9,14 @@ session has capacity blocks only its own team's runs with the same need. See "Di
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from typing import NamedTuple
 
 from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, pinned_capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
+from statemachine.dispatch.reroute import choose_reachable, note_claim
 from statemachine.dispatch.unavailable import end_if_unmatched
 from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
@@ -272,8 +274,13 @@ class _Dispatcher:
             return True
         run, node = self._load(run_id), None
         if capacity is not None:
-            ahead = run.release_ms > self._now_ms
-            node = capacity.choose(run, team, ctx.owner_of(run.job_id), ahead=ahead)
+            ahead, owner = run.release_ms > self._now_ms, ctx.owner_of(run.job_id)
+            if run.attempts or ctx.reachability.has_any:
+                node = choose_reachable(ctx, run, partial(capacity.choose, run, team, owner, ahead=ahead))
+                if node is None and capacity.admit(team, ahead=ahead):  # It waits for a node that reaches its target.
+                    team.blocked.add(need_of(key))
+            else:
+                node = capacity.choose(run, team, owner, ahead=ahead)
             if node is None:
                 return False
         if skip_if_obsolete(ctx, run) or (run.kind is _NODE and end_if_unmatched(ctx, run)):
@@ -284,6 +291,8 @@ class _Dispatcher:
             assert capacity is not None and node is not None, "a run in a stale lane must move"
             claim(ctx, run, node.session)
             capacity.note_claim(team, node)
+            if ctx.reachability.has_any:
+                note_claim(ctx, run, node.session.node)
             ctx.usage.count_dispatch(team.use, team.weight)
             return True
         team.discarded += 1

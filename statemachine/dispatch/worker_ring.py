@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from itertools import chain, islice
 from zlib import crc32
 
@@ -33,12 +33,12 @@ class WorkerRing:
         self._name = LANE_END + bytes((crc32(b"".join(self._pool_ids), code) & 0xFF,))
         self._cursor = ctx.transaction.cursor(db=ctx.tables.free_workers)
 
-    def candidates(self, *, ahead: bool) -> Iterator[WorkerState]:
-        """Yield the next few workers of each `Room`, best room first."""
+    def candidates(self, *, ahead: bool, without: Set[str] = frozenset()) -> Iterator[WorkerState]:
+        """Yield the next few workers of each `Room`, best room first, except the nodes and pools in `without`."""
         position = self._ctx.workers.position(self._name)
         for room in Room:
             prefix = bytes((self._code, ahead, room))
-            nodes = chain(self._nodes(prefix, position, LANE_END), self._nodes(prefix, b"", position))
+            nodes = chain(self._nodes(prefix, position, LANE_END, without), self._nodes(prefix, b"", position, without))
             for node in islice(nodes, WORKER_PROBES_MAX):
                 worker = self._ctx.workers.get(node)
                 assert worker is not None, "an indexed worker must exist"
@@ -50,14 +50,15 @@ class WorkerRing:
         self._ctx.workers.set_position(self._name, position)
         self._ctx.workers.reindex(worker)
 
-    def _nodes(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[str]:
+    def _nodes(self, prefix: bytes, start: bytes, end: bytes, without: Set[str]) -> Iterator[str]:
         """Yield the nodes whose (pool id, node) is in the range. One seek skips the pools of other rings."""
         while self._cursor.set_range(prefix + start) and (key := self._cursor.key()) < prefix + end:
             place = key[len(prefix) :]
             pool_id = place[:POOL_ID_LENGTH]
             index = bisect_right(self._pool_ids, pool_id)
-            if self._pool_ids[index - 1] == pool_id:
-                yield place[POOL_ID_LENGTH:].decode()
+            if self._pool_ids[index - 1] == pool_id and pool_id.decode() not in without:
+                if (node := place[POOL_ID_LENGTH:].decode()) not in without:
+                    yield node
                 start = place + SEPARATOR
             else:
                 start = self._pool_ids[index] if index < len(self._pool_ids) else end

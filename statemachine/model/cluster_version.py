@@ -122,6 +122,12 @@ def versioned_fields(kind: Any) -> tuple[VersionedField, ...]:
     return tuple(found)
 
 
+@cache
+def may_omit_fields(kind: Any) -> bool:
+    """Return whether `as_of_version` can change a value of this class. New values of an enum alone do not."""
+    return any(field.version or not field.values for field in versioned_fields(kind))
+
+
 def _parts(annotation: Any) -> Iterator[Any]:
     yield annotation
     for argument in get_args(annotation):
@@ -159,10 +165,9 @@ def as_of_version(value: Any, version: int) -> Any:
         return [as_of_version(item, version) for item in value]
     if isinstance(value, dict):
         return {key: as_of_version(item, version) for key, item in value.items()}
-    fields = versioned_fields(value.__class__)
-    if not fields:
+    if not may_omit_fields(value.__class__):
         return value
-    config, changes = value.__struct_config__, {}
+    fields, config, changes = versioned_fields(value.__class__), value.__struct_config__, {}
     for field in fields:
         content = getattr(value, field.name)
         if field.version > version or (field.version and content == field.default):

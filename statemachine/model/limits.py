@@ -153,6 +153,16 @@ SLOW_FROM, SLOW_UNTIL = 30, 10
 """A target is marked slow when its score reaches SLOW_FROM, and recovers when it falls to SLOW_UNTIL. Reaching
 SLOW_FROM takes three consecutive timeouts, or timeouts in more than a third of attempts.
 """
+REROUTES_MAX = 4
+"""Further nodes that are tried for each attempt that `max_retries` allows: enough for every member of five."""
+REROUTE_WAIT_MS = 30_000
+"""Time for which a run waits for a busy node, rather than go to a free one that may not reach its target."""
+PROBE_AFTER_MS_MIN, PROBE_AFTER_MS_MAX = 10_000, 300_000
+"""Bounds on the interval at which a node gets one run for a target that it could not reach."""
+UNREACHABLE_KEPT_MS = 900_000
+UNREACHABLE_MAX = 256
+"""Pairs of a node and a target that it cannot reach, per team. The oldest are forgotten."""
+UNREACHABLE_TEXT_MAX = 160
 SLOW_SHARE = 4
 """The slow targets of one team hold at most a quarter of the cluster's slots (at least one slot)."""
 HEADROOM_DIVISOR, HEADROOM_MIN, HEADROOM_MAX = 8, 4, 1024

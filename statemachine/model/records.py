@@ -7,6 +7,7 @@ Times are Unix milliseconds unless the name says otherwise. Add new fields at th
 from __future__ import annotations
 
 from enum import StrEnum
+from itertools import takewhile
 from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
@@ -44,12 +45,14 @@ class RunState(StrEnum):
 FINAL_STATES = frozenset({RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED})
 
 
+@since(5, "unreachable")
 class AttemptOutcome(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     TIMED_OUT = "timed_out"
     LOST = "lost"
     CANCELLED = "cancelled"
+    UNREACHABLE = "unreachable"  # Nothing was sent, and the run moved to another node (dispatch/reroute.py).
 
 
 class SkipReason(StrEnum):
@@ -307,7 +310,7 @@ class Run(Record, frozen=True, kw_only=True):
     """The reason for a skipped, dead or cancelled state, optionally followed by ": detail"."""
     attempt: int = 1
     attempts_max: int = 1
-    """The number of the last attempt allowed. Each lost attempt raises it by one."""
+    """The number of the last attempt allowed. Each lost or unreachable attempt raises it by one."""
     token: int = 0
     """Fencing token: 0 before the first claim, and incremented by each claim or takeover."""
     node: str | None = None
@@ -362,7 +365,7 @@ class Run(Record, frozen=True, kw_only=True):
     losses: int = 0
     """Lost attempts that count towards LOSSES_MAX."""
     redelivered: bool = False
-    """True if a claim on the run, started or not, was revoked from a lost node."""
+    """True if a claim on the run, started or not, was revoked from a lost node, or if the run was rerouted."""
     budget_id: int | None = None
     """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
     attempt_lease: AttemptLease | None = None
@@ -389,15 +392,22 @@ class Run(Record, frozen=True, kw_only=True):
         )
 
     @property
+    def unreachable_attempts(self) -> list[Attempt]:
+        """Return the attempts that sent nothing since the last one that used a retry, newest first."""
+        recent = (attempt for attempt in reversed(self.attempts) if attempt.outcome is not AttemptOutcome.LOST)
+        return list(takewhile(lambda attempt: attempt.outcome is AttemptOutcome.UNREACHABLE, recent))
+
+    @property
     def is_remote(self) -> bool:
         """Return whether the current attempt keeps running without its node."""
         return self.attempt_lease is not None and self.attempt_lease.remote is not None
 
     @property
     def has_started(self) -> bool:
-        """Return whether an earlier attempt is known to have started. A lost attempt may not have."""
+        """Return whether an earlier attempt is known to have started. A lost or unreachable one may not have."""
         return self.retries > 0 or (
-            bool(self.attempts) and any(attempt.started_ms is not None for attempt in self.attempts)
+            bool(self.attempts)
+            and any(attempt.started_ms is not None and attempt.outcome != "unreachable" for attempt in self.attempts)
         )
 
 
@@ -517,6 +527,21 @@ class TargetScore(Record, frozen=True, kw_only=True):
     target: str
     score: int = 0
     slow: bool = False
+
+
+@since(5)
+class Unreachable(Record, frozen=True, kw_only=True):
+    """A target that `node` could not reach, although `reached_by` then reached it for the same run."""
+
+    node: str
+    target: str
+    reached_by: str
+    error: str
+    since_ms: int
+    last_ms: int
+    """The times of the first and the last failure."""
+    probe_ms: int
+    """The time from which the node may get one run for the target again."""
 
 
 class AuditEntry(Record, frozen=True, kw_only=True):

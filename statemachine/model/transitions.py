@@ -42,7 +42,7 @@ class Transition(StrEnum):
     RETRY = "retry"  # a failure, timeout or expired lease with retries left
     EXHAUST = "exhaust"  # the same without retries, a final lost attempt, a run timeout or an unavailable node
     CANCEL = "cancel"  # CancelRun; for a held run, the holder's next report or the end of its session
-    LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon or Repair: the run is redelivered
+    LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon, FinishUnsent or Repair: the run is redelivered
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive of a dead run

@@ -16,8 +16,8 @@ from statemachine.model.cluster_version import (
     VERSION_FIRST,
     VERSION_MAX,
     as_of_version,
+    may_omit_fields,
     newest_feature,
-    versioned_fields,
 )
 from statemachine.model.records import (
     FORMAT_VERSION,
@@ -45,6 +45,7 @@ from statemachine.model.records import (
     Team,
     TimerEntry,
     Token,
+    Unreachable,
 )
 from statemachine.protocol.commands import AnyCommand, AnyEvent, AnyReply, Command, Reply
 
@@ -69,7 +70,7 @@ class Undecodable(ValueError):
 
 def encode(value: Any) -> bytes:
     """Encode a record, command, reply or event."""
-    if versioned_fields(value.__class__):
+    if may_omit_fields(value.__class__):
         value = as_of_version(value, APPLYING_VERSION.get())
     return _VERSION + _pack(value)
 
@@ -131,6 +132,7 @@ decode_session: Callable[[bytes], Session] = decoder_of(Session)
 decode_replica_check: Callable[[bytes], ReplicaCheck] = decoder_of(ReplicaCheck)
 decode_checkpoints: Callable[[bytes], list[tuple[int, bytes]]] = decoder_of(list[tuple[int, bytes]])
 decode_target_score: Callable[[bytes], TargetScore] = decoder_of(TargetScore)
+decode_unreachable: Callable[[bytes], tuple[Unreachable, ...]] = decoder_of(tuple[Unreachable, ...])
 decode_team: Callable[[bytes], Team] = decoder_of(Team)
 decode_backfill: Callable[[bytes], Backfill] = decoder_of(Backfill)
 decode_calendar: Callable[[bytes], Calendar] = decoder_of(Calendar)

@@ -466,6 +466,11 @@ class Finish(Command, frozen=True, kw_only=True, tag="finish"):
     log_bytes: Count | None = None
 
 
+@since(5)
+class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
+    """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry."""
+
+
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
     """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped."""
 
@@ -1009,6 +1014,7 @@ AnyCommand = (
     | Release
     | Start
     | Finish
+    | FinishUnsent
     | Withdraw
     | Abandon
     | Detach

@@ -67,6 +67,7 @@ from statemachine.model.records import (
     Session,
     Team,
     Token,
+    Unreachable,
 )
 from statemachine.model.timekeeping import ClockJump, Gaps, Timekeeping
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
@@ -86,6 +87,7 @@ from statemachine.protocol.codec import (
     decode_team,
     decode_timer,
     decode_token,
+    decode_unreachable,
 )
 from statemachine.protocol.commands import JobReply, RepairTable
 from statemachine.queries.job_index import JobIndex
@@ -134,7 +136,7 @@ from statemachine.store.keys import (
     tick_row_key,
 )
 from statemachine.store.manifest import history_files, read_history_status
-from statemachine.store.ready_queue import read_depth
+from statemachine.store.ready_queue import is_recent, read_depth
 from statemachine.store.rollup_queue import backlog_of
 from statemachine.store.schedule_cursor import (
     first_unrecorded,
@@ -570,6 +572,16 @@ class ReadView:
     def clock_gaps(self) -> Gaps:
         """Return the periods that the cluster clock skipped. Use `age_cutoff_ms` with them to delete by age."""
         return read_gaps(self._transaction, self._tables)
+
+    def unreachable(self, team: str, now_ms: int) -> list[Unreachable]:
+        """Return the team's targets that a live node cannot reach although another can, latest failure first."""
+        entries = self._transaction.load(team.encode(), self._tables.unreachable, decode_unreachable) or ()
+        live = {node for node in {entry.node for entry in entries} if (session := self.session(node)) and session.live}
+        return [entry for entry in entries if entry.node in live and is_recent(entry, now_ms)]
+
+    def teams_with_unreachable(self) -> Iterator[str]:
+        """Yield the teams for which `unreachable` may return something."""
+        return (key.decode() for key, _ in self._transaction.cursor(db=self._tables.unreachable))
 
     def alarms(self) -> tuple[Alarm, ...]:
         return read_alarms(self._transaction, self._tables)

@@ -31,6 +31,7 @@ from statemachine.model.records import (
     SKIP_REASONS,
     Attempt,
     AttemptOutcome,
+    Job,
     Lease,
     Run,
     RunState,
@@ -42,6 +43,7 @@ from statemachine.protocol.commands import (
     Complete,
     Detach,
     Finish,
+    FinishUnsent,
     Heartbeat,
     LeaseReply,
     PlainReply,
@@ -60,7 +62,8 @@ from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
 OK = PlainReply()
-_LOST, _TIMED_OUT, _SUCCEED = AttemptOutcome.LOST, AttemptOutcome.TIMED_OUT, Transition.SUCCEED  # see lifecycle.py
+_NOT_REPORTED = (AttemptOutcome.LOST, AttemptOutcome.UNREACHABLE)
+_TIMED_OUT, _SUCCEED = AttemptOutcome.TIMED_OUT, Transition.SUCCEED  # see lifecycle.py
 _IN_PROGRESS = frozenset({RunState.CLAIMED, RunState.RUNNING})
 COMPLETIONS = (AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED)
 
@@ -94,8 +97,8 @@ def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
 
 def finish(ctx: ApplyContext, command: Finish) -> Reply:
     """Record an attempt's result, then end the run or schedule a retry."""
-    if command.outcome is _LOST:
-        return PlainReply(code="malformed", detail="a node cannot report the outcome lost")
+    if command.outcome in _NOT_REPORTED:
+        return PlainReply(code="malformed", detail=f"a node cannot report the outcome {command.outcome}")
     run = held_run(ctx, command, _SUCCEED)
     if isinstance(run, Reply):
         return run
@@ -103,10 +106,12 @@ def finish(ctx: ApplyContext, command: Finish) -> Reply:
     finished_ms = clamp_time(ctx, run, command.finished_ms)
     if run.lane[1] & KIND_MASK:  # skip noop targets, which take no time
         _score_target(ctx, run, command.outcome, finished_ms - started_ms)
+        if (run.attempts or ctx.reachability.has_any) and _has_response(command):
+            _note_reached(ctx, run, started_ms)
     end_attempt(
         ctx,
         run,
-        _attempt_of(run, command, started_ms, finished_ms),
+        attempt_of(run, command, started_ms, finished_ms),
         retry_at_ms=retry_at_ms(ctx, command),
         started_ms=started_ms,
         log_bytes=command.log_bytes,
@@ -127,13 +132,30 @@ def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
     return ctx.now_ms if is_future else reported_ms
 
 
+def _has_response(command: Finish) -> bool:
+    return not isinstance(command, FinishUnsent) and (
+        command.status is not None or command.outcome is AttemptOutcome.SUCCEEDED
+    )
+
+
+def _note_reached(ctx: ApplyContext, run: Run, started_ms: int) -> None:
+    if (job := current_job(ctx, run)) is not None:
+        ctx.reachability.note_reached(job, run, started_ms, ctx.now_ms)
+
+
+def current_job(ctx: ApplyContext, run: Run) -> Job | None:
+    """Return the run's job, unless it was deleted or changed and so may have another target."""
+    job = ctx.job(run.job_id)
+    return job if job is not None and job.version == run.job_version else None
+
+
 def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms: int) -> None:
     """Update the target's slowness score from the attempt's duration."""
     has_timed_out = outcome is _TIMED_OUT
     if not (has_timed_out or took_ms >= LONG_ATTEMPT_MS or ctx.targets.has_any()):
         return
-    job = ctx.job(run.job_id)
-    name = None if job is None or job.version != run.job_version else job.target.destination()
+    job = current_job(ctx, run)
+    name = None if job is None else job.target.destination()
     if job is None or name is None:
         return
     if has_timed_out or took_ms >= max(LONG_ATTEMPT_MS, NEARLY_TIMED_OUT * job.timeout_s * 1000):
@@ -243,7 +265,8 @@ def retry_at_ms(ctx: ApplyContext, command: Finish | Complete) -> int:
     return at_ms
 
 
-def _attempt_of(run: Run, command: Finish, started_ms: int, finished_ms: int) -> Attempt:
+def attempt_of(run: Run, command: Finish, started_ms: int, finished_ms: int) -> Attempt:
+    """Return the record of the attempt that `command` reports."""
     assert run.node is not None
     return Attempt(
         attempt=run.attempt,
@@ -266,6 +289,7 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
     if run.stop is not None:
         end_stopped(ctx, run, in_progress=True, finished_ms=ctx.now_ms, **fields)
     elif run.lease is None:
+        _note_reached(ctx, run, clamp_time(ctx, run, command.started_ms))
         ends_ms = min(ctx.now_ms + command.left_ms, TIME_MS_MAX)
         lease = Lease(
             until_ms=min(ctx.now_ms + command.heartbeat_ms, ends_ms),

@@ -46,7 +46,7 @@ from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.checksums import Transaction
 from statemachine.store.interruptions import note_clock_step
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
-from statemachine.store.ready_queue import Targets, Topology, WaitingQueue
+from statemachine.store.ready_queue import Reachability, Targets, Topology, WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.sessions import NodeState, Workers
@@ -106,6 +106,7 @@ class ApplyContext:
         self.waiting = WaitingQueue(transaction, tables)
         self.usage = Usage(transaction, tables)
         self.targets = Targets(transaction, tables)
+        self.reachability = Reachability(transaction, tables)
         self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
@@ -451,6 +452,7 @@ class ApplyContext:
             push_entries(self.transaction, tables, self._rollup_entries)
         self.usage.flush()
         self.targets.flush()
+        self.reachability.flush()
         self._flush_counters()
         self._flush_clock()
 

@@ -1,4 +1,4 @@
-"""The ready queue: runs that wait for a session with capacity, and the two inputs that decide their lanes.
+"""The ready queue: runs that wait for a session with capacity, and the inputs that decide their lanes and nodes.
 
 Most runs are queued and dispatched in the same apply, so new keys stay in memory and only the remainder is written to
 `waiting`.
@@ -14,10 +14,20 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from statemachine.model.limits import SLOW_FROM, SLOW_UNTIL, TARGET_POINTS_MAX, URL_LENGTH_MAX
-from statemachine.model.records import Job, TargetScore
+from statemachine.model.limits import (
+    PROBE_AFTER_MS_MAX,
+    PROBE_AFTER_MS_MIN,
+    SLOW_FROM,
+    SLOW_UNTIL,
+    TARGET_POINTS_MAX,
+    UNREACHABLE_KEPT_MS,
+    UNREACHABLE_MAX,
+    UNREACHABLE_TEXT_MAX,
+    URL_LENGTH_MAX,
+)
+from statemachine.model.records import Job, Run, TargetScore, Unreachable
 from statemachine.model.workers import WorkerPool
-from statemachine.protocol.codec import decode_depth, decode_target_score, encode
+from statemachine.protocol.codec import decode_depth, decode_target_score, decode_unreachable, encode
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     LANE_END,
@@ -224,3 +234,90 @@ class Targets:
             score = TargetScore(target=name[:URL_LENGTH_MAX]) if value is None else decode_target_score(value)
             self._scores[team, name] = score
         return score
+
+
+class Reachability:
+    """The targets that some nodes cannot reach, so that dispatch can avoid those nodes (dispatch/reroute.py).
+
+    A failure counts only once another node has reached the target for the same run, so a target that is down leaves no
+    trace. Entries are per team and target, because a target can choose which nodes it refuses.
+    """
+
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+        self._teams: dict[str, dict[str, dict[str, Unreachable]]] = {}
+        """The entries that this apply has read, by team, target and node."""
+        self._changed: set[str] = set()
+        self.has_any = transaction.count(tables.unreachable) > 0
+
+    def of(self, job: Job, now_ms: int) -> Mapping[str, Unreachable]:
+        """Return the nodes that cannot reach the job's target."""
+        targets = self._targets(job.team, now_ms)
+        return targets.get(target_name(job), {}) if targets else {}
+
+    def note_reached(self, job: Job, run: Run, started_ms: int, now_ms: int) -> None:
+        """Note that the run's node has reached the target, unlike the nodes from which the run was rerouted."""
+        node, failures = str(run.node), run.unreachable_attempts
+        if not failures and node not in self.of(job, now_ms):
+            return
+        name = target_name(job)
+        entries = self._targets(job.team, now_ms).setdefault(name, {})
+        if node in entries and entries[node].last_ms <= started_ms:  # A long call may have connected before the fault.
+            del entries[node]
+        for attempt in failures:
+            if attempt.node != node:
+                last_ms, known = attempt.finished_ms or now_ms, entries.get(attempt.node)
+                since_ms = last_ms if known is None else min(known.since_ms, last_ms)
+                entries[attempt.node] = Unreachable(
+                    node=attempt.node,
+                    target=name,
+                    reached_by=node,
+                    error=(attempt.detail or "")[:UNREACHABLE_TEXT_MAX],
+                    since_ms=since_ms,
+                    last_ms=last_ms if known is None else max(known.last_ms, last_ms),
+                    probe_ms=_next_probe_ms(since_ms, now_ms),
+                )
+        self._changed.add(job.team)
+        self.has_any = True
+
+    def note_claim(self, job: Job, node: str, now_ms: int) -> None:
+        """Put off the next probe if the node cannot reach the job's target, so that only this run is at risk."""
+        if (entry := self.of(job, now_ms).get(node)) is not None and entry.probe_ms <= now_ms:
+            probed = msgspec.structs.replace(entry, probe_ms=_next_probe_ms(entry.since_ms, now_ms))
+            self._teams[job.team][entry.target][node] = probed
+            self._changed.add(job.team)
+
+    def flush(self) -> None:
+        for team in sorted(self._changed):
+            entries = [entry for by_node in self._teams[team].values() for entry in by_node.values()]
+            entries.sort(key=lambda entry: (-entry.last_ms, entry.target, entry.node))
+            if entries:
+                self._transaction.put(team.encode(), encode(entries[:UNREACHABLE_MAX]), db=self._tables.unreachable)
+            else:
+                self._transaction.delete(team.encode(), db=self._tables.unreachable)
+
+    def _targets(self, team: str, now_ms: int) -> dict[str, dict[str, Unreachable]]:
+        if team not in self._teams:
+            targets = self._teams[team] = {}
+            for entry in self._transaction.load(team.encode(), self._tables.unreachable, decode_unreachable) or ():
+                if is_recent(entry, now_ms):
+                    targets.setdefault(entry.target, {})[entry.node] = entry
+                else:
+                    self._changed.add(team)
+        return self._teams[team]
+
+
+def target_name(job: Job) -> str:
+    """Return the name of a job's target in `Unreachable`, such as "host example.com:8443"."""
+    return (job.target.destination() or job.target_type)[:UNREACHABLE_TEXT_MAX]
+
+
+def is_recent(entry: Unreachable, now_ms: int) -> bool:
+    """Return whether an entry still applies. One from the far future was made under a wrong clock."""
+    return abs(now_ms - entry.last_ms) < UNREACHABLE_KEPT_MS
+
+
+def _next_probe_ms(since_ms: int, now_ms: int) -> int:
+    """Return the time of the next probe. The interval is the age of the fault, so it doubles with each failure."""
+    return now_ms + min(max(now_ms - since_ms, PROBE_AFTER_MS_MIN), PROBE_AFTER_MS_MAX)

@@ -74,6 +74,7 @@ class Tables:
     quarantine: Any  # job_id → nothing
     teams: Any  # team → Team
     targets: Any  # digests of team, target name → TargetScore, if it is not 0
+    unreachable: Any  # team → the Unreachable targets of its jobs, by node
     team_use: Any  # team → TeamUse
     backfills: Any  # backfill_id → Backfill
     job_backfills: Any  # job_id \0 backfill_id → nothing

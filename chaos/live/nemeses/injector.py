@@ -28,6 +28,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "majority-ring": partitions.majority_ring,
     "flap": partitions.flap,
     "reset": partitions.reset,
+    "no-egress": partitions.no_egress,
     "disk-full": storage.disk_full,
     "slow-disks": storage.slow_disks,
     "clock": processes.clock,

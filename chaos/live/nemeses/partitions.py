@@ -1,4 +1,4 @@
-"""Nemeses that cut the links between members, or change a member's address."""
+"""Nemeses that cut the links between members or to the targets, or change a member's address."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from chaos.live.cluster import RAFT_PORT, RETRY_S, LiveCluster
+from chaos.live.cluster import RAFT_PORT, RETRY_S, SINK, LiveCluster
 from chaos.live.nemeses.base import REJOIN_S, in_background, require_ready, victims_of
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.plan import PlannedFault
@@ -88,6 +88,18 @@ async def reset(cluster: LiveCluster, planned: PlannedFault, rng: random.Random)
     cuts = [Cut(source=name, target=node.name, at="target", how="reset") for name in cluster.nodes if name != node.name]
     async with cluster.network.cut(cuts):
         yield f"{node.name} {planned.lasts_s:.1f} s"
+
+
+@asynccontextmanager
+async def no_egress(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Refuse a follower's or a worker's new connections to the targets, or drop them if `variant` is set.
+
+    The leader is spared, because only it sends notifications, and their retries would outlast the run.
+    """
+    name = rng.choice([name for name in cluster.processes if name != cluster.leader])
+    cut = Cut(source=name, target=SINK, how="drop" if planned.variant else "reset", only_new=True)
+    async with cluster.network.cut([cut]):
+        yield f"{name} ({cut.how}) {planned.lasts_s:.1f} s"
 
 
 @asynccontextmanager

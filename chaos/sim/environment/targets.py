@@ -89,6 +89,8 @@ class TargetFaults:
     """Multiplier for the duration of a call."""
     crash_point: str | None = None
     """One of TARGET_CRASH_POINTS at which the next call kills the host, or None."""
+    connect_fails_after_s: float | None = None
+    """Time after which each connection to a target fails, or None if the host has egress."""
 
 
 class ScriptedHttp:
@@ -109,6 +111,10 @@ class ScriptedHttp:
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         await self._maybe_crash(BEFORE_CALL)
+        if (delay_s := self._faults.connect_fails_after_s) is not None:
+            await asyncio.sleep(min(delay_s, assignment.timeout_s))
+            kind = OutcomeKind.FAILED if delay_s < assignment.timeout_s else OutcomeKind.TIMED_OUT
+            return Outcome(kind=kind, detail="cannot connect to the target", is_unsent=True)
         self._recorder.called(self._node, assignment)
         result = "killed"
         try:

@@ -19,7 +19,7 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.base.secret_refs import FieldError
 from executor.base.text import one_line
 from executor.http.client import HttpClient
-from executor.http.connection import RequestFailed, Response
+from executor.http.connection import ConnectFailed, RequestFailed, Response
 from executor.http.request import CLOSE, DEFAULT_HEADERS, HttpCall, encode_head
 from executor.http.urls import Endpoint, endpoint_of, parse_url, url_error
 
@@ -115,7 +115,8 @@ class TokenCache:
         except (RequestFailed, TimeoutError) as error:
             reason = one_line(str(error) or f"no response within {FETCH_TIMEOUT_S:g} s")
             reason = await masked_paced(reason, [basic_credentials])
-            raise RequestFailed(f"cannot get an OAuth2 token from {endpoint.host}: {reason}") from None
+            kind = RequestFailed if response.is_requested else ConnectFailed
+            raise kind(f"cannot get an OAuth2 token from {endpoint.host}: {reason}") from None
         token = AccessToken(value=value, usable_until_s=sent_s + max(lifetime_s - RENEW_BEFORE_S, lifetime_s / 2))
         self._tokens[key] = token
         self._tokens.move_to_end(key)

@@ -66,6 +66,15 @@ def describe_lost_quorum(view: Json) -> str:
     return ". ".join([sanitize(f"No quorum: node {view['node']} reaches {counts}, and {age}"), *disks])
 
 
+def describe_unreachable(item: Json) -> str:
+    """Describe an item of the cluster's `unreachable` list."""
+    more = f" and {item['targets'] - 1} more" if item["targets"] > 1 else ""
+    return sanitize(
+        f"{item['node']} cannot reach {item['target']}{more} of team {item['team']}, but {item['reached_by']} can "
+        f"(last tried {format_time(item['last_at'])}: {item['error']})"
+    )
+
+
 STUCK_COMMIT_S = 8.0
 SLOW_DISK_REMEDY = "Move the data directory to a faster disk, or move other write-heavy workloads off it."
 _YES_NO = {True: "yes", False: "no", None: "unknown"}
@@ -119,7 +128,9 @@ def _cluster(view: Json) -> str:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
     if view.get("archive"):
         view["archive"] = _archive(view["archive"])
-    head = fields([(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms")])
+    head = fields(
+        [(name, value) for name, value in view.items() if name not in ("nodes", "keys", "alarms", "unreachable")]
+    )
     columns = (
         *(
             "NODE",
@@ -154,6 +165,7 @@ def _cluster(view: Json) -> str:
     ]
     errors += [f"{slow}. {SLOW_DISK_REMEDY}" for item in view["nodes"] if (slow := describe_slow_disk(item))]
     errors += [sanitize(held) for item in view["nodes"] if (held := describe_held_runs(item))]
+    errors += map(describe_unreachable, view.get("unreachable", ()))
     return "\n\n".join(filter(None, (head, table(columns, rows), describe_alarms(view["alarms"]), "\n".join(errors))))
 
 

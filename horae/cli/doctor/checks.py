@@ -11,7 +11,13 @@ from typing import Literal, NamedTuple
 from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
 from horae.cli.cluster.nodes import describe_held_runs
 from horae.cli.cluster.pause import describe_pause
-from horae.cli.cluster.status import SLOW_DISK_REMEDY, STUCK_COMMIT_S, describe_lost_quorum, describe_slow_disk
+from horae.cli.cluster.status import (
+    SLOW_DISK_REMEDY,
+    STUCK_COMMIT_S,
+    describe_lost_quorum,
+    describe_slow_disk,
+    describe_unreachable,
+)
 from horae.cli.support.output import Json, cell
 
 Result = Literal["ok", "skipped", "warning", "error"]
@@ -258,6 +264,13 @@ def check_alarms(facts: Facts) -> Iterator[Note]:
     yield Note("ok", "No corruption alarms")
 
 
+def check_egress(facts: Facts) -> Iterator[Note]:
+    remedy = "Check that node's DNS, routes, firewall, proxy and egress rules. Until then, runs go to other nodes."
+    for item in facts.status.get("unreachable", ()):
+        yield Note("warning", describe_unreachable(item), remedy)
+    yield Note("ok", "No node has failed to reach a target that another reached")
+
+
 def check_database(facts: Facts) -> Iterator[Note]:
     sizes = {node: status["database"] for node, status in facts.statuses.items()}
     for node, size in sizes.items():
@@ -347,6 +360,7 @@ CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
     "quorum": check_quorum,
     "nodes": check_nodes,
     "workers": check_workers,
+    "egress": check_egress,
     "raft": check_raft,
     "versions": check_versions,
     "clocks": check_clocks,

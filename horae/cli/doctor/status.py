@@ -156,6 +156,8 @@ def _cluster(cluster: Json) -> Iterator[str]:
         yield f"CLOCK JUMP: {describe_jump(jump)}. {JUMP_REMEDY}"
     if cluster["alarms"]:
         yield f"{plural(len(cluster['alarms']), 'ALARM', 'ALARMS')}: see `horae cluster alarm list`"
+    if cut_off := sorted({item["node"] for item in cluster.get("unreachable", ())}):
+        yield sanitize(f"some targets are unreachable from {', '.join(cut_off)}: see `horae cluster status`")
     for node in nodes:
         problems = {
             "is down": node["live"] is False,

@@ -27,7 +27,9 @@ STATE_COLORS = {
     **dict.fromkeys(
         ("dead", "failing", "failed", "timed_out", "lost", "quarantined", "no", "low", "False", "error"), "red"
     ),
-    **dict.fromkeys(("retrying", "late", "skipped", "paused", "cancelled", "unknown", "warning"), "yellow"),
+    **dict.fromkeys(
+        ("retrying", "late", "skipped", "paused", "cancelled", "unreachable", "unknown", "warning"), "yellow"
+    ),
     **dict.fromkeys(("running", "claimed"), "cyan"),
 }
 """Terminal colour of each state. Colours are omitted in pipes and when NO_COLOR is set."""

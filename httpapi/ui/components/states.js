@@ -10,6 +10,7 @@ const SHAPES = {
   failed: ["bad", CROSS],
   timed_out: ["bad", "M8 4v4.5l3 2"],
   lost: ["warn", "M8 3.5v5.5M8 12v.5"],
+  unreachable: ["warn", "M3 8h9M9 5l3 3-3 3"],
   cancelled: ["calm", "M4 12l8-8"],
   skipped: ["calm", "M3 5l4 3-4 3M9 5l4 3-4 3"],
   running: ["busy", "M5 3.5l7 4.5-7 4.5z"],

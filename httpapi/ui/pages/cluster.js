@@ -73,6 +73,7 @@ function render({ cluster, workers }) {
     cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, `This node cannot reach a quorum. Writes will fail, and the data ${age}. Start the missing nodes.`),
     ...cluster.nodes.filter((node) => node.slow_commit_s).map((node) => element("p", { class: "notice failure" }, `The disk of ${node.node} is slow: a commit takes ${node.slow_commit_s.toFixed(2)} s. Move the data directory to a faster disk, or move other write-heavy workloads off it.`)),
     ...cluster.alarms.map((alarm) => element("p", { class: "notice failure", role: "alert" }, `Corruption alarm: node ${alarm.node} ${alarm.rebuilt ? "has rebuilt" : "is rebuilding"} its damaged database. Check its disk and memory, then run `, element("code", {}, `horae cluster alarm clear ${alarm.node}`), ".")),
+    ...(cluster.unreachable ?? []).map((item) => element("p", { class: "notice", role: "status" }, `Node ${item.node} cannot reach ${item.target}${item.targets > 1 ? ` and ${item.targets - 1} more` : ""} of team ${item.team}, but ${item.reached_by} can: ${item.error}. Runs go to other nodes. Check its DNS, routes, firewall and proxy.`)),
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
     workers && workerTable(workers.items),

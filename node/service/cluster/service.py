@@ -23,7 +23,7 @@ from node.interface.paging import Consistency, Page, PageOptions
 from node.interface.responses import KeyUseResponse, NodeKeysResponse, NodeResponse, UnrunnableJobsResponse
 from node.service.backups.format import Backups
 from node.service.cluster.archive import Archive
-from node.service.cluster.unrunnable import find_unrunnable
+from node.service.cluster.unrunnable import find_unreachable, find_unrunnable
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
 from node.session.alarms import current_alarms
@@ -87,6 +87,7 @@ class Cluster(BaseService):
             by_key = view.secrets_by_key()
             pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
             backups, workers, clock_jump = view.backup_status(), view.worker_totals(), view.clock_jump()
+            unreachable = list(find_unreachable(view, self._clock.wall_ms()))
         return ClusterView(
             keys=KeyUseResponse(
                 checked_at=rfc3339(self._clock.wall_ms()),
@@ -106,6 +107,7 @@ class Cluster(BaseService):
             workers=workers,
             alarms=alarms,
             clock_jump=clock_jump,
+            unreachable=unreachable,
             database=self._reads.reader.space(),
             backups=backups,
             archive=self._archive.status(),

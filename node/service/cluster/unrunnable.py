@@ -1,21 +1,26 @@
-"""Find the jobs that no live node can run. There is no index for this, so each request checks one page of jobs."""
+"""Find the jobs that no live node can run, and the nodes that cannot reach a target."""
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator
 from itertools import islice
 
-from node.interface.responses import UnrunnableJobResponse, UnrunnableJobsResponse
+from node.base.clock import rfc3339
+from node.interface.responses import UnreachableResponse, UnrunnableJobResponse, UnrunnableJobsResponse
 from node.policy.pending_reasons import describe_wait, obstacles_in, unplaceable
 from node.service.core.paging import decode_cursor, encode_cursor, in_turns
 from node.service.core.reads import Reads
+from statemachine.queries.read_view import ReadView
 
 LISTING = "unrunnable jobs"
 JOBS_CHECKED_MAX = 10_000
 EXAMPLES_MAX = 10
+UNREACHABLE_TEAMS_MAX = 1000
 
 
 async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsResponse:
-    """Check the jobs after `cursor`, ignoring paused ones and those with no further tick."""
+    """Check the jobs after `cursor`, ignoring paused ones and those with no further tick. There is no index."""
     after = decode_cursor(LISTING, cursor)
     checked, found = 0, []
     async with reads.scan_at(await reads.read_index()) as (view, _):
@@ -35,3 +40,22 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsRes
             queued_runs=unplaceable(view),
             next_cursor=encode_cursor(LISTING, after) if has_more else None,
         )
+
+
+def find_unreachable(view: ReadView, now_ms: int) -> Iterator[UnreachableResponse]:
+    """Yield the latest failure of each node and team, for a few nodes per team."""
+    for team in islice(view.teams_with_unreachable(), UNREACHABLE_TEAMS_MAX):
+        entries = view.unreachable(team, now_ms)
+        latest = {entry.node: entry for entry in reversed(entries)}
+        for node, count in Counter(entry.node for entry in entries).most_common(EXAMPLES_MAX):
+            entry = latest[node]
+            yield UnreachableResponse(
+                node=node,
+                team=team,
+                target=entry.target,
+                targets=count,
+                reached_by=entry.reached_by,
+                error=entry.error,
+                since_at=rfc3339(entry.since_ms),
+                last_at=rfc3339(entry.last_ms),
+            )

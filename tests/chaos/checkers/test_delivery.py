@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from chaos.checkers.delivery import (
     at_most_once_is_not_repeated,
     dead_runs_used_their_retries,
     retries_stay_within_budget,
+    unsent_attempts_move_on,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History
+from chaos.history.events import History, SessionEnded, SessionOpened, Truth
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, dead_run_history, params
 
 ONCE = {"delivery": "at_most_once"}
+N2_OPENED = SessionOpened(index=0, at_s=0.0, node="n2", incarnation=1)
+N2_ENDED = SessionEnded(index=0, at_s=1.0, node="n2", incarnation=1)
+
+
+def without_egress(steps: str, *sessions: Truth, max_retries: int = 0) -> History:
+    """Return the history of a run whose claims all went to n1, and whose last claim ended it."""
+    history = dead_run_history(steps, max_retries=max_retries)
+    return replace(history, truth=[*sessions, *history.truth])
+
 
 INVALID: list[InvalidCase] = [
     ("never delivered", dead_runs_used_their_retries, dead_run_history("unstarted", max_retries=0), "at-least-once"),
@@ -31,6 +43,14 @@ INVALID: list[InvalidCase] = [
         dead_run_history("failed failed redrive failed", max_retries=1),
         "at-least-once",
     ),
+    ("died of one node", unsent_attempts_move_on, without_egress("unsent", N2_OPENED), "at-least-once"),
+    ("was sent after all", unsent_attempts_move_on, without_egress("misreported"), "at-least-once"),
+    (
+        "unsent attempt used a retry",
+        dead_runs_used_their_retries,
+        without_egress("unsent failed", N2_OPENED, max_retries=1),
+        "at-least-once",
+    ),
     ("nine losses", dead_runs_used_their_retries, dead_run_history("called " * 9), "at-least-once"),
     ("unstarted claim", dead_runs_used_their_retries, dead_run_history("unstarted", **ONCE), "at-least-once"),
     ("extra retry", retries_stay_within_budget, dead_run_history("failed called", max_retries=0), "at-least-once"),
@@ -38,6 +58,8 @@ INVALID: list[InvalidCase] = [
 ]
 VALID: list[ValidCase] = [
     ("loss uses no retry", dead_runs_used_their_retries, dead_run_history("failed called failed", max_retries=1)),
+    ("no other node", unsent_attempts_move_on, without_egress("unsent", N2_OPENED, N2_ENDED)),
+    ("last node used the retry", dead_runs_used_their_retries, without_egress("unsent")),
     ("ten losses", dead_runs_used_their_retries, dead_run_history("called " * 10)),
     ("at_most_once lost after a committed start", dead_runs_used_their_retries, dead_run_history("committed", **ONCE)),
     ("losses exceed the budget", retries_stay_within_budget, dead_run_history("called called failed", max_retries=0)),

@@ -49,6 +49,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
         (("slow-disk", "slow-disks"), ("slow disks",)),
         (("echo", "transfer"), ("echo", "transfer")),
         (("target", "slow-targets"), ("crash",)),
+        (("no-egress",), ("no egress",)),
         (("old-socket",), ("old socket",)),
         (("reset-storm",), ("dropped",)),
         (("lag", "narrow"), ("lag", "narrow")),

@@ -285,3 +285,31 @@ async def test_response_that_expands_to_gigabytes_is_not_shown_and_the_call_succ
         assert (outcome.kind, log) == (OutcomeKind.SUCCEEDED, "")
         assert "cannot be shown" in outcome.detail
         assert (await attempt(executor, server.address, **fields))[0].detail is None
+
+
+@pytest.mark.parametrize("fields", [{}, {"descriptor_set": DESCRIPTORS}])
+async def test_call_that_never_connected_is_unsent(executor: GrpcExecutor, fields: dict[str, Any]) -> None:
+    refused, _ = await attempt(executor, f"127.0.0.1:{free_port()}", **fields)
+    async with grpc_server() as server:
+        no_tls, _ = await attempt(executor, server.address, plaintext=False, **fields)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        timed_out, _ = await attempt(executor, f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.5, **fields)
+    assert [(one.kind, one.is_unsent) for one in (refused, no_tls, timed_out)] == [
+        ("failed", True),
+        ("failed", True),
+        ("timed_out", True),
+    ]
+
+
+async def test_call_whose_connection_breaks_is_not_unsent(executor: GrpcExecutor) -> None:
+    received = asyncio.Event()
+
+    async def respond(request: Any, context: Any) -> bytes:
+        received.set()
+        return await asyncio.Future()
+
+    async with grpc_server(respond) as server:
+        running = asyncio.create_task(attempt(executor, server.address))
+        await received.wait()
+    outcome, _ = await running
+    assert (outcome.kind, outcome.is_unsent) == ("failed", False)

@@ -167,7 +167,9 @@ async def test_a_refused_connection_is_a_failure_in_one_line(http: HttpExecutor)
     async with serving(respond_ok) as url:
         port = url.rpartition(":")[2]
     outcome = await run(http, assignment(f"{url}/?token=s3cret"))
-    assert outcome == Outcome(kind=OutcomeKind.FAILED, detail=f"cannot connect to 127.0.0.1:{port}: Connection refused")
+    assert outcome == Outcome(
+        kind=OutcomeKind.FAILED, detail=f"cannot connect to 127.0.0.1:{port}: Connection refused", is_unsent=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -191,7 +193,7 @@ async def test_an_unknown_host_is_a_failure_in_one_line() -> None:
     outcome = await run(http, assignment("http://nowhere.example/?token=s3cret"))
     await http.close()
     assert outcome == Outcome(
-        kind=OutcomeKind.FAILED, detail="cannot resolve nowhere.example: Name or service not known"
+        kind=OutcomeKind.FAILED, detail="cannot resolve nowhere.example: Name or service not known", is_unsent=True
     )
 
 
@@ -203,6 +205,7 @@ async def test_an_untrusted_certificate_is_a_failure_in_one_line(http: HttpExecu
     assert outcome == Outcome(
         kind=OutcomeKind.FAILED,
         detail=f"the TLS certificate of 127.0.0.1:{port} is not trusted: self-signed certificate",
+        is_unsent=True,
     )
 
 

@@ -75,3 +75,11 @@ async def test_pull_is_limited_by_the_attempt_timeout(
     outcome = await running
     assert outcome.kind == OutcomeKind.TIMED_OUT
     assert "pulling its image" in (outcome.detail or "")
+
+
+async def test_only_an_unreachable_registry_makes_the_attempt_unsent(
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
+) -> None:
+    unreachable = await container.run(attempt("true", image="127.0.0.1:1/report:1"), output)
+    unknown = await container.run(attempt("true", image=f"{registry.host}/nothing:1"), output)
+    assert [(one.kind, one.is_unsent) for one in (unreachable, unknown)] == [("failed", True), ("failed", False)]

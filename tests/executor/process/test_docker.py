@@ -64,7 +64,7 @@ async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: P
     outcome = await container.run(attempt("true"), output)
     assert outcome.kind == OutcomeKind.FAILED
     detail = f"the container engine at {tmp_path}/none.sock is unavailable: No such file or directory"
-    assert outcome.detail == detail
+    assert (outcome.detail, outcome.is_unsent) == (detail, True)
     with pytest.raises(Unavailable, match="is unavailable"):
         await container.reap()
     await container.close()

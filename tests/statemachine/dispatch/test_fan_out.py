@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.dispatch import fan_out
 from statemachine.history.retention import RetentionRule
-from statemachine.model.cluster_version import versioned_fields
+from statemachine.model.cluster_version import may_omit_fields, versioned_fields
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FAN_OUT_MAX
-from statemachine.model.records import FINAL_STATES, AttemptLease, AttemptOutcome, Death, FanOut, Run, RunKind
+from statemachine.model.records import FINAL_STATES, Attempt, AttemptLease, AttemptOutcome, Death, FanOut, Run, RunKind
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
@@ -613,9 +613,9 @@ def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monke
     ],
 )
 def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
-    assert {field.name for field in versioned_fields(Run)} == {"attempt_lease", "fan_out", "waits", "death"}, (
-        "update encode_run"
-    )
+    versioned = {field.name for field in versioned_fields(Run)}
+    assert versioned == {"attempts", "attempt_lease", "fan_out", "waits", "death"}, "update encode_run"
+    assert not may_omit_fields(Attempt), "update encode_run"
     assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
 
 

@@ -25,7 +25,11 @@ from tests.support.statemachine.samples import COMMANDS, HTTP_JOB
 
 
 def test_every_command_is_among_the_samples() -> None:
-    assert {type(command) for command in COMMANDS} == set(c.AnyCommand.__args__) == set(c.Command.__subclasses__())
+    assert (
+        {type(command) for command in COMMANDS}
+        == set(c.AnyCommand.__args__)
+        == {*c.Command.__subclasses__(), c.FinishUnsent}
+    )
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.__struct_config__.tag)

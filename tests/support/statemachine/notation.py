@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 from itertools import groupby
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 
@@ -26,7 +26,7 @@ from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, parent_id_of, parse_run_id
 from tests.support.statemachine.workers import open_worker, worker_token
 
-COMMANDS = {command.__struct_config__.tag: command for command in c.Command.__subclasses__()}
+COMMANDS = {command.__struct_config__.tag: command for command in get_args(c.AnyCommand)}
 RUN_ID = re.compile(r"\b([0-9a-f]{12})-(\w+(-\w+)?)")
 SHORT_RUN_ID = re.compile(r"(\w+)@(\d+)(-\w+)?(?:/(\w+))?")
 NODES = ("n1", "n2", "n3", "n4", "w1", "w2")
@@ -222,6 +222,7 @@ _PARSERS = {
     "resume_job": _with_skip_and_body,
     "fire": _fire,
     "finish": _finish,
+    "finish_unsent": _finish,
     "start": _start,
     "expire_leases": _expire_leases,
     "detach": _start,

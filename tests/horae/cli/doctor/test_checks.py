@@ -20,6 +20,9 @@ BACKUPS = "reports.n1.status.backups"
 HOURLY = {f"{BACKUPS}.interval_s": 3600, f"{BACKUPS}.last_success_at": "2027-01-15T07:00:00.000Z"}
 
 # (check, result, a part of its detail, changes to the diagnostics by path)
+UNREACHABLE = {"node": "w1", "team": "t", "target": "host a", "targets": 3, "reached_by": "n1", "error": "refused"} | {
+    "last_at": "2026-11-30T01:00:00.000Z"
+}
 CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("api", "warning", "n1 cannot call n3", {"errors": {"n3": "cannot connect"}}),
     ("quorum", "error", "node n2", {f"{N2}.status.quorum": False}),
@@ -64,6 +67,7 @@ CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("keys", "warning", "unfinished", {f"{N2_SEEN}.keys": KEYS | {"encryption_keys": ["b", "c"]}}),
     ("keys", "warning", "invalid", {f"{N2_SEEN}.keys": KEYS | {"file_invalid": True}}),
     ("keys", "warning", "2 (n2)", {f"{N1}.status.nodes.0.keys": KEYS, f"{N2_SEEN}.keys": KEYS | {"version": 2}}),
+    ("egress", "warning", "w1 cannot reach host a and 2 more of team t", {f"{N1}.status.unreachable": [UNREACHABLE]}),
     ("pause", "warning", "repairs", {f"{N1}.status.pause": {"since_at": "noon", "reason": "repairs"}}),
 ]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from aiohttp.test_utils import TestClient
 
+from node.interface.responses import UnreachableResponse
 from tests.support.httpapi.backend import Backend
 
 
@@ -14,7 +15,7 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
     assert list(body) == [
         *("cluster_id", "node", "leader", "term", "applied_index"),
         *("quorum", "stale_s", "requires_tokens", "disk_free_bytes", "cluster_version"),
-        *("tzdata", "pause", "keys", "alarms", "database"),
+        *("tzdata", "pause", "keys", "alarms", "unreachable", "database"),
         *("archive", "backups", "workers", "nodes", "clock_jump"),
     ]
     assert list(body["nodes"][0]) == [
@@ -103,3 +104,20 @@ async def test_metrics_are_returned_unchanged(backend: Backend, api: TestClient)
 
 async def test_metrics_are_not_empty(api: TestClient) -> None:
     assert (await (await api.get("/metrics")).text()).strip()
+
+
+@pytest.mark.parametrize(("team", "visible"), [(None, ["a", "b"]), ("b", ["b"])])
+async def test_team_sees_only_its_own_unreachable_targets(
+    api: TestClient, monkeypatch: pytest.MonkeyPatch, team: str | None, visible: list[str]
+) -> None:
+    at = "2026-11-30T01:00:00.000Z"
+    found = [
+        UnreachableResponse(
+            node="w1", team=name, target="host x", targets=1, reached_by="n1", error="", since_at=at, last_at=at
+        )
+        for name in "ab"
+    ]
+    monkeypatch.setattr("node.service.cluster.service.find_unreachable", lambda view, now_ms: found)
+    monkeypatch.setattr("httpapi.framework.scopes.caller_team", lambda: team)
+    body = await (await api.get("/v1/cluster")).json()
+    assert [item["team"] for item in body["unreachable"]] == visible

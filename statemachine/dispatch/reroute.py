@@ -1,0 +1,106 @@
+"""Move a run away from a node that cannot reach its target, and keep later runs away from that node.
+
+An attempt that sent nothing is safe to repeat under any delivery mode, so another node gets the run at once and no
+retry is used. The last node's failure is an ordinary one. See "Unreachable targets" in DESIGN.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Set
+
+from msgspec.structs import replace
+
+from statemachine.model.limits import REROUTE_WAIT_MS, REROUTES_MAX
+from statemachine.model.records import AttemptOutcome, Run, RunKind
+from statemachine.model.transitions import Transition
+from statemachine.protocol.commands import FinishUnsent, PlainReply, Reply
+from statemachine.runs.attempts import OK, attempt_of, clamp_time, current_job, finish, held_run
+from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
+from statemachine.runs.lifecycle import requeue, with_attempt
+from statemachine.runs.node_runs import pool_matches
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import kind_of_lane
+from statemachine.store.sessions import NodeState
+
+
+def finish_unsent(ctx: ApplyContext, command: FinishUnsent) -> Reply:
+    """Queue the run for another node if one is left to try, or else record the failure like any other."""
+    if command.outcome not in (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT):
+        return PlainReply(code="malformed", detail="outcome must be failed or timed_out")
+    run = held_run(ctx, command, Transition.LOSE)
+    if isinstance(run, Reply):
+        return run
+    if not _may_reroute(ctx, run):
+        return finish(ctx, command)
+    attempt = attempt_of(
+        run, command, clamp_time(ctx, run, command.started_ms), clamp_time(ctx, run, command.finished_ms)
+    )
+    tried = replace(run, attempts=with_attempt(run, replace(attempt, outcome=AttemptOutcome.UNREACHABLE)))
+    ctx.count("attempts_retried")
+    requeue(ctx, tried, Transition.LOSE, redelivered=True, attempt=run.attempt + 1, attempts_max=run.attempts_max + 1)
+    return OK
+
+
+def _may_reroute(ctx: ApplyContext, run: Run) -> bool:
+    if (
+        run.kind is RunKind.NODE
+        or run.stop is not None
+        or run.lease is not None
+        or is_past_run_timeout(run, ctx.now_ms)
+    ):
+        return False
+    if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error, and forgo the retries.
+        return False
+    tried = [attempt.node for attempt in run.unreachable_attempts]
+    return len(tried) < REROUTES_MAX and _has_other_node(ctx, run, {str(run.node), *tried})
+
+
+def _has_other_node(ctx: ApplyContext, run: Run, nodes: Set[str]) -> bool:
+    """Return whether a member or worker other than `nodes` could take the run, at the latest once it has room."""
+    kind = kind_of_lane(run.lane)
+    for node, node_state in ctx.nodes.items():
+        session = node_state.session
+        is_up = session.live and not session.draining and session.slots and kind not in session.down
+        if (
+            is_up
+            and node not in nodes
+            and session.kind_slots.get(kind) != 0
+            and run.run_on.items() <= session.tags.items()
+        ):
+            return True
+    ctx.workers.reindex_all()
+    excluded = [worker.session for worker in filter(None, map(ctx.workers.get, sorted(nodes)))]
+    return any(
+        pool.totals.live > sum(session.live and session.pool_id == pool_id for session in excluded)
+        and pool_matches(ctx, pool, run.team, run.run_on, kind)
+        for pool_id, pool in ctx.workers.pools.items()
+    )
+
+
+def choose_reachable(ctx: ApplyContext, run: Run, choose: Callable[[Set[str]], NodeState | None]) -> NodeState | None:
+    """Return the node for a run, or None if it must wait. `choose` takes the ids of the nodes and pools to leave out.
+
+    A node that fails at once always has room, so the run waits a while for a better one that is busy.
+    """
+    failures, job = run.unreachable_attempts, current_job(ctx, run)
+    tried = {attempt.node for attempt in failures}
+    entries = {} if job is None or run.kind is RunKind.NODE else ctx.reachability.of(job, ctx.now_ms)
+    avoided = tried | {node for node, entry in entries.items() if failures or ctx.now_ms < entry.probe_ms}
+    # The workers of a pool probably share a network, so members and workers alternate, and other pools go first.
+    workers = [ctx.workers.get(attempt.node) for attempt in failures]
+    if pools := {worker.session.pool_id for worker in workers if worker is not None}:
+        member = None if workers[0] is None else choose(avoided.union(ctx.workers.pools))
+        if (node := member or choose(avoided | pools)) is not None:
+            return node
+    ready_ms = max([run.release_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])
+    for nodes in filter(None, (avoided, tried)):
+        node = choose(nodes)
+        if node is not None or (ctx.now_ms < ready_ms + REROUTE_WAIT_MS and _has_other_node(ctx, run, nodes)):
+            return node
+    return choose(set())
+
+
+def note_claim(ctx: ApplyContext, run: Run, node: str) -> None:
+    """Count the claim as a probe if its node could not reach the run's target."""
+    if (job := current_job(ctx, run)) is not None:
+        ctx.reachability.note_claim(job, node, ctx.now_ms)
