@@ -59,7 +59,6 @@ _ABBREVIATIONS = {
 _OFFSET = re.compile(r"(?:UTC|GMT)?\s*([+-])\s*(\d{1,2})(?::?(\d\d))?", re.ASCII | re.IGNORECASE)
 _FRACTIONAL_OFFSETS = {
     -570: "Pacific/Marquesas",
-    -210: "America/St_Johns",
     210: "Asia/Tehran",
     270: "Asia/Kabul",
     330: "Asia/Kolkata",
@@ -67,9 +66,8 @@ _FRACTIONAL_OFFSETS = {
     390: "Asia/Yangon",
     525: "Australia/Eucla",
     570: "Australia/Darwin",
-    630: "Australia/Lord_Howe",
-    765: "Pacific/Chatham",
 }
+"""Zones that have the offset all year."""
 
 
 def parse_run_at(text: str, tz: str, *, field: str = "run_at") -> int:
@@ -125,7 +123,8 @@ def known_zone(name: str) -> Zone:
     if found is not None:
         return found
     reason = f"{quoted(name)} is not an IANA time zone, such as Europe/Berlin" if name else "a time zone is required"
-    raise InvalidSchedule(field="tz", reason=reason, suggestion=_suggest_zone(name))
+    is_ambiguous = name.lower() in ("bst", "cst", "ist")  # Each is used in several countries.
+    raise InvalidSchedule(field="tz", reason=reason, suggestion=_suggest_zone(name), is_example=is_ambiguous)
 
 
 def _suggest_zone(name: str) -> str | None:
@@ -188,25 +187,30 @@ def _below(limit: int, text: str | None) -> int:
 
 
 def _invalid_timestamp(text: str, field: str, reason: str) -> InvalidSchedule:
-    return InvalidSchedule(field=field, reason=f"{quoted(text)} {reason}", suggestion=_suggest_timestamp(text))
+    suggestion, is_exact = _suggest_timestamp(text)
+    reason = f"{quoted(text)} {reason}"
+    return InvalidSchedule(field=field, reason=reason, suggestion=suggestion, is_example=not is_exact)
 
 
-def _suggest_timestamp(text: str) -> str:
-    """Suggest a valid timestamp for the same instant, or failing that for the same date."""
+def _suggest_timestamp(text: str) -> tuple[str, bool]:
+    """Return a valid timestamp, and whether it is the instant that `text` means rather than one near it."""
     unix = _UNIX.fullmatch(text.strip())
     if unix is not None:
-        return instant_text(int(unix[1]) * 1000)
+        return instant_text(int(unix[1]) * 1000), True
     found = _LOOSE_TIMESTAMP.match(text[:INSTANT_CHARACTERS_MAX].replace("\N{MINUS SIGN}", "-"))
     if found is None:
-        return EXAMPLE_INSTANT
+        return EXAMPLE_INSTANT, False
     date = found.group(1, 4, 5) if found[2] is None else found.group(1, 2, 3)
-    year, month, day, hour, minute, second = (int(part or 0) for part in date + found.group(6, 7, 8))
+    given = year, month, day, hour, minute, second = tuple(int(part or 0) for part in date + found.group(6, 7, 8))
     year, month = min(max(year, 1970), 9000), min(max(month, 1), 12)
     day = min(max(day, 1), monthrange(year, month)[1])
     wall = datetime(year, month, day, min(hour, 23), min(minute, 59), min(second, 59), tzinfo=UTC)
+    offset = _suggest_offset(*found.group(9, 10, 11, 12))
+    # The rest of the text may be "PM" or the name of a zone.
+    is_exact = wall.timetuple()[:6] == given and not text[found.end() :].strip() and bool(offset or not found[10])
     if hour == 24:  # 24:00 is midnight of the next day
         wall = wall.replace(hour=0) + timedelta(days=1)
-    return wall.strftime("%Y-%m-%dT%H:%M:%S") + _suggest_offset(*found.group(9, 10, 11, 12))
+    return wall.strftime("%Y-%m-%dT%H:%M:%S") + offset, is_exact
 
 
 def _suggest_offset(utc: str | None, sign: str | None, hours: str | None, minutes: str | None) -> str:

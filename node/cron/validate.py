@@ -7,11 +7,12 @@ from functools import lru_cache
 from typing import cast
 
 from node.cron.pattern import HashResolver, canonical, pattern_of
-from node.cron.syntax.errors import InvalidSchedule, ParseError
+from node.cron.syntax.dialects import agreed_expression, explain_readings, readings_of
+from node.cron.syntax.errors import InvalidSchedule, ParseError, quoted
 from node.cron.syntax.fields import DAY, KINDS, MONTH, FieldKind, Hashed
-from node.cron.syntax.parser import Cron, Every, parse
+from node.cron.syntax.parser import EXPRESSION_CHARACTERS_MAX, ZONE_PREFIX, Cron, Every, parse
 from node.cron.syntax.steps import is_wildcard
-from node.cron.syntax.suggestions import suggest_expression
+from node.cron.syntax.suggestions import plain_line, suggest_expression
 
 EXPRESSION_CACHE_SIZE = 8192
 NEVER_OCCURS = "this date never occurs; use L for the last day of a month, or pause the job to disable it"
@@ -23,15 +24,26 @@ def validate_expression(text: str, index: int | None = None) -> Cron | Every:
     try:
         return _parse_and_check(text)
     except ParseError as error:
+        raise _with_advice(text, error.reason, index) from None
+
+
+def _with_advice(text: str, reason: str, index: int | None) -> InvalidSchedule:
+    """Return the error for a rejected expression. Its suggestion and settings together keep the meaning."""
+    line = plain_line(text) if len(text) <= EXPRESSION_CHARACTERS_MAX and "\n" not in text.strip() else ""
+    if readings := readings_of(line, _is_valid):
+        reason, suggestion = f"{reason}; {explain_readings(readings)}", agreed_expression(readings)
+    else:
         suggestion = suggest_expression(text, _is_valid)
-        is_now_fixed = len(text.split()) == len(KINDS) and is_wildcard(text) and not is_wildcard(suggestion or text)
-        raise InvalidSchedule(
-            field="schedule",
-            index=index,
-            reason=error.reason,
-            suggestion=suggestion,
-            settings="dst_gap skip and dst_fold both" if is_now_fixed else "",
-        ) from None
+    settings = []
+    if zone := ZONE_PREFIX.match(text.strip()):
+        settings.append(f"tz {quoted(zone[1])}")
+    elif line.startswith("cron("):
+        settings.append("the time zone of the rule, which is UTC by default")
+    if len(line.split()) == len(KINDS) and is_wildcard(line) and not is_wildcard(suggestion or line):
+        settings.append("dst_gap skip and dst_fold both")
+    return InvalidSchedule(
+        field="schedule", index=index, reason=reason, suggestion=suggestion, settings=", ".join(settings)
+    )
 
 
 @lru_cache(maxsize=EXPRESSION_CACHE_SIZE)

@@ -8,7 +8,7 @@ class InvalidSchedule(ValueError):
 
     `field` is the API field ("schedule", "tz", "run_at"), and `index` the position in a list of expressions.
     `suggestion` is a valid value for `field`, or None if the intent is unclear. `settings` names other fields that the
-    suggestion needs.
+    suggestion needs. With `is_example`, the suggestion shows only the format, and may mean something else.
     """
 
     def __init__(
@@ -18,6 +18,7 @@ class InvalidSchedule(ValueError):
         reason: str,
         suggestion: str | None = None,
         settings: str = "",
+        is_example: bool = False,
         index: int | None = None,
     ) -> None:
         super().__init__(field, reason, suggestion, index)
@@ -25,6 +26,7 @@ class InvalidSchedule(ValueError):
         self.reason = reason
         self.suggestion = suggestion
         self.settings = settings
+        self.is_example = is_example
         self.index = index
 
     @property
@@ -32,6 +34,8 @@ class InvalidSchedule(ValueError):
         """The reason and the suggestion, without the field name."""
         if self.suggestion is None:
             return self.reason
+        if self.is_example:
+            return f'{self.reason}; a valid value looks like "{self.suggestion}"'
         return f'{self.reason}; try "{self.suggestion}"' + (f" with {self.settings}" if self.settings else "")
 
     def __str__(self) -> str:

@@ -189,7 +189,7 @@ def _invalid_name_reason(kind: FieldKind, text: str) -> str:
     if not kind.names:
         return f"{quoted(text)} is not a number"
     if text.upper() == "L":
-        return '"L" needs a day of the week, such as 5L for the last Friday of the month'
+        return '"L" needs a day, such as 5L for the last Friday of the month; alone, it means sat in Quartz'
     return f"{quoted(text)} is not one of {' '.join(kind.names)} or {kind.first}-{kind.last}"
 
 

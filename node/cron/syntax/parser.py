@@ -22,7 +22,7 @@ NICKNAMES: Mapping[str, str] = {
 }
 _EVERY = re.compile(r"@every[ \t]+((?:\d{1,9}[smhd])+)", re.ASCII | re.IGNORECASE)
 _UNIT_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
-_ZONE_PREFIX = re.compile(r"(?:CRON_)?TZ=", re.ASCII | re.IGNORECASE)
+ZONE_PREFIX = re.compile(r"(?:CRON_)?TZ=(\S*)\s*", re.ASCII | re.IGNORECASE)
 
 
 class Cron(NamedTuple):
@@ -60,7 +60,7 @@ def parse(text: str) -> Cron | Every:
         if nickname not in NICKNAMES:
             return _parse_every(text)
         text = NICKNAMES[nickname]
-    if _ZONE_PREFIX.match(text):
+    if ZONE_PREFIX.match(text):
         raise ParseError("the time zone belongs in the tz field, not in the expression")
     fields = text.split()
     if len(fields) != len(KINDS):
@@ -94,7 +94,7 @@ def _parse_every(text: str) -> Every:
 def _field_count_reason(fields: int) -> str:
     reason = f"expected 5 fields (minute hour day-of-month month day-of-week), got {fields}"
     if fields in (6, 7):
-        return f"{reason}; remove the seconds and year fields, or use an interval such as @every 10s"
+        return f"{reason}; there is no field for seconds or years"
     return f"{reason}; for example, 30 2 * * * means daily at 02:30"
 
 

@@ -13,8 +13,8 @@ from decimal import Decimal
 from difflib import get_close_matches
 from itertools import islice
 
-from node.cron.syntax.fields import KINDS, WEEKDAY, WEEKDAYS, FieldKind
-from node.cron.syntax.parser import EXPRESSION_CHARACTERS_MAX, NICKNAMES
+from node.cron.syntax.fields import DAY, KINDS, WEEKDAY, WEEKDAYS, FieldKind
+from node.cron.syntax.parser import EXPRESSION_CHARACTERS_MAX, NICKNAMES, ZONE_PREFIX
 from node.cron.syntax.steps import is_valid_item, replace_oversized_step, replace_oversized_steps
 
 GUESSES_MAX = 16
@@ -33,11 +33,13 @@ _NICKNAME_ALIASES = {
     "@weekends": "0 0 * * 0,6",
     "@noon": "0 12 * * *",
 }
-_ZONE_PREFIX = re.compile(r"^(?:CRON_)?TZ=\S*\s*", re.IGNORECASE)
 _COMMENT = re.compile(r"\s#(?!\d).*$")
-_CRON_ITEM = r"(?:[-0-9*?/#()~LWHR]+|[A-Za-z]{3}(?:-[A-Za-z]{3})?(?:#\d|L)?)"
-_CRON_LIKE = re.compile(rf"{_CRON_ITEM}(?:,{_CRON_ITEM})*")
-_CLOCK = re.compile(r"(\d{1,2})(?::(\d\d))?(?::\d\d)?([ap]m)?", re.IGNORECASE)
+_PROGRAM = re.compile(r"[.~]?/[A-Za-z._]")
+_CLOCK = re.compile(r"(\d{1,2})(?::(\d\d))?(?::00)?([ap]m)?", re.IGNORECASE)
+_FULL_NAMES = (
+    "sundays mondays tuesdays wednesdays thursdays fridays saturdays "
+    "january february march april june july august september october november december"
+)
 _ENGLISH_INTERVAL = re.compile(r"every (?:\d+ ?)?[a-z]+", re.IGNORECASE)
 _AMOUNT = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)\s*([a-z]*)")
 _UNIT_S = {
@@ -56,9 +58,8 @@ _SPAN = re.compile(rf"({_NUMBER}|[a-z]{{3}})-({_NUMBER}|[a-z]{{3}})(?:/({_NUMBER
 # Each fix is applied to the result of the previous one.
 _TYPO_FIXES = [
     (re.compile(r"\.0*$"), ""),
-    (re.compile(r"^(\d+)(?:st|nd|rd|th)$"), r"\1"),
     (re.compile(r"(?<=[0-9a-z*])[;&+|]+(?=[0-9a-z*])"), ","),  # 1;2 means 1,2 and never 12
-    (re.compile(r"^[\"'+!]+|[\"'!]+$"), ""),
+    (re.compile(r"^[\"'+]+|[\"'!]+$"), ""),  # !5 is a negation
     (re.compile(r"/{2,}"), "/"),
     (re.compile(r"-{2,}"), "-"),
     (re.compile(r"\*{2,}"), "*"),
@@ -70,6 +71,9 @@ _SYNTAX_FIXES = [
     (re.compile(r"^w(\d+)$"), r"\1w"),
     (re.compile(r"^wl$"), "lw"),
     (re.compile(r"^l(\d)$"), r"\1l"),
+]
+_DAY_FIXES = [
+    (re.compile(r"^(\d+)(?:st|nd|rd|th)$"), r"\1"),
     (re.compile(r"^l(\d+)$"), r"l-\1"),
     (re.compile(r"^(.+)-l$"), r"\1-31"),
 ]
@@ -81,18 +85,20 @@ def suggest_expression(text: str, is_valid: Validator) -> str | None:
 
 
 def _guesses(text: str) -> Iterator[str]:
-    lines = [line for line in map(_plain, re.split(r"[\r\n]+", text[:EXPRESSION_CHARACTERS_MAX])) if line]
+    lines = [line for line in map(plain_line, re.split(r"[\r\n]+", text[:EXPRESSION_CHARACTERS_MAX])) if line]
     joined = " ".join(lines)
     if len(lines) == 1 or len(joined.split()) == len(KINDS):
         yield from _line_guesses(joined)
 
 
-def _plain(line: str) -> str:
+def plain_line(line: str) -> str:
     """Convert a line to ASCII and strip any zone prefix and comment.
 
     Unknown symbols become a placeholder, so that the following fields keep their positions.
     """
-    return _COMMENT.sub("", _ZONE_PREFIX.sub("", "".join(map(_ascii, line)).strip())).strip()
+    line = "".join(map(_ascii, line)).strip()
+    prefix = ZONE_PREFIX.match(line)
+    return _COMMENT.sub("", line[prefix.end() :] if prefix else line).strip()
 
 
 def _ascii(character: str) -> str:
@@ -101,6 +107,8 @@ def _ascii(character: str) -> str:
     category = unicodedata.category(character)
     if category == "Pd" or character == "\N{MINUS SIGN}":
         return "-"
+    if category in ("Pi", "Pf"):
+        return '"'
     digit = unicodedata.decimal(character, None)
     plain = str(digit) if digit is not None else unicodedata.normalize("NFKC", character)
     if len(plain) == 1 and " " <= plain <= "~" and category != "No":  # "No" excludes superscript digits
@@ -122,7 +130,8 @@ def _line_guesses(line: str) -> Iterator[str]:
         yield "@" + line.lower()
         yield from _clock_guesses(line, ["*"] * 3)
     if len(fields) > len(KINDS):
-        yield from _many_fields_guesses(fields)
+        if _PROGRAM.match(fields[5]):  # a crontab line that includes its command
+            yield from _five_fields_guesses(fields[:5])
     elif len(fields) == len(KINDS):
         yield from _five_fields_guesses(fields)
     elif set(fields) == {"*"}:  # Otherwise the meaning depends on which fields are missing.
@@ -139,28 +148,17 @@ def _five_fields_guesses(fields: list[str]) -> Iterator[str]:
         yield replace_oversized_steps(corrected) or ""
 
 
-def _clock_guesses(text: str, days: list[str], minute: str = "*") -> Iterator[str]:
-    """Convert a time of day (8:00, 9pm, 17:30) to minute and hour fields."""
+def _clock_guesses(text: str, days: list[str], minute: str | None = None) -> Iterator[str]:
+    """Convert a time of day (8:00, 9pm, 17:30) to minute and hour fields. `minute` is a field that precedes it."""
     clock = _CLOCK.fullmatch(text)
-    if clock is None or not (clock[2] or clock[3]):
+    if clock is None or not (clock[2] or clock[3]) or (clock[3] and not 1 <= int(clock[1]) <= 12):
         return
-    half = (clock[3] or "").lower()
+    half, own_minute = (clock[3] or "").lower(), str(int(clock[2] or 0))
     hour = int(clock[1]) % 12 + 12 * (half == "pm") if half else int(clock[1])
-    yield " ".join([str(int(clock[2] or 0)) if minute == "*" else minute, str(hour), *days])
-
-
-def _many_fields_guesses(fields: list[str]) -> Iterator[str]:
-    if not _CRON_LIKE.fullmatch(fields[5]):  # a crontab line that includes its command
-        yield from _five_fields_guesses(fields[:5]) if not fields[5][0].isdigit() else ()
-        return
-    seconds, rest = fields[0], fields[1:]
-    stepped = re.fullmatch(r"\*(?:/([1-9]\d?))?", seconds)
-    if stepped and set(rest) <= {"*", "?"} and 60 % int(stepped[1] or 1) == 0:
-        yield f"@every {stepped[1] or 1}s"
-    # A sixth field of `*` may be seconds or a year. So may a number, which is also one day earlier in Quartz.
-    is_ambiguous = rest[4:] == ["*"] or re.search(r"(?<!#)\d", rest[4])
-    if seconds in ("0", "00") and rest[5:] in ([], ["*"]) and not is_ambiguous:
-        yield " ".join(rest[:5])
+    if minute is None or (minute == "*" and clock[2]):
+        yield " ".join([own_minute, str(hour), *days])
+    elif own_minute in ("0", minute):
+        yield " ".join([minute, str(hour), *days])
 
 
 def _nickname_guesses(line: str) -> Iterator[str]:
@@ -168,14 +166,18 @@ def _nickname_guesses(line: str) -> Iterator[str]:
         yield _NICKNAME_ALIASES.get(line, "")
         yield _every_guess(line.removeprefix("@every"))
         return
-    word = line.split()[0]
+    word, *rest = line.split()
+    if rest and not _PROGRAM.match(rest[0]):  # `@weekly monday` is not @weekly
+        return
     yield _NICKNAME_ALIASES.get(word, word)
-    yield from get_close_matches(word, NICKNAMES, n=1, cutoff=0.8)
+    # A typo changes about one letter. A prefix, as in @biweekly or @4weekly, changes the meaning.
+    similar = [name for name in NICKNAMES if abs(len(name) - len(word)) <= 1 and word[1:].isalpha()]
+    yield from get_close_matches(word, similar, n=1, cutoff=0.8)
 
 
 def _every_guess(amounts: str) -> str:
     word = re.fullmatch(r"\s*([a-z]+)", amounts)
-    if word and word[1][:3] in WEEKDAYS:
+    if word and _abbreviated(word[1]) in WEEKDAYS:
         return f"0 0 * * {word[1][:3]}"
     if word and word[1] in _UNIT_S:
         amounts = f"1{word[1]}"
@@ -184,6 +186,11 @@ def _every_guess(amounts: str) -> str:
         return ""
     seconds = sum(Decimal(amount) * _UNIT_S[unit] for amount, unit in found)
     return f"@every {_period_text(int(seconds))}" if seconds == int(seconds) else ""
+
+
+def _abbreviated(word: str) -> str:
+    """Return the first three letters of the name of a day or a month, or else the word itself."""
+    return word[:3] if any(name.startswith(word) for name in _FULL_NAMES.split()) else word
 
 
 def _period_text(period_s: int) -> str:
@@ -218,11 +225,11 @@ def _item_guesses(kind: FieldKind, text: str) -> Iterator[str]:
     plain = text.lower()
     for typo, replacement in _TYPO_FIXES:
         plain = typo.sub(replacement, plain)
-    plain = re.sub(r"[a-z]{4,}", lambda word: word[0][:3] if word[0][:3] in kind.names else word[0], plain)
+    plain = re.sub(r"[a-z]{4,}", lambda word: _abbreviated(word[0]), plain)
     yield plain
     yield _weekdays_of_month(kind, plain)
     yield from _hashed(kind, plain)
-    for spelling, replacement in _SYNTAX_FIXES:
+    for spelling, replacement in _SYNTAX_FIXES + _DAY_FIXES * (kind is DAY):
         if spelling.search(plain):
             yield spelling.sub(replacement, plain)
     yield _span(kind, plain)

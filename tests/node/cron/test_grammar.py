@@ -326,6 +326,20 @@ INVALID_EXPRESSIONS = [
     ("@every 1mo", None, "interval", None),
     ("@every 1y", None, "interval", None),
     ("@every Monday", None, "interval", "0 0 * * mon"),
+    ("@every monthly", None, "interval", None),
+    ("@biweekly", None, "nickname", None),
+    ("@semiannually", None, "nickname", None),
+    ("@4weekly", None, "nickname", None),
+    ("@weekly monday", None, "nickname", None),
+    ("@daily /usr/bin/report", None, "nickname", "@daily"),
+    ("0 8:30 * * *", "hour", "8:30", None),
+    ("17:05:30", None, "got 1", None),
+    ("0 13am * * *", "hour", "13am", None),
+    ("0 0 * * !0", "day-of-week", "!0", None),
+    ("0 0 * * 2nd", "day-of-week", "2nd", None),
+    ("0 0 * * monthly", "day-of-week", "monthly", None),
+    ("5-L * * * *", "minute", "L", None),
+    ("0 0 10 * * MONDAY", None, "got 6", None),
 ]
 
 
@@ -346,6 +360,7 @@ def test_error_has_the_field_reason_and_suggestion(
 
 def test_suggestion_that_is_no_longer_a_wildcard_names_the_settings_that_keep_its_ticks() -> None:
     assert rejection("*/60 2 * * *").message.endswith('"0 2 * * *" with dst_gap skip and dst_fold both')
+    assert rejection("TZ=Asia/Tokyo 0 5 * * *").message.endswith('"0 5 * * *" with tz "Asia/Tokyo"')
     assert rejection("*/60 * * * *").message.endswith('"0 * * * *"')
 
 

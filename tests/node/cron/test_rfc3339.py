@@ -102,3 +102,19 @@ def test_timestamps_round_trip(at_ms: int) -> None:
     text = instant_text(at_ms)
     assert parse_run_at(text, "America/St_Johns") == at_ms
     assert len(text) in (20, 24)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_advice"),
+    [
+        ("2026-07-01 17:00", True),
+        ("2026-07-01 5:00 PM", False),
+        ("2026-07-01 17:00 EST", False),
+        ("2026-02-30T00:00:00Z", False),
+        ("tomorrow", False),
+    ],
+)
+def test_only_the_same_instant_is_advised(text: str, is_advice: bool) -> None:
+    with pytest.raises(InvalidSchedule) as error:
+        parse_run_at(text, "UTC")
+    assert ("; try " in error.value.message) == is_advice

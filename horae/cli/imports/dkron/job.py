@@ -139,7 +139,7 @@ def _without_seconds(fields: list[str], notes: list[str]) -> str:
         return " ".join(fields[1:])
     if seconds and set(fields[1:]) <= {"*", "?"} and seconds == list(range(0, 60, step := 60 // len(seconds))):
         return f"@every {step}s"
-    raise ValueError(f"the seconds {fields[0]!r} have no equivalent; use one second, or an interval such as @every 10s")
+    raise ValueError(f"the seconds {fields[0]!r} have no exact equivalent, because schedules have no seconds field")
 
 
 def _placement(tags: dict[str, str], is_one_node: bool, notes: list[str]) -> dict[str, Any]:
