@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM
+from executor.base.sandbox import OUTPUT_BYTES_MAX, sandbox_hint
 from executor.process.allow_list import Allowed
 from executor.process.child_process import Child, Spawned, spawn
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
@@ -51,10 +53,16 @@ class CommandRunner:
                 + ("" if allow_daemons else "; to leave daemons running, set target.allow_daemons")
             )
 
+        def write(data: bytes) -> None:
+            nonlocal tail
+            tail = (tail + data[-OUTPUT_BYTES_MAX:])[-OUTPUT_BYTES_MAX:]
+            output.write(data)
+
+        tail = b""
         allow_daemons = bool(assignment.target.get("allow_daemons"))
         progress.may_be_running = True
         try:
-            child = Child(await self._spawn(assignment), output.write, allow_daemons=allow_daemons)
+            child = Child(await self._spawn(assignment), write, allow_daemons=allow_daemons)
         except OSError as failure:
             return Outcome.failure(cannot_start(failure))
         child.on_exit = on_exit
@@ -64,9 +72,14 @@ class CommandRunner:
         finally:
             if child.code is None and not await self._kill_rest(child, assignment):
                 output.write(STILL_RUNNING)
-        if child.error is not None or child.code is None:
-            return Outcome.failure(child.error or "killed because its reaper process was killed")
-        return _outcome(child.code)
+        if child.error is not None:
+            return Outcome.failure(child.error + self._sandbox_hint(assignment, ""))
+        if child.code is None:
+            return Outcome.failure("killed because its reaper process was killed")
+        outcome = _outcome(child.code)
+        if child.code > 0 and (hint := self._sandbox_hint(assignment, tail.decode(errors="replace"))):
+            return replace(outcome, detail=f"{outcome.detail}{hint}")
+        return outcome
 
     async def kill(self, matches: Callable[[Origin], bool]) -> int:
         return await asyncio.get_running_loop().run_in_executor(self._threads, kill_marked, self._own(matches))
@@ -75,6 +88,13 @@ class CommandRunner:
         self._threads.shutdown(wait=False)
         self._sweeper.shutdown(wait=False)
         self._server.close()
+
+    def _sandbox_hint(self, assignment: Assignment, output: str) -> str:
+        target = assignment.target
+        user = target.get("user") or self._own_user.name
+        # Looking up another user's account could block the event loop, so the usual place stands in for it.
+        home = (target.get("env") or {}).get("HOME", self._own_user.home if user == self._own_user.name else "/home")
+        return sandbox_hint([target.get("cwd") or "", *target["argv"]], home, output)
 
     def _error_in(self, assignment: Assignment) -> str | None:
         for path, message in check_command(assignment.target):

@@ -18,6 +18,8 @@ from executor.process.users import User
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The default search path. It is the same on every node; a job's own PATH replaces it."""
 SHELL = "/bin/sh"
+LANG = "C.UTF-8"
+"""The default locale. Without one, many programs cannot read or print text that is not ASCII."""
 UMASK = 0o022
 """The umask of a command with a `user`, as under cron. Other commands inherit the node's."""
 LIMITER = "prlimit"
@@ -37,7 +39,7 @@ def execute(assignment: Assignment, mark: str) -> None:
         if name != user.name:
             user = User.named(name)
             user.become()
-    defaults = {"PATH": PATH, "HOME": user.home, "LOGNAME": user.name, "USER": user.name, "SHELL": SHELL}
+    defaults = {"PATH": PATH, "HOME": user.home, "LOGNAME": user.name, "USER": user.name, "SHELL": SHELL, "LANG": LANG}
     environment = defaults | (target.get("env") or {}) | attempt_variables(assignment)
     if not target.get("allow_daemons"):  # a marked daemon would be killed as an orphan
         environment[MARK] = mark

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import msgspec
 
+from executor.base.sandbox import SANDBOX_MARKER
 from executor.base.secret_refs import expand
 from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
@@ -130,6 +131,8 @@ def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCo
         return "timeout", "Find out why the target is slow, or raise the timeout.", [command]
     if attempt.status is not None and job.target_type == "http" and attempt.token is None:
         return "http_status", _http_remedy(attempt.status), []
+    if job.target_type == "command" and SANDBOX_MARKER in (attempt.detail or ""):
+        return "sandbox", f"Relax the sandbox on node {attempt.node} as the error says, or change the command.", []
     if attempt.status is not None and job.target.has_exit_code:
         return "exit_code", "Fix the error that the log shows.", []
     for pattern, code, remedy in _DETAILS:

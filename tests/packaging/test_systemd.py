@@ -131,3 +131,42 @@ def test_commands_run_as_other_users_with_the_units_capabilities(machine: System
     no_capabilities = ["CapPrm:", "0" * 16, "CapAmb:", "0" * 16]
     assert log_of("daemon") == ["daemon", *no_capabilities, "denied"]
     assert log_of("horae") == ["horae", *no_capabilities]
+
+
+@pytest.mark.long
+def test_failed_command_names_the_restriction_and_the_documented_override_lifts_it(machine: Systemd) -> None:
+    cases = {
+        "home": ("/home/ada/x.sh >/dev/null 2>&1", "hides /home; set ProtectHome=no with `systemctl edit horae"),
+        "log": ("echo a >> /var/log/ada/x.log", "add ReadWritePaths=/var/log/ada "),
+        "relative": ("cd /var/log/ada; touch x", "ReadWritePaths="),
+        "tmp": ("cat /tmp/shared", "has its own /tmp"),
+    }
+    machine.output("""
+        mkdir -p /home/ada /var/log/ada; chmod 777 /var/log/ada; chmod 755 /home /home/ada; touch /tmp/shared
+        printf '#!/bin/sh\\n' > /home/ada/x.sh; chmod 755 /home/ada/x.sh; chmod 644 /tmp/shared
+    """)
+    lines = {name: command for name, (command, _) in cases.items()} | {"other": "cat /etc/missing 2>&1 >/dev/null"}
+    for name, command in lines.items():
+        job = {"name": name, "schedule": "@every 1d", "max_retries": 0}
+        job["target"] = {"type": "command", "argv": ["/bin/sh", "-c", command]}
+        (machine.root / f"etc/horae/{name}.json").write_text(json.dumps(job))
+    machine.wait_until("the jobs exist", lambda: machine.run(f"{HORAE} job apply -f /etc/horae").returncode == 0)
+
+    def detail_of(name: str) -> str | None:
+        run = json.loads(machine.run(f"{HORAE} job run {name} --wait -o json").stdout)
+        return run["attempts"][0].get("detail")
+
+    for name, (_, expected) in cases.items():
+        assert expected in str(detail_of(name))
+    assert detail_of("other") == "exit code 1"
+    assert json.loads(machine.run(f"{HORAE} job explain home").stdout)["findings"][0]["code"] == "sandbox"
+
+    # A running command keeps its supervisor, and thus the old sandbox, alive through the restart.
+    machine.output(f"{HORAE} job create --name long --schedule '@every 1d' --command 'sleep 50'; {HORAE} job run long")
+    machine.wait_until("the command runs", lambda: machine.run("pgrep -x sleep").returncode == 0)
+    override = (ROOT / "docs/migrate-from-crontab.md").read_text().split("```ini")[1].split("```")[0]
+    machine.output("mkdir /units/horae.service.d")
+    (machine.root / "units/horae.service.d/override.conf").write_text(override)
+    machine.output("systemctl daemon-reload; systemctl restart horae")
+    machine.wait_until("the node is ready", lambda: machine.run(f"{HORAE} job list").returncode == 0)
+    assert [detail_of(name) for name in cases] == [None] * len(cases)

@@ -40,7 +40,11 @@ def crontab() -> None:
 @click.option("--tz", help="Time zone of the schedules, such as Europe/Berlin. CRON_TZ overrides it.")
 @click.option("--team", default="default", show_default=True, help="Team that will own the jobs.")
 @click.option("--user", help="User that runs the commands of a crontab without a user column.")
-@click.option("--system", is_flag=True, help="Expect a user column. This is the default for /etc/crontab and cron.d.")
+@click.option(
+    "--system/--no-system",
+    default=None,
+    help="Expect a user column, or none. By default, only /etc/crontab and the files in cron.d have one.",
+)
 @click.option("--run-on", multiple=True, metavar="NAME=VALUE", help="Run only on nodes with this tag. Repeatable.")
 @click.option("--all-nodes", is_flag=True, help="Run each tick on every node that matches --run-on.")
 @click.option("--notify-url", help="Webhook to notify of dead runs and recoveries.")
@@ -51,7 +55,7 @@ def import_crontab(
     tz: str | None,
     team: str,
     user: str | None,
-    system: bool,
+    system: bool | None,
     run_on: tuple[str, ...],
     all_nodes: bool,
     notify_url: str | None,
@@ -135,7 +139,7 @@ def _files_in(file: str) -> tuple[list[str], list[str]]:
     return files, [str(path) for path in paths if str(path) not in files]
 
 
-def _read(file: str, options: ImportOptions, user: str | None, is_system: bool) -> Crontab:
+def _read(file: str, options: ImportOptions, user: str | None, is_system: bool | None) -> Crontab:
     from horae.cli.imports.crontab_convert import Crontab
     from horae.cli.support.manifests import ManifestError, file_path, read_text
 
@@ -158,11 +162,13 @@ def _read(file: str, options: ImportOptions, user: str | None, is_system: bool) 
                 f"Pass --source {socket.gethostname()} to update that job, or another --source to add a second one"
             )
     owned = USER_FILE.fullmatch(path)
+    if is_system is None and (owned or SYSTEM_FILE.fullmatch(path)):
+        is_system = not owned
     return Crontab(
         file=file,
         text=text,
         source=_source(path, options),
-        is_system=is_system or SYSTEM_FILE.fullmatch(path) is not None,
+        is_system=is_system,
         user=user or (owned["user"] if owned else None),
         update_error=update_error,
     )

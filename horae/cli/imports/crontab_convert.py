@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any
 
 from executor.base.secret_refs import escape_references, has_reference
 from horae.cli.imports.crontab_names import job_names, main_program
 from horae.cli.imports.crontab_parser import Entry, read_crontab
+from horae.cli.imports.crontab_users import is_not_a_user, may_be_user, starts_with_user
 from horae.cli.imports.entry import Imported
 from horae.cli.imports.merge import digest
+from node.cron.syntax.errors import InvalidSchedule
 from node.cron.syntax.steps import is_wildcard, replace_oversized_steps
+from node.cron.validate import validate_expression
 from statemachine.model.job_spec import TIMEOUT_S_MAX, Notify
 
 SHELL_DEFAULT = "/bin/sh"
@@ -39,24 +43,41 @@ SCHEDULE_NOTES = {
     r"#": "# selects the nth weekday of the month; cron ignores it and runs every week",
     r"(?i)-(?:sun|0)\b": "a range that ends on Sunday includes it; Debian's cron reads such a range as empty",
 }
-_USUAL_USERS = frozenset({"root", "www-data", "nobody", "daemon", "apache", "nginx", "postgres", "ubuntu"})
+SANDBOX_NOTE = (
+    "the shipped systemd unit hides /home and /root, and makes /var/log and most other directories read-only; "
+    "for the same access as under cron, see docs/migrate-from-crontab.md#systemd-sandbox"
+)
+SANDBOX_NOTES = {
+    r"(?:/home|/root|/run/user)\b|~/|\$\{?HOME\b": "uses a home directory, which the systemd unit hides (ProtectHome)",
+    r">\s*[\"']?/(?!dev/|tmp/|var/tmp/|home/|root/)|/var/log\b": (
+        "uses a directory such as /var/log, which the systemd unit makes read-only (ProtectSystem)"
+    ),
+    r"(?<![\w/])(?:/var)?/tmp\b": "uses a temporary directory, which the systemd unit does not share with the host",
+    r"\b(?:sudo|su|sendmail)\s": "needs a setuid program, which the systemd unit disables (NoNewPrivileges)",
+}
+"""Notes on deploy/horae.service, for commands that match a pattern."""
+_EXTRA_FIELD = re.compile(r"[\d*?][\d*/,#L-]*|L|(?i:(?:(?:sun|mon|tue|wed|thu|fri|sat)(?:#\d|L|/\d)?(?:[,-](?!$)|$))+)")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Crontab:
-    """A crontab and its origin. `user` owns it, unless `is_system` says that each entry names its user."""
+    """A crontab and its origin. `user` owns it, unless `is_system` says that each entry names its user.
+
+    `is_system` is None if nothing says which kind of crontab it is. It is then read as a user's.
+    """
 
     file: str
     text: str
     source: str
-    is_system: bool = False
+    is_system: bool | None = None
     user: str | None = None
     update_error: str | None = None
 
 
 def convert_crontab(crontab: Crontab, settings: Mapping[str, Any]) -> list[Imported]:
     """Convert each entry of a crontab. `settings` are the job fields that the command's options set."""
-    entries = list(read_crontab(crontab.text, is_system=crontab.is_system))
+    entries = list(read_crontab(crontab.text, is_system=bool(crontab.is_system)))
+    users = _misread_users(entries, crontab)
     seen: Counter[str] = Counter()
     converted = []
     for entry, name in zip(entries, job_names([entry.command for entry in entries]), strict=True):
@@ -71,7 +92,7 @@ def convert_crontab(crontab: Crontab, settings: Mapping[str, Any]) -> list[Impor
         # If the source is shared, only the same command suggests that two entries are related.
         item.aliases, item.update_error = aliases[:2] if crontab.update_error else aliases, crontab.update_error
         item.former_name = main_program(entry.command).stem
-        item.errors += _errors(entry)
+        item.errors += _errors(entry, crontab, users)
         item.body = _job(entry, name, entry.user or crontab.user, settings)
         item.notes += _notes(entry, crontab, item.body)
     return converted
@@ -86,20 +107,35 @@ def _keys(entry: Entry, name: str) -> list[str]:
     return [digest(part) for part in parts]
 
 
-def _errors(entry: Entry) -> Iterator[str]:
-    first, *rest = entry.command.split()
+def _misread_users(entries: Sequence[Entry], crontab: Crontab) -> set[str]:
+    """Return the first words of commands that are probably users. One such line makes the others suspect."""
+    if crontab.is_system is not None:
+        return set()
+    commands = [entry.command for entry in entries if entry.error is None and may_be_user(entry.command)]
+    is_system = any(starts_with_user(command) or command.split()[0] == crontab.user for command in commands)
+    return {command.split()[0] for command in commands if is_system}
+
+
+def _errors(entry: Entry, crontab: Crontab, users: Container[str]) -> Iterator[str]:
+    first = entry.command.split()[0]
     if entry.schedule.lower() == "@reboot":
         yield "@reboot is not supported, because a cluster does not boot; keep the line in cron, or use a systemd unit"
     if any("\ufffd" in text for text in (entry.text, *entry.environment, *entry.environment.values())):
         yield "the line or a variable above it is not valid UTF-8; convert the file with iconv"
     if first.startswith("-"):
         yield "options before the command are not supported; remove them"
-    if re.fullmatch(r"[\d*?][\d*/,-]*", first):
-        yield "the schedule has more than five fields; remove the seconds or the year"
-    if entry.user is None and first in _USUAL_USERS and rest:
-        yield f"{first} looks like a user and not like a command; pass --system for a crontab with a user column"
-    if entry.user is not None and "/" in entry.user:
-        yield f"{entry.user} is not a user; a system crontab needs a user before the command"
+    if extra := list(takewhile(_EXTRA_FIELD.fullmatch, f"{entry.user or ''} {entry.command}".split()[:2])):
+        try:
+            validate_expression(" ".join([entry.schedule, *extra]))
+        except InvalidSchedule as error:
+            yield f"the schedule has more than five fields: {error.message}"
+    elif first in users:
+        yield f"{first} looks like a user; pass --system for a crontab with a user column, or --no-system to run it"
+    elif entry.user not in (None, crontab.user) and is_not_a_user(entry.user or ""):
+        yield (
+            f"{entry.user} looks like a command, but a system crontab needs a user before it; "
+            f"pass --no-system for a crontab without a user column, or --user {entry.user} if it is a user"
+        )
     if not re.fullmatch(r"[0-9]{0,9}", entry.environment.get("RANDOM_DELAY", "")):
         yield "RANDOM_DELAY must be a number of minutes"
 
@@ -151,6 +187,10 @@ def _notes(entry: Entry, crontab: Crontab, job: Mapping[str, Any]) -> Iterator[s
         yield "runs on any one node that allows commands; pass --run-on NAME=VALUE to choose the machine"
     user = job["target"].get("user")
     yield f"needs a node with --allow-users {user}" if user else "runs as the node's user; pass --user to change that"
+    if crontab.is_system is None and may_be_user(entry.command):
+        yield f"{entry.command.split()[0]} is not a program on this machine; if it is a user, pass --system"
+    yield SANDBOX_NOTE
+    yield from _matching(SANDBOX_NOTES, f"{entry.command} {variables.get('PATH', '')}")
     yield from (f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if variables.get(name))
     for name in sorted(entry.trimmed):
         yield f"{name}: trailing blanks or inner quotes were removed, as in Debian's cron; cronie keeps them"

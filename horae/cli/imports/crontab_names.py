@@ -71,6 +71,11 @@ class Program:
         return _slug([folder if folder not in self.stem else "", self.stem, *([subject] if subject else subcommand)])
 
 
+def is_shell_word(word: str) -> bool:
+    """Return whether a word is a shell builtin, a wrapper or an interpreter that crontabs often start with."""
+    return word in _PREPARATIONS or word in _WRAPPERS or _INTERPRETERS.fullmatch(word) is not None
+
+
 def job_names(commands: Sequence[str]) -> list[str]:
     """Name the commands. Those with the same name also get the arguments in which they differ."""
     programs = [main_program(command) for command in commands]

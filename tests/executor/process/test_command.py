@@ -46,6 +46,7 @@ async def test_command_gets_a_clean_environment_with_attempt_variables(
         "LOGNAME": OWN.pw_name,
         "USER": OWN.pw_name,
         "SHELL": "/bin/sh",
+        "LANG": "C.UTF-8",
         "GREETING": "a=b c",
         "LC_ALL": "C",
         "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from click.testing import CliRunner
 from horae.cli.imports import crontab
 from horae.cli.main import main
 from tests.support.horae.cli import Horae
+from tests.support.paths import ROOT
 
 CRONTAB = r"""
 MAILTO=root
@@ -132,13 +134,61 @@ def test_oversized_step_keeps_its_meaning() -> None:
         ("@REBOOT x", (), "systemd"),
         ("0 0 * * * -q x", (), "options"),
         ("0 0 0 * * * x", (), "five fields"),
+        ("0 0 10 ? * 2-6 x", (), 'in Quartz it means "0 10 ? * mon-fri"'),
+        ("0 0 10 ? * MON-FRI x", (), 'try "0 10 ? * mon-fri"'),
+        ("0 0 10 ? * 2-6 root x", ("--system",), "Quartz"),
         ("0 0 * * * root /x", (), "--system"),
+        ("0 1 * * * deploy /opt/x.sh", (), "--system"),
+        ("0 1 * * * deploy /opt/app/nightly --all", ("--user", "root"), "--system"),
+        ("@daily deploy cd /srv && make", (), "--system"),
+        ("@daily app.user RAILS_ENV=production rake x", (), "--system"),
+        ("@daily deploy php artisan schedule:run", (), "--system"),
+        ("@daily deploy mytool now", ("--user", "deploy"), "--system"),
+        ("0 0 * * * php /opt/x.php", ("--system",), "--no-system"),
+        ("0 0 * * * cd /srv && make", ("--system",), "--no-system"),
+        ("0 0 * * * A=1 /opt/x.sh", ("--system",), "--no-system"),
         ("0 0 * * * /usr/bin/x now", ("--system",), "needs a user"),
     ],
 )
 def test_entry_that_would_run_something_else_is_rejected(line: str, options: tuple[str, ...], remedy: str) -> None:
     [item] = preview(line + "\n", *options)
     assert remedy in item["refusals"][0]
+
+
+@pytest.mark.parametrize(
+    ("line", "options"),
+    [
+        ("python3 /opt/x.py", ()),
+        ("find /tmp -delete", ()),
+        ("mytool /etc/mytool.conf", ()),
+        ("monit status", ()),
+        ("deploy /opt/x.sh", ("--no-system",)),
+        ("deploy /opt/x.sh", ("--system",)),
+        ("node /opt/x.sh", ("--system", "--user", "node")),
+    ],
+)
+def test_entry_of_the_expected_kind_is_accepted(line: str, options: tuple[str, ...]) -> None:
+    assert preview(f"@daily {line}\n", *options)[0]["refusals"] == []
+
+
+def test_one_user_column_makes_the_other_lines_suspect() -> None:
+    assert "--system" in str(preview("@daily deploy mytool now\n")[0]["notes"])
+    assert all(item["refusals"] for item in preview("@daily deploy mytool now\n@daily root /x\n"))
+
+
+@pytest.mark.parametrize(
+    ("command", "settings"),
+    [
+        ("/opt/x >/dev/null 2>&1", []),
+        ("/home/ada/x >> /var/log/x.log", ["ProtectHome", "ProtectSystem"]),
+        ("cd ~/app && sudo ./x", ["ProtectHome", "NoNewPrivileges"]),
+        ("/opt/x > /srv/out", ["ProtectSystem"]),
+    ],
+)
+def test_notes_name_the_restrictions_of_the_shipped_unit(command: str, settings: list[str]) -> None:
+    notes = "\n".join(preview(f"@daily {command}\n")[0]["notes"])
+    assert "#systemd-sandbox" in notes and re.findall(r"\((\w+)\)", notes) == settings
+    assert all(f"\n{setting}=" in (ROOT / "deploy/horae.service").read_text() for setting in settings)
 
 
 def test_directory_is_read_as_cron_reads_it(horae: Horae, tmp_path: Path) -> None:

@@ -63,7 +63,7 @@ SHELL=PROBE
 	0	0 * * *	daemon	case9  a\%b \\ \\\% \n \\\\ "é"TRAILING
 0 0 * * * daemon case10 \\%input
 """
-NOT_COMPARED = ("HORAE_", "USER=", "CRON_COMMAND=", "_=", "SHLVL=")
+NOT_COMPARED = ("HORAE_", "USER=", "LANG=", "CRON_COMMAND=", "_=", "SHLVL=")
 """Variables that only Horae sets, and those in which bash records how it started a program."""
 DAY_RULES = [
     "0 0 13 * 5",
