@@ -20,7 +20,9 @@ Transaction = Any
 """An open LMDB write transaction. Only the journal and the applier use its methods."""
 
 EVERY_NODE = "*"
-"""The event topic that every node receives. Any other topic is a node ID."""
+"""The event topic that every node receives."""
+NOTES = "/notes"
+"""The topic of the notes that come with lease renewals. Any other topic is a node ID."""
 REASON_LENGTH_MAX = 300
 """Maximum characters in `Damage.reason`."""
 STUCK_COMMIT_S = 8.0
@@ -84,6 +86,14 @@ class Applied:
     """True if this release cannot replay the entry and has changed nothing. The node then requests a snapshot."""
 
 
+class Lease(NamedTuple):
+    """A lease that is recorded in the state. The applier defines the two numbers that identify its version."""
+
+    holder: str
+    incarnation: int
+    renewal: int
+
+
 class StateSnapshot(Protocol):
     """A point-in-time view of the state, read in chunks. Close it promptly: it prevents LMDB from reusing pages."""
 
@@ -109,8 +119,8 @@ class StateSnapshot(Protocol):
 class Applier(Protocol):
     """The replicated state machine, as used by the log.
 
-    All methods except `versions` and `open_snapshot` run in the tick's write transaction and must not raise on any
-    input. An exception is treated as a violated invariant and stops the process before the tick is committed.
+    All methods that take the tick's write transaction must not raise on any input.
+    An exception is treated as a violated invariant and stops the process before the tick is committed.
 
     A snapshot from another node is received into a staging area, which is not part of the state until `install`.
     """
@@ -138,6 +148,13 @@ class Applier(Protocol):
         """Apply the entry at `index`, which must be applied_index + 1.
 
         `proposal` is None for a leader's no-op or a membership change; such an entry only advances the index.
+        """
+        ...
+
+    def check_leases(self, leases: Sequence[Lease], *, to_renew: bool) -> list[bool]:
+        """Return whether the committed state has each lease open if `to_renew`, and otherwise closed.
+
+        Once a version of a lease is closed, it must not open again.
         """
         ...
 
@@ -291,6 +308,17 @@ class Log(Proposer, Protocol):
 
         Returns once this node has applied that index and committed it to disk, so a read transaction opened afterwards
         sees it. Raises NoQuorum after `timeout_s`.
+        """
+        ...
+
+    async def poll_leases(
+        self, leases: Sequence[Lease], *, silent_s: float | None = None, note: bytes = b"", timeout_s: float = 2.0
+    ) -> Sequence[bool]:
+        """Return for each lease whether a majority of the members accepted it in time. Nothing is written to disk.
+
+        Without `silent_s`, this renews the leases that are open. With it, this confirms that they are closed and that
+        no renewal succeeded that was requested in the last `silent_s` seconds. Every connected node, including this
+        one, gets `note` on the topic NOTES. All nodes must support polls.
         """
         ...
 

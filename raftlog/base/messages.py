@@ -10,7 +10,7 @@ from typing import Annotated, NamedTuple, Union
 from msgspec import DecodeError, Meta, Struct, field, msgpack
 
 from raftlog.base.errors import MessageRejected
-from raftlog.base.interface import REASON_LENGTH_MAX
+from raftlog.base.interface import REASON_LENGTH_MAX, Lease
 from raftlog.base.members import Members
 
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
@@ -160,6 +160,25 @@ class ReadIndexRequest(Message, tag="barrier"):
 class ReadIndexResponse(Message, tag="barrier_result"):
     round: Number = field(name="id")
     read_index: Number = field(name="index")
+
+
+# Leases; see replica/leases.py. A node of release 0.4.0 rejects these messages.
+
+
+class LeasePoll(Message, tag="lease_poll"):
+    id: tuple[Number, Number]
+    """The sender's incarnation and a number that is unique within it."""
+    leases: list[Lease]
+    silent_s: float | None
+    """None to renew the leases, or the time without a renewal that their expiry requires."""
+    note: bytes
+    members: tuple[str, ...] = ()
+    """The sorted members that the sender counts. A voter with another membership accepts nothing."""
+
+
+class LeaseVotes(Message, tag="lease_votes"):
+    id: tuple[Number, Number]
+    accepted: list[bool]
 
 
 # Reports about the sender's store.

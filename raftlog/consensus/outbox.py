@@ -10,6 +10,8 @@ from raftlog.base.messages import (
     AppendResponse,
     Hello,
     LatencyReport,
+    LeasePoll,
+    LeaseVotes,
     MembersReport,
     Message,
     PreVoteRequest,
@@ -29,7 +31,7 @@ from raftlog.base.messages import (
 
 IMMEDIATE: Final = frozenset(
     {AppendEntries, PreVoteRequest, PreVoteResponse, TimeoutNow, SnapshotOffer, SnapshotChunk, MembersReport}
-    | {Propose, ReadIndexRequest, ReadIndexResponse, Hello, StoreReport, LatencyReport}
+    | {Propose, ReadIndexRequest, ReadIndexResponse, Hello, StoreReport, LatencyReport, LeasePoll, LeaseVotes}
 )
 """Message types that may be sent before the tick's commit, because they do not depend on this node's unsaved writes:
 entries count only once acknowledged, read indexes and snapshots cover committed data, and pre-votes are not binding.

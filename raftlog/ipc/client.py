@@ -15,7 +15,7 @@ from msgspec import convert
 from raftlog.base import errors
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
-from raftlog.base.interface import EventListener, Lane, LogStatus, Role, StatusListener
+from raftlog.base.interface import EventListener, Lane, Lease, LogStatus, Role, StatusListener
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, WireError, frame, pack
 from raftlog.ipc import protocol
 from raftlog.ipc.batcher import Batcher, PendingCommand
@@ -28,6 +28,21 @@ EXTENSION_S: Final = 0.5
 """The step by which a timeout is extended while disks are slow."""
 READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
+LATE_VOTES_S: Final = 0.1
+"""Time that a poll waits for the remaining members after a majority has voted without accepting every lease."""
+
+
+class _Poll:
+    """A poll in progress: the leases that are accepted so far, and the timer that ends it."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, leases: int, timeout_s: float) -> None:
+        self.accepted = [False] * leases
+        self.ended: asyncio.Future[None] = loop.create_future()
+        self.timer = loop.call_later(timeout_s, self.end)
+
+    def end(self) -> None:
+        if not self.ended.done():
+            self.ended.set_result(None)
 
 
 class _Timeout:
@@ -76,7 +91,8 @@ class LogClient(asyncio.Protocol):
         self._status_listeners: list[StatusListener] = []
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._member_responses: deque[asyncio.Future[None]] = deque()
-        self._last_read_id = 0
+        self._last_read_id = self._last_poll_id = 0
+        self._polls: dict[int, _Poll] = {}
         self._next_read: asyncio.Future[int] | None = None
         self._after_close: Callable[[], Awaitable[str]] | None = None
 
@@ -166,6 +182,28 @@ class LogClient(asyncio.Protocol):
         except TimeoutError:
             reason = self.status.describe_slow_disks() or f"no quorum confirmed the read index within {timeout_s:g} s"
             raise NoQuorum(reason) from None
+
+    async def poll_leases(
+        self, leases: Sequence[Lease], *, silent_s: float | None = None, note: bytes = b"", timeout_s: float = 2.0
+    ) -> Sequence[bool]:
+        """See `Log.poll_leases`."""
+        poll_id = self._last_poll_id = self._last_poll_id + 1
+        poll = self._polls[poll_id] = _Poll(self._loop, len(leases), timeout_s)
+        self._send(protocol.POLL, poll_id, leases, [] if silent_s is None else [float(silent_s)], note)
+        try:
+            await poll.ended
+        finally:
+            self._polls.pop(poll_id).timer.cancel()
+        return poll.accepted
+
+    def _on_votes(self, poll_id: int, accepted: list[bool], is_final: bool) -> None:
+        if (poll := self._polls.get(poll_id)) is None:
+            return
+        poll.accepted = accepted
+        if is_final:
+            poll.end()
+        else:  # A member that hangs must not delay the result.
+            self._loop.call_later(LATE_VOTES_S, poll.end)
 
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
         """See `Log.transfer_leadership`. Returns as soon as this node learns of the new leader."""
@@ -395,6 +433,7 @@ _HANDLERS: Final[protocol.Handlers] = {
     protocol.REJECTED: (LogClient._on_rejected, (int, str, str)),
     protocol.READ_INDEX: (LogClient._on_read_index, (int, int)),
     protocol.READ_INDEX_REJECTED: (LogClient._on_read_rejected, (int, str)),
+    protocol.POLL: (LogClient._on_votes, (int, list, bool)),
     protocol.MEMBER: (LogClient._on_member_response, (str, str)),
     protocol.EVENTS: (LogClient._events, (int, str, list)),
     protocol.STATUS: (LogClient._on_status, (dict,)),

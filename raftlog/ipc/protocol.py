@@ -8,6 +8,8 @@
     cancel, seq                           ─▶       (stop retrying; no reply follows)
     barrier, id                           ─▶       (read index request)
                                           ◀─       barrier, id, index    |   no_barrier, id, reason
+    poll, id, leases, [silent_s], note    ─▶       (renew leases, or confirm their expiry)
+                                          ◀─       poll, id, accepted, is final
     transfer, node ID or ""               ─▶       (leadership transfer; the status shows the outcome)
     member, node ID, address or ""        ─▶       (add or remove a member; the status shows the outcome)
                                           ◀─       member, error name or "", reason
@@ -42,6 +44,7 @@ REJECTED: Final = "refused"
 CANCEL: Final = "cancel"
 READ_INDEX: Final = "barrier"
 READ_INDEX_REJECTED: Final = "no_barrier"
+POLL: Final = "poll"
 TRANSFER: Final = "transfer"
 MEMBER: Final = "member"
 SUBSCRIBE: Final = "subscribe"

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
 from msgspec import to_builtins
 
 from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected
-from raftlog.base.interface import LogStatus, Proposal, Role
+from raftlog.base.interface import NOTES, Lease, LogStatus, Proposal, Role
+from raftlog.base.messages import LeasePoll
 from raftlog.base.wire import WireError, pack
 from raftlog.ipc import protocol
 from raftlog.replica.disk_pressure import DiskMonitor
@@ -52,6 +53,14 @@ class LogService:
     def attach(self, writer: FrameWriter) -> None:
         """Attach the only client."""
         self._writer = writer
+        self._node.leases.listener = self
+
+    def votes_counted(self, poll_id: int, accepted: Sequence[bool], is_final: bool) -> None:
+        self._send_now(protocol.POLL, poll_id, accepted, is_final)
+
+    def note_received(self, note: bytes) -> None:
+        if NOTES in self._topics:
+            self._send_now(protocol.EVENTS, self._status.applied_index, NOTES, [note])
 
     def deliver(self, ready: Ready) -> None:
         """Send a committed tick's events, results, read states and status to the client."""
@@ -93,6 +102,11 @@ class LogService:
         if self._writer is not None:
             self._writer.write(pack(message))
 
+    def _send_now(self, *message: Any) -> None:
+        self._send(*message)
+        if self._writer is not None:
+            self._writer.flush()
+
     def frame_received(self, content: bytes) -> None:
         kind, fields = protocol.parse(content, _HANDLERS)
         if (kind == protocol.HELLO) == self._greeted:
@@ -105,9 +119,7 @@ class LogService:
             raise WireError(f"unsupported local protocol version {version}; expected {protocol.VERSION}")
         self._greeted = True
         self._status, self._status_sent_s = self._node.status, self._clock()
-        self._send(protocol.HELLO, protocol.VERSION, self._node.incarnation, to_builtins(self._status))
-        if self._writer is not None:
-            self._writer.flush()
+        self._send_now(protocol.HELLO, protocol.VERSION, self._node.incarnation, to_builtins(self._status))
 
     def _propose(self, seq: int, acknowledged: int, commands: list[bytes]) -> None:
         if not all(type(command) is bytes for command in commands):
@@ -133,6 +145,11 @@ class LogService:
         except LogOverloaded as error:
             self._send(protocol.READ_INDEX_REJECTED, read_id, str(error))
 
+    def _poll(self, poll_id: int, leases: list[Any], silent_s: list[float], note: bytes) -> None:
+        named = [Lease(*lease) for lease in leases]
+        poll = LeasePoll((self._node.incarnation, poll_id), named, silent_s[0] if silent_s else None, note)
+        self._node.leases.request(poll)
+
     def _transfer(self, to: str) -> None:
         self._node.transfer(to or None)
 
@@ -156,6 +173,7 @@ _HANDLERS: Final[protocol.Handlers] = {
     protocol.PROPOSE: (LogService._propose, (int, int, list)),
     protocol.CANCEL: (LogService._cancel, (int,)),
     protocol.READ_INDEX: (LogService._read_index, (int,)),
+    protocol.POLL: (LogService._poll, (int, list, list, bytes)),
     protocol.TRANSFER: (LogService._transfer, (str,)),
     protocol.MEMBER: (LogService._change_member, (str, str)),
     protocol.SUBSCRIBE: (LogService._subscribe, (str,)),

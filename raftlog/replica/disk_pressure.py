@@ -110,6 +110,7 @@ class DiskMonitor:
     ) -> None:
         limits.validate()
         self._node = node
+        self.leases = node.leases
         self._measure = measure
         self._clock = clock
         self._limits = limits

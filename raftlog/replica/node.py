@@ -41,6 +41,8 @@ from raftlog.base.messages import (
     AppendResponse,
     Hello,
     LatencyReport,
+    LeasePoll,
+    LeaseVotes,
     Message,
     PositionReport,
     Propose,
@@ -57,6 +59,7 @@ from raftlog.consensus.outbox import Outbox, Outgoing
 from raftlog.replica.deferred import NEEDS_DISK, DeferredMessages, Received
 from raftlog.replica.disk_latency import DiskLatency
 from raftlog.replica.founding import Founding
+from raftlog.replica.leases import Leases
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
 from raftlog.replica.read_index import LeaderReads, LocalReads
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
@@ -164,6 +167,9 @@ class RaftNode:
         self._connections = ConnectionNumbers()
         self._deferred = DeferredMessages(4 * config.in_flight_bytes_max)
         self._latency = DiskLatency(identity.node, self._outbox, clock)
+        self.leases = Leases(
+            node=identity.node, applier=applier, outbox=self._outbox, connected=self._connections.peers, clock=clock
+        )
         self._commit_started_at: float | None = None
         """Set from a step until its commit has finished."""
         self._has_transaction = self._is_status_stale = False
@@ -378,6 +384,11 @@ class RaftNode:
         self._core.committed(self._clock() - self._commit_started_at if wrote else None)
         self._commit_started_at, self._disk.is_sealed = None, False
         self._latency.commit_ended(wrote=wrote)
+        self.leases.committed(
+            self._journal.membership.members,
+            has_caught_up=self._core.has_caught_up() and not self._needs_incarnation,
+            has_applied_members=not self._journal.membership.changes_after(self._core.last_applied),
+        )
         if self._is_status_stale:
             self._status = self._current_status()
         self._durable_status = self._status
@@ -542,6 +553,10 @@ class RaftNode:
                     self._leader_reads.add(peer, message.round)
             case ReadIndexResponse():
                 self._reads.confirm(message.round, message.read_index)
+            case LeasePoll():
+                self.leases.on_poll(peer, message)
+            case LeaseVotes():
+                self.leases.on_votes(peer, message)
             case _:
                 self._core.receive(peer, message)
 
@@ -600,6 +615,7 @@ class RaftNode:
     # Outputs.
 
     def _take_ready(self, status: LogStatus, applied_index: int) -> Ready:
+        self.leases.step()
         immediate, held = self._outbox.take()
         previous, self._status = self._status, status
         status_changed = _key_fields(previous) != _key_fields(self._status)

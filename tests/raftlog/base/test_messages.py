@@ -13,7 +13,7 @@ from msgspec.structs import fields
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRejected
-from raftlog.base.messages import LatencyReport, Message, decode_message, encode_message
+from raftlog.base.messages import LatencyReport, LeasePoll, LeaseVotes, Message, decode_message, encode_message
 from raftlog.consensus.guards import check_message
 
 _LINES = Path(__file__).with_name("frames_0.4.0.txt").read_text().splitlines()[1:]
@@ -22,7 +22,7 @@ recorded = pytest.mark.parametrize(("kind", "frame"), FRAMES, ids=[kind for kind
 
 
 def test_every_type_has_a_recorded_frame() -> None:
-    newer = {LatencyReport}
+    newer = {LatencyReport, LeasePoll, LeaseVotes}
     assert {type(decode_message(frame)) for _, frame in FRAMES} == set(Message.__subclasses__()) - newer
 
 

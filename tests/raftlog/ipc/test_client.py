@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import CommandTooLarge, DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
-from raftlog.base.interface import Lane, LogStatus, Role
+from raftlog.base.interface import Lane, Lease, LogStatus, Role
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, frame
 from raftlog.ipc import protocol
 from raftlog.ipc.client import READS_IN_FLIGHT_MAX, LogClient
@@ -381,3 +381,15 @@ class TestConnecting:
 
 def test_full_proposal_fits_in_a_local_frame() -> None:
     assert RaftConfig().envelope_bytes_max * 2 < LOCAL_FRAME_BYTES_MAX
+
+
+@pytest.mark.parametrize("is_final", [True, False])
+async def test_poll_returns_the_votes_so_far(process: FakeRaftProcess, client: LogClient, is_final: bool) -> None:
+    poll = asyncio.create_task(client.poll_leases([Lease("a", 1, 2), Lease("b", 1, 2)], silent_s=3, timeout_s=60))
+    assert await process.receive() == [protocol.POLL, 1, [["a", 1, 2], ["b", 1, 2]], [3.0], b""]
+    process.send(protocol.POLL, 1, [True, False], is_final)
+    assert await outcome(poll) == [True, False]
+
+
+async def test_poll_without_votes_accepts_nothing(client: LogClient) -> None:
+    assert await client.poll_leases([Lease("a", 1, 2)], timeout_s=0.001) == [False]

@@ -8,6 +8,7 @@ import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -33,6 +34,7 @@ class FakeNode:
     status: LogStatus = STATUS
     calls: list[Any] = field(default_factory=list)
     rejection: Exception | None = None
+    leases: Any = field(default_factory=SimpleNamespace)
 
     def propose(self, proposal: Proposal) -> None:
         if self.rejection:

@@ -5,13 +5,13 @@ It alternates between two databases: one holds the state and the other stages in
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import Any
 
 import msgpack
 
-from raftlog.base.interface import EVERY_NODE, Applied, Event, Proposal
+from raftlog.base.interface import EVERY_NODE, Applied, Event, Lease, Proposal
 from raftlog.storage.disk import Disk
 
 Observer = Callable[[int, "Proposal | None", bytes, bool], None]
@@ -72,6 +72,12 @@ class ChainApplier:
         self._put(transaction, key, (incarnation, floor, list(known.items())))
         self._observe(index, proposal, self.digest(transaction), False)
         return Applied(replies=replies, events=[_event(command) for command in proposal.commands if _event(command)])
+
+    def check_leases(self, leases: Sequence[Lease], *, to_renew: bool) -> list[bool]:
+        """A lease is closed once the number of applied commands has reached its `renewal`."""
+        with self._environment.begin() as transaction:
+            count = self.count(transaction)
+        return [(count < lease.renewal) == to_renew for lease in leases]
 
     def open_snapshot(self) -> ChainSnapshot:
         return ChainSnapshot(self, self._environment)
