@@ -37,7 +37,7 @@ POLL_S = 0.05
 NO_QUORUM_AFTER_S = 10.0
 """Time without a leader after which a rebuilding node logs what the operator must do."""
 NO_QUORUM_REPEAT_S = 60.0
-ALARM_CHECK_EVERY_S = 0.5
+ALARM_CHECK_EVERY_S = 1.0
 
 logger = logging.getLogger(__name__)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from itertools import chain
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
@@ -20,6 +21,8 @@ from statemachine.reader import StateReader
 
 OWNED_REFRESH_S = 5.0
 """Interval for rereading this node's buckets, in case a move event was lost."""
+IDLE_STEP_EVERY_S = 0.5
+"""Interval between steps while there is no run or backfill, and nothing is due within the longest look-ahead."""
 
 logger = logging.getLogger(__name__)
 
@@ -76,11 +79,17 @@ class TickLoop:
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)
             self._propose(step, view)
+            is_idle = not events and self._is_idle(view)
         for deadline in deadlines:
             self._tasks.spawn(self._enforce_deadline(deadline))
         for backfill in backfills:
             self._tasks.spawn(self._step_backfill(backfill))
-        return self._sleep_s(step)
+        return self._sleep_s(step, IDLE_STEP_EVERY_S if is_idle else self._config.step_every_s)
+
+    def _is_idle(self, view: ReadView) -> bool:
+        until_ms = self._clock.wall_ms() + round(self._config.cluster.look_ahead_max_s * 1000)
+        upcoming = chain(view.due_until(until_ms, 1, None), view.deadlines_until(until_ms), view.active_backfills())
+        return not view.outstanding_runs() and next(upcoming, None) is None
 
     def _read_owned(self, view: ReadView) -> None:
         if self._session() is None:
@@ -90,12 +99,12 @@ class TickLoop:
             self._owned = view.owned_buckets(self._config.node)
             self._owned_until_s = self.last_step_s + OWNED_REFRESH_S
 
-    def _sleep_s(self, step: TickerStep) -> float:
+    def _sleep_s(self, step: TickerStep, longest_s: float) -> float:
         if step.more:
             return 0.0
         if step.wake_ms is None:
-            return self._config.step_every_s
-        return min(max((step.wake_ms - self._clock.wall_ms()) / 1000, 0.0), self._config.step_every_s)
+            return longest_s
+        return min(max((step.wake_ms - self._clock.wall_ms()) / 1000, 0.0), longest_s)
 
     def _propose(self, step: TickerStep, view: ReadView) -> None:
         for fire in step.fires:

@@ -15,7 +15,7 @@ from statemachine.model.records import ReplicaCheck
 from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
 
-CHECK_EVERY_S = 0.5
+CHECK_EVERY_S = 1.0
 
 logger = logging.getLogger(__name__)
 

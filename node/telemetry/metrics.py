@@ -41,6 +41,9 @@ TEAMS_SHOWN_MAX = 200
 OVERDUE_AFTER_MS = 10_000
 """A tick that has no run this long after it was due counts as overdue. Longer than a failover takes."""
 LAG_SAMPLE_EVERY_S = 0.05
+LAG_IDLE_EVERY_S = 0.5
+"""The interval doubles up to this while there is no lag, because waking up is most of an idle node's work."""
+LAG_NOTICED_S = 0.005
 LAG_KEEP_S = 15.0
 """The worst lag is kept for one to two times this long, so a 15 s scrape interval misses no spike."""
 
@@ -73,10 +76,12 @@ class LoopLag:
         self._current_s = max(self._current_s, lag_s)
 
     async def run(self) -> None:
+        every_s = LAG_SAMPLE_EVERY_S
         while True:
             slept_from_s = self._monotonic()
-            await asyncio.sleep(LAG_SAMPLE_EVERY_S)
-            self.observe(self._monotonic() - slept_from_s - LAG_SAMPLE_EVERY_S)
+            await asyncio.sleep(every_s)
+            self.observe(lag_s := self._monotonic() - slept_from_s - every_s)
+            every_s = LAG_SAMPLE_EVERY_S if lag_s >= LAG_NOTICED_S else min(2 * every_s, LAG_IDLE_EVERY_S)
 
 
 class AttemptMetrics:
